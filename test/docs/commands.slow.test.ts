@@ -18,6 +18,12 @@ interface Setting extends PageSetting {
 const ONE_NODE: Setting = { before: ['kvorum serve --data ./one'] };
 const SETTINGS: Readonly<Record<string, Setting>> = {
   'README.md': { skip: 'readme.slow.test.ts walks it' },
+  'docs/backup.md': {
+    before: [
+      'kvorum serve --data ./one; openssl rand -hex 32 > backup.key; chmod 600 backup.key; mkdir backup bucket',
+    ],
+    replace: { '/mnt/backup': './backup', 's3://my-bucket': './bucket' },
+  },
   'docs/configuration.md': { before: ['printf "node:\\n  historyHours: 24\\n" > kvorum.yaml'] },
   'docs/data_model.md': ONE_NODE,
   'docs/leases.md': {

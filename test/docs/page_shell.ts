@@ -35,7 +35,7 @@ stop() { kill "$(cat "$1.pid")"; while kill -0 "$(cat "$1.pid")" 2> /dev/null; d
 kvorum() {
   case "$1 \${2:-}" in
     'serve --data') in_background "$(basename "$3")" "$NODE" "$MAIN" "$@" ;;
-    'lease keep-alive' | 'elect scheduler') in_background "kept-$RANDOM" "$NODE" "$MAIN" "$@" ;;
+    'lease keep-alive' | 'elect scheduler' | 'backup start') in_background "kept-$RANDOM" "$NODE" "$MAIN" "$@" ;;
     # It ends with 1 where it finds damage.
     'check /'*) "$NODE" "$MAIN" "$@" || [ $? = 1 ] ;;
     'user add') echo secret | "$NODE" "$MAIN" "$@" ;;
@@ -56,6 +56,8 @@ founders() {
 npm() {
   case "$*" in
     start) kvorum serve --data ./started ;;
+    # The test of the package installs.
+    install*) ;;
     # What takes minutes has its own place in continuous integration: here its options are read.
     'run sim'*) shift 3; "$NODE" "$ROOT/build/src/sim/main.js" "$@" --seeds 1 --ops 50 ;;
     'run chaos'*) shift 3; "$NODE" "$ROOT/build/test/chaos/main.js" "$@" --plan ;;
