@@ -8,6 +8,7 @@ import type { BenchResult } from './result.ts';
 
 type Metric =
   | 'opsPerSecond'
+  | 'p50Us'
   | 'p95Us'
   | 'p99Us'
   | 'rssMb'
@@ -36,12 +37,17 @@ function overEtcd(name: string, required: number): Bar {
   return { of: kvorum(name), over: etcd(name), metric: 'opsPerSecond', is: 'at least', required };
 }
 
-function p99OverEtcd(name: string, required: number): Bar {
-  return { of: kvorum(name), over: etcd(name), metric: 'p99Us', is: 'at most', required };
-}
-
 function over(name: string, peer: string, required: number): Bar {
   return { of: kvorum(name), over: { peer, case: name }, metric: 'opsPerSecond', is: 'at least', required };
+}
+
+function overBest(name: string, required: number): Bar {
+  const engines = ['lmdb', 'classic-level', 'level-rocksdb'].map((peer) => ({ peer, case: name }));
+  return { of: kvorum(name), over: engines, metric: 'opsPerSecond', is: 'at least', required };
+}
+
+function noMoreThan(name: string, peer: string, metric: Metric): Bar {
+  return { of: kvorum(name), over: { peer, case: name }, metric, is: 'at most', required: 1 };
 }
 
 function rate(name: string, required: number): Bar {
@@ -70,27 +76,29 @@ export const BARS: readonly Bar[] = [
   rate('embedded put os', 200_000),
   atMost('embedded put os', 'p95Us', 15),
   atMost('embedded put os', 'gcPercent', 2),
-  {
-    of: kvorum('embedded put os'),
-    over: ['lmdb', 'classic-level', 'level-rocksdb'].map((peer) => ({ peer, case: 'embedded put os' })),
-    metric: 'opsPerSecond',
-    is: 'at least',
-    required: 2,
-  },
+  over('embedded put os', 'lmdb', 3),
+  over('embedded put os', 'badger memory', 1),
   rate('embedded get 100k', 500_000),
   atMost('embedded get 100k', 'p95Us', 3),
   atMost('embedded get 100k', 'gcPercent', 2),
-  over('embedded get 100k', 'lmdb', 1.5),
+  over('embedded get 100k', 'lmdb', 2),
+  noMoreThan('embedded get 100k', 'lmdb', 'p95Us'),
+  overBest('embedded batch10', 2),
   rate('embedded batch10', 250_000),
   rate('embedded put fsync 256', 60_000),
-  over('embedded get 1m', 'lmdb', 1.3),
+  overBest('embedded get 1m', 1.5),
+  noMoreThan('embedded get 1m', 'lmdb', 'rssMb'),
   // What the public interface gives is a promise for each key; the engine's own rate is what the filters are held to.
   rate('engine get absent', 3_000_000),
   megabytes('embedded scan', 1_000),
   megabytes('embedded load sorted', 400),
-  over('embedded overwrite', 'classic-level', 2),
+  over('embedded scan', 'lmdb', 2.5),
+  over('embedded load sorted', 'lmdb', 1),
+  overBest('embedded overwrite', 2),
   atMost('embedded overwrite', 'p99Us', 1_000),
   rate('embedded mixed 8 threads', 300_000),
+  over('embedded mixed 8 threads', 'lmdb', 1.2),
+  over('embedded get 1 thread', 'lmdb', 1.3),
   {
     of: kvorum('embedded get 2 threads'),
     over: kvorum('embedded get 1 thread'),
@@ -99,10 +107,12 @@ export const BARS: readonly Bar[] = [
     required: 1.7,
   },
   atMost('memtable overhead', 'bytesPerKey', 100),
-  overEtcd('cluster put 1', 1),
-  overEtcd('cluster put 256', 3),
+  overEtcd('cluster put 1', 2.5),
+  overEtcd('cluster put 256', 8),
+  over('cluster put 256', 'floor', 0.6),
   overEtcd('cluster get linearizable 1', 1),
-  overEtcd('cluster get linearizable 256', 4),
+  overEtcd('cluster get linearizable 256', 14.6),
+  noMoreThan('cluster get linearizable 256', 'etcd', 'rssMb'),
   // A transaction of 100 puts within ten times a single put.
   {
     of: kvorum('cluster txn of 100 puts 1'),
@@ -111,8 +121,10 @@ export const BARS: readonly Bar[] = [
     is: 'at least',
     required: 0.1,
   },
-  overEtcd('grpc put 256', 1),
-  overEtcd('grpc get linearizable 256', 1),
+  overEtcd('grpc put 256', 3),
+  overEtcd('grpc get linearizable 256', 4),
+  atMost('start import', 'p50Us', 150_000),
+  atMost('start command', 'p50Us', 120_000),
   {
     of: kvorum('watchers 10000'),
     over: kvorum('watchers 10000 first half'),
@@ -121,8 +133,8 @@ export const BARS: readonly Bar[] = [
     required: 1.1,
   },
   atMost('leases 100000', 'cpuPercent', 30),
-  p99OverEtcd('cluster put 256', 1),
-  p99OverEtcd('cluster get linearizable 256', 1),
+  noMoreThan('cluster put 256', 'etcd', 'p99Us'),
+  noMoreThan('cluster get linearizable 256', 'etcd', 'p99Us'),
   over('nats request 256', 'nats echo', 0.7),
   over('put 256 three nodes', 'kvorum tcp', 0.4),
   over('put 256 three nodes', 'jetstream', 1),
@@ -199,6 +211,7 @@ export function judge(bar: Bar, results: readonly BenchResult[]): Verdict | unde
 
 const UNITS: Readonly<Record<Metric, string>> = {
   opsPerSecond: 'ops/s',
+  p50Us: 'us',
   p95Us: 'us',
   p99Us: 'us',
   rssMb: 'MiB',
@@ -210,6 +223,7 @@ const UNITS: Readonly<Record<Metric, string>> = {
 };
 const NAMES: Readonly<Record<Metric, string>> = {
   opsPerSecond: 'throughput',
+  p50Us: 'median',
   p95Us: 'p95',
   p99Us: 'p99',
   rssMb: 'memory',

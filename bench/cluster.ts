@@ -4,8 +4,11 @@
  * Fairness: the same keys and values, the same loop of callers, data on the same disk; the peers take turns round by round, so that a slow spell of the machine
  * hits both, and the cluster that is not measured idles. The client shares the machine's cores with the servers, for both.
  */
+
 import { randomBytes } from 'node:crypto';
+import type { Peer } from './cluster_peer.ts';
 import { startEtcd } from './etcd_cluster.ts';
+import { startBareLog } from './floors/bare_log.ts';
 import { startKvorum } from './kvorum_cluster.ts';
 import { loadRound, makeKeys, makeValues, type Round, summarize } from './load.ts';
 import type { BenchOptions, Emit } from './result.ts';
@@ -13,17 +16,6 @@ import type { BenchOptions, Emit } from './result.ts';
 const KEYS = 10_000;
 export const MANY_CALLERS = 256;
 const TXN_OPERATIONS = 100;
-
-export interface Peer {
-  readonly name: string;
-  put(key: Uint8Array, value: Uint8Array): Promise<unknown>;
-  /** Linearizable. */
-  get(key: Uint8Array): Promise<Uint8Array | undefined>;
-  /** Puts in one transaction. */
-  readonly txn?: (puts: readonly { key: Uint8Array; value: Uint8Array }[]) => Promise<unknown>;
-  residentMb(): number | undefined;
-  stop(): Promise<void>;
-}
 
 async function startPeers(options: BenchOptions): Promise<Peer[]> {
   const kvorum = await startKvorum(options);
@@ -40,6 +32,7 @@ async function startPeers(options: BenchOptions): Promise<Peer[]> {
   ];
   if (!options.etcd) return peers;
   try {
+    peers.push(await startBareLog(options.directory));
     const etcd = await startEtcd(options);
     if (etcd === undefined) return peers;
     const { client } = etcd;
@@ -52,7 +45,7 @@ async function startPeers(options: BenchOptions): Promise<Peer[]> {
     });
     return peers;
   } catch (error) {
-    await kvorum.stop();
+    await Promise.all(peers.map((peer) => peer.stop()));
     throw error;
   }
 }
@@ -78,12 +71,14 @@ export async function comparePeers(
     const valueAt = (n: number): Uint8Array => values[n % values.length]!;
     const put = (peer: Peer) => (n: number) => peer.put(keyAt(n), valueAt(n));
     const get = (peer: Peer) => async (n: number) => {
-      const value = await peer.get(keyAt(n));
+      const value = await peer.get?.(keyAt(n));
       if (value?.length !== values[0]!.length)
         throw new Error(`${peer.name}: a key that was written is not read`);
     };
     for (const callers of allCallers) await measure(`${prefix} put ${callers}`, callers, put);
-    for (const callers of allCallers) await measure(`${prefix} get linearizable ${callers}`, callers, get);
+    const readable = peers.filter((peer) => peer.get !== undefined);
+    for (const callers of allCallers)
+      await measure(`${prefix} get linearizable ${callers}`, callers, get, readable);
     const [{ txn } = { txn: undefined }] = peers;
     if (txn === undefined) return;
     const operations = (n: number) =>

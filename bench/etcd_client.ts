@@ -1,5 +1,5 @@
 /**
- * The leanest client of etcd's v3 API that is still correct: unary Put and Range over node:http2, encoded by hand, one session per connection.
+ * The leanest client of etcd's v3 API that is still correct: unary Put and Range encoded by hand.
  *
  * gRPC over HTTP/2: a message is `0 length:u32be bytes`, and the outcome stands in the trailers (`grpc-status`; in the headers when there is no message).
  * Protobuf as used here, all fields length-delimited but the numbers of KeyValue:
@@ -8,10 +8,9 @@
  *     KeyValue     { key = 1, create_revision = 2, mod_revision = 3, version = 4, value = 5, lease = 6 }
  * A plain Range is linearizable.
  */
-import { type ClientHttp2Session, connect, constants, type IncomingHttpHeaders } from 'node:http2';
+import { GrpcConnection } from './grpc_connection.ts';
 
 const PREFIX_BYTES = 5;
-const WINDOW_BYTES = 16 * 1024 * 1024;
 
 function varintLength(value: number): number {
   let length = 1;
@@ -72,81 +71,40 @@ export function findField(message: Buffer, number: number): Buffer | undefined {
 }
 
 export class EtcdClient {
-  readonly #sessions: ClientHttp2Session[];
+  readonly #connections: readonly GrpcConnection[];
   #next = 0;
 
-  /** REQUIRES: every session connected. */
-  private constructor(sessions: ClientHttp2Session[]) {
-    this.#sessions = sessions;
+  private constructor(connections: readonly GrpcConnection[]) {
+    this.#connections = connections;
   }
 
   /** Connects to each of the given `http://host:port` once; requests take turns. */
   static async connect(urls: readonly string[]): Promise<EtcdClient> {
-    const sessions = await Promise.all(
-      urls.map(
-        (url) =>
-          new Promise<ClientHttp2Session>((resolve, reject) => {
-            const session = connect(url, {
-              settings: { initialWindowSize: WINDOW_BYTES, enablePush: false },
-            });
-            session.once('error', reject);
-            session.once('connect', () => {
-              session.setLocalWindowSize(WINDOW_BYTES);
-              resolve(session);
-            });
-          }),
-      ),
-    );
-    return new EtcdClient(sessions);
+    return new EtcdClient(await Promise.all(urls.map((url) => GrpcConnection.open(url))));
   }
 
   async put(key: Uint8Array, value: Uint8Array): Promise<void> {
-    const answer = await this.#call('/etcdserverpb.KV/Put', encodeMessage([key, value]));
+    const answer = messageIn(await this.#call('/etcdserverpb.KV/Put', [key, value]));
     if (findField(answer, 1) === undefined) throw new Error('etcd: the answer to a put has no header');
   }
 
   /** A linearizable read; undefined when there is no such key. */
   async get(key: Uint8Array): Promise<Buffer | undefined> {
-    const answer = await this.#call('/etcdserverpb.KV/Range', encodeMessage([key]));
-    const found = findField(answer, 2);
+    const found = findField(messageIn(await this.#call('/etcdserverpb.KV/Range', [key])), 2);
     return found === undefined ? undefined : (findField(found, 5) ?? Buffer.alloc(0));
   }
 
-  #call(path: string, message: Buffer): Promise<Buffer> {
-    const session = this.#sessions[this.#next++ % this.#sessions.length]!;
-    return new Promise((resolve, reject) => {
-      const stream = session.request({
-        [constants.HTTP2_HEADER_METHOD]: 'POST',
-        [constants.HTTP2_HEADER_PATH]: path,
-        'content-type': 'application/grpc',
-        te: 'trailers',
-      });
-      let body: Buffer | undefined;
-      let outcome: IncomingHttpHeaders = {};
-      stream.on('response', (headers) => {
-        if (headers['grpc-status'] !== undefined) outcome = headers;
-      });
-      stream.on('trailers', (trailers) => {
-        outcome = trailers;
-      });
-      stream.on('data', (chunk: Buffer) => {
-        body = body === undefined ? chunk : Buffer.concat([body, chunk]);
-      });
-      stream.on('error', reject);
-      stream.on('end', () => {
-        if (outcome['grpc-status'] !== '0') {
-          reject(new Error(`etcd: status ${outcome['grpc-status']}: ${outcome['grpc-message']}`));
-        } else if (body === undefined || body.length !== PREFIX_BYTES + body.readUInt32BE(1)) {
-          reject(new Error('etcd: the answer is not one whole message'));
-        } else resolve(body.subarray(PREFIX_BYTES));
-      });
-      stream.end(message);
-    });
+  #call(path: string, fields: readonly Uint8Array[]): Promise<Buffer> {
+    return this.#connections[this.#next++ % this.#connections.length]!.call(path, encodeMessage(fields));
   }
 
   async close(): Promise<void> {
-    await Promise.all(
-      this.#sessions.map((session) => new Promise<void>((resolve) => session.close(() => resolve()))),
-    );
+    for (const connection of this.#connections) connection.close();
   }
+}
+
+function messageIn(body: Buffer): Buffer {
+  if (body.length < PREFIX_BYTES || body.length !== PREFIX_BYTES + body.readUInt32BE(1))
+    throw new Error('etcd: the answer is not one whole message');
+  return body.subarray(PREFIX_BYTES);
 }

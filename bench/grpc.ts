@@ -2,7 +2,8 @@
  * etcd's protocol: three nodes of Kvorum behind their gRPC doors, and with `--etcd` a three-node etcd in the same run, both asked by the same client (etcd_client.ts: bare
  * HTTP/2, since the usual client library would be the slowest part) over as many connections.
  */
-import { comparePeers, MANY_CALLERS, type Peer } from './cluster.ts';
+import { comparePeers, MANY_CALLERS } from './cluster.ts';
+import type { Peer } from './cluster_peer.ts';
 import { EtcdClient } from './etcd_client.ts';
 import { SESSIONS_PER_NODE, startEtcd } from './etcd_cluster.ts';
 import { startKvorum } from './kvorum_cluster.ts';

@@ -4,10 +4,13 @@
  * Prints a table, or with `--json` one JSON object a line; at the end the bars that this run can judge (bars.ts). The exit code is 1 only when something could not be
  * measured: a bar that is not met is a finding, not a failure.
  */
+
 import { cpus } from 'node:os';
 import { parseArgs } from 'node:util';
+import { messageOf } from '../src/errors.ts';
 import { BARS, judge } from './bars.ts';
 import { run as cluster } from './cluster.ts';
+import { compareWith } from './compare.ts';
 import { TREE_VARIABLE } from './engine/peers/kvorum.ts';
 import { run as engine, SECTION_NAMES } from './engine/run.ts';
 import { run as failover } from './failover.ts';
@@ -22,6 +25,7 @@ import { run as rest } from './rest.ts';
 import type { BenchOptions, BenchResult, BenchRun } from './result.ts';
 import { run as scale } from './scale.ts';
 import { run as secure } from './secure.ts';
+import { run as start } from './start.ts';
 
 const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   micro: [
@@ -39,16 +43,18 @@ const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   operate: [operate],
   failover: [failover],
   memory: [memory],
+  start: [start],
 };
 
 const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 
-Groups: micro, engine, cluster, grpc, scale, nats, rest, secure, operate, failover, memory; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB.
+Groups: micro, engine, cluster, grpc, scale, nats, rest, secure, operate, failover, memory, start; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB.
 
   --json                   one JSON object a line
   --seconds N, --rounds N  of each round, and how many (3, 3)
-  --etcd                   cluster, grpc: beside a three-node etcd
-  --peers                  engine: beside LMDB, LevelDB, RocksDB and a Map
+  --compare REV            this version and a git revision, in alternating rounds
+  --etcd                   cluster, grpc: beside a three-node etcd, and cluster beside its floor
+  --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor
   --only SECTION           engine: single sections (may be repeated): SECTIONS
   --keys N                 engine: keys of the small cases (100000)
   --large-keys N           engine: keys of the large cases (1000000)
@@ -67,7 +73,14 @@ function positive(name: string, text: string): number {
   return value;
 }
 
-function parse(): { groups: string[]; json: boolean; options: Omit<BenchOptions, 'directory' | 'log'> } {
+interface Arguments {
+  groups: string[];
+  json: boolean;
+  compare: string | undefined;
+  options: Omit<BenchOptions, 'directory' | 'log'>;
+}
+
+function parse(): Arguments {
   const { values, positionals } = parseArgs({
     allowPositionals: true,
     options: {
@@ -81,6 +94,7 @@ function parse(): { groups: string[]; json: boolean; options: Omit<BenchOptions,
       keys: { type: 'string', default: '100000' },
       'large-keys': { type: 'string', default: '1000000' },
       kills: { type: 'string', default: '50' },
+      compare: { type: 'string' },
       tree: { type: 'string' },
       only: { type: 'string', multiple: true, default: [] },
     },
@@ -94,6 +108,7 @@ function parse(): { groups: string[]; json: boolean; options: Omit<BenchOptions,
   return {
     groups: positionals.length > 0 ? positionals : ALL,
     json: values.json,
+    compare: values.compare,
     options: {
       etcd: values.etcd,
       peers: values.peers ? 'all' : 'none',
@@ -145,8 +160,28 @@ function resultRow(result: BenchResult): string {
   ]);
 }
 
+async function printComparison(revision: string, rounds: number, json: boolean): Promise<void> {
+  const args = process.argv
+    .slice(2)
+    .filter((arg, i, all) => !arg.startsWith('--compare') && all[i - 1] !== '--compare');
+  const line = (name: string, ...cells: string[]): string =>
+    name.padEnd(34) + cells.map((cell) => cell.padStart(18)).join('');
+  try {
+    const comparisons = await compareWith(revision, args, rounds);
+    if (!json) console.log(line('ops/s', revision, 'this version', 'ratio'));
+    for (const comparison of comparisons) {
+      const { before, now, verdict } = comparison;
+      const cells = [number(before, 0), number(now, 0), `${number(now / before, 2)}x`, verdict];
+      console.log(json ? JSON.stringify(comparison) : line(comparison.case, ...cells));
+    }
+  } catch (error) {
+    console.error(`bench: ${messageOf(error)}`);
+    process.exitCode = 1;
+  }
+}
+
 async function main(): Promise<void> {
-  let words: ReturnType<typeof parse>;
+  let words: Arguments;
   try {
     words = parse();
   } catch (error) {
@@ -156,7 +191,8 @@ async function main(): Promise<void> {
     process.exitCode = 2;
     return;
   }
-  const { groups, json, options: given } = words;
+  const { groups, json, compare, options: given } = words;
+  if (compare !== undefined) return printComparison(compare, given.rounds, json);
   cleanUpAtExit();
   const results: BenchResult[] = [];
   const emit = (result: BenchResult): void => {

@@ -25,6 +25,7 @@ const OPEN: Readonly<Record<PeerName, () => Promise<OpenPeer>>> = {
   'classic-level': async () => (await import('./peers/classic_level.ts')).openClassicLevel,
   'level-rocksdb': async () => (await import('./peers/level_rocksdb.ts')).openLevelRocksDb,
   'js-map': async () => (await import('./peers/js_map.ts')).openJsMap,
+  floor: async () => (await import('../floors/bare_store.ts')).openBareStore,
 };
 
 const SECTIONS: Readonly<Record<SectionName, (open: OpenPeer, task: Task) => Section>> = {

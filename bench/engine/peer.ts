@@ -6,8 +6,11 @@
 import type { Data } from './data.ts';
 import type { Operation } from './stretch.ts';
 
-export const PEER_NAMES = ['kvorum', 'lmdb', 'classic-level', 'level-rocksdb', 'js-map'] as const;
+export const PEER_NAMES = ['kvorum', 'lmdb', 'classic-level', 'level-rocksdb', 'js-map', 'floor'] as const;
 export type PeerName = (typeof PEER_NAMES)[number];
+
+/** Entries in one batch of a sorted load, for Kvorum and its floor. */
+export const LOAD_BATCH = 200;
 
 /** `os`: acknowledged when the operating system has it. `fsync`: when the disk has it. */
 export type Durability = 'os' | 'fsync';

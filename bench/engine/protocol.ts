@@ -26,7 +26,7 @@ export const requestSchema = z.object({ step: z.string() });
 export type Request = z.infer<typeof requestSchema>;
 
 const number = z.number().optional();
-const resultSchema = z.object({
+export const resultSchema = z.object({
   peer: z.string(),
   case: z.string(),
   opsPerSecond: number,

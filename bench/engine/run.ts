@@ -5,6 +5,7 @@
  * spell of the machine hits all of them. Rows come out when a section ends, ordered by case. A peer that cannot be loaded here is left out with a line that says why; a peer that
  * fails while it is measured makes the whole run fail, after everything else was measured.
  */
+
 import type { ChildProcess } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
@@ -15,6 +16,7 @@ import { realPorts } from '../../src/real_ports.ts';
 import { probeRocksDb } from '../../src/storage/rocksdb/rocksdb_probe.ts';
 import { forkChild, stopChild } from '../processes.ts';
 import type { BenchOptions, BenchResult, Emit } from '../result.ts';
+import { measureBadger } from './badger.ts';
 import { drawChart } from './chart.ts';
 import { memtableOverhead } from './memtable_overhead.ts';
 import { PEER_NAMES, type PeerName } from './peer.ts';
@@ -25,9 +27,10 @@ const CHART = fileURLToPath(new URL('../../../docs/bench_engine.svg', import.met
 /** A step that takes longer hangs. */
 const STEP_LIMIT_MS = 600_000;
 const MEMTABLE = 'memtable';
+const BADGER = 'badger';
 
 /** What `--only` may name. */
-export const SECTION_NAMES: readonly string[] = [...SECTIONS, MEMTABLE];
+export const SECTION_NAMES: readonly string[] = [...SECTIONS, MEMTABLE, BADGER];
 
 /** The peers of a section besides Kvorum. */
 const PEERS: Readonly<Record<SectionName, readonly PeerName[]>> = {
@@ -171,8 +174,8 @@ function installed(packageName: string): boolean {
 /** The peers that this machine can measure. */
 async function availablePeers(options: BenchOptions): Promise<PeerName[]> {
   if (options.peers === 'none') return ['kvorum'];
-  if (options.peers === 'lmdb') return ['kvorum', 'lmdb'];
-  const peers: PeerName[] = ['kvorum', 'js-map'];
+  if (options.peers === 'lmdb') return ['kvorum', 'lmdb', 'floor'];
+  const peers: PeerName[] = ['kvorum', 'js-map', 'floor'];
   for (const name of ['lmdb', 'classic-level'] as const) {
     if (installed(name)) peers.push(name);
     else options.log(`${name} is left out: not installed`);
@@ -212,6 +215,8 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
     for (const row of done.rows) tell(withSizes(row, section, options));
     failures.push(...done.failures);
   }
+  if (options.peers === 'all' && wanted(options, BADGER))
+    for (const row of await measureBadger(options)) emit(row);
   if (wanted(options, MEMTABLE)) tell(memtableOverhead());
   if (options.chart) {
     const processor = cpus()[0]?.model ?? 'unknown processor';

@@ -3,9 +3,15 @@
 import { z } from 'zod';
 import { type ConfigInput, open } from '../../../src/index.ts';
 import type { Data } from '../data.ts';
-import { type Durability, type EngineStore, inFlight, mustBeAbsent, type Totals } from '../peer.ts';
+import {
+  type Durability,
+  type EngineStore,
+  inFlight,
+  LOAD_BATCH,
+  mustBeAbsent,
+  type Totals,
+} from '../peer.ts';
 
-const LOAD_BATCH = 200;
 const LOADS_IN_FLIGHT = 1;
 
 /** The variable that carries --tree to the processes that measure. */

@@ -1,0 +1,114 @@
+/**
+ * `--compare REV`: measures the working tree and a git revision in alternating rounds.
+ *
+ * Each version runs its own benchmark, one round at a time. Builds of revisions stay in build/revisions/.
+ */
+import { execFile } from 'node:child_process';
+import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
+import { resultSchema } from './engine/protocol.ts';
+import { median } from './latency.ts';
+import type { BenchResult } from './result.ts';
+
+const ROOT = fileURLToPath(new URL('../..', import.meta.url));
+/** Smaller differences are noise, even if all rounds agree. */
+const MIN_CHANGE = 0.05;
+const MIN_ROUNDS_FOR_VERDICT = 3;
+
+export interface Comparison {
+  readonly case: string;
+  /** Median operations per second. */
+  readonly before: number;
+  readonly now: number;
+  /** `faster` or `slower` only if every round of one version beats every round of the other. */
+  readonly verdict: 'faster' | 'slower' | 'within the noise';
+}
+
+async function output(cwd: string, command: string, ...args: string[]): Promise<string> {
+  return (await promisify(execFile)(command, args, { cwd })).stdout.trim();
+}
+
+/** Returns the directory that holds the built revision. */
+async function buildRevision(revision: string): Promise<string> {
+  const commit = await output(
+    ROOT,
+    'git',
+    'rev-parse',
+    '--verify',
+    '--end-of-options',
+    `${revision}^{commit}`,
+  ).catch((cause: unknown) => {
+    throw new Error(`--compare is ${revision}, which is no commit of this repository`, { cause });
+  });
+  const directory = join(ROOT, 'build', 'revisions', commit);
+  const marker = join(directory, 'built');
+  if (existsSync(marker)) return directory;
+  rmSync(directory, { recursive: true, force: true });
+  mkdirSync(directory, { recursive: true });
+  const archive = join(directory, 'sources.tar');
+  await output(ROOT, 'git', 'archive', '--output', archive, commit);
+  // A second configuration below the root would stop the linter.
+  await output(directory, 'tar', '--exclude=biome.json', '-xf', archive);
+  rmSync(archive);
+  const lockOf = (root: string): string => readFileSync(join(root, 'package-lock.json'), 'utf8');
+  if (lockOf(directory) === lockOf(ROOT))
+    symlinkSync(join(ROOT, 'node_modules'), join(directory, 'node_modules'));
+  else await output(directory, 'npm', 'ci', '--ignore-scripts');
+  await output(directory, 'npm', 'run', 'build');
+  writeFileSync(marker, '');
+  return directory;
+}
+
+async function measureRound(root: string, args: readonly string[]): Promise<BenchResult[]> {
+  const printed = await output(
+    root,
+    process.execPath,
+    'build/bench/main.js',
+    ...args,
+    '--json',
+    '--rounds',
+    '1',
+  );
+  // The other lines are verdicts on bars.
+  return printed.split('\n').flatMap((line) => resultSchema.safeParse(JSON.parse(line)).data ?? []);
+}
+
+/** Compares Kvorum's rates, one row for each round. Omits cases that only one version has. */
+export function compareRounds(before: readonly BenchResult[], now: readonly BenchResult[]): Comparison[] {
+  const ratesOf = (rows: readonly BenchResult[], name: string): number[] =>
+    rows.flatMap((row) => (row.peer === 'kvorum' && row.case === name ? (row.opsPerSecond ?? []) : []));
+  return [...new Set(now.map((row) => row.case))].flatMap((name): Comparison[] => {
+    const [old, current] = [ratesOf(before, name), ratesOf(now, name)];
+    if (old.length === 0 || current.length === 0) return [];
+    const verdict = beats(current, old) ? 'faster' : beats(old, current) ? 'slower' : 'within the noise';
+    return [{ case: name, before: median(old), now: median(current), verdict }];
+  });
+}
+
+function beats(a: readonly number[], b: readonly number[]): boolean {
+  return (
+    a.length >= MIN_ROUNDS_FOR_VERDICT &&
+    Math.min(...a) > Math.max(...b) &&
+    median(a) > median(b) * (1 + MIN_CHANGE)
+  );
+}
+
+/** `args`: the groups and options that both versions run with. */
+export async function compareWith(
+  revision: string,
+  args: readonly string[],
+  rounds: number,
+): Promise<Comparison[]> {
+  const before = { root: await buildRevision(revision), rows: [] as BenchResult[] };
+  const now = { root: ROOT, rows: [] as BenchResult[] };
+  for (let round = 0; round < rounds; round++) {
+    for (const { root, rows } of round % 2 === 0 ? [before, now] : [now, before])
+      rows.push(...(await measureRound(root, args)));
+  }
+  const comparisons = compareRounds(before.rows, now.rows);
+  if (comparisons.length === 0)
+    throw new Error(`no case with a rate is common to this version and ${revision}`);
+  return comparisons;
+}

@@ -1,0 +1,43 @@
+/**
+ * The ceiling for replicated puts in Node: three processes, TCP, group commit and a majority of fdatasyncs.
+ * It has no elections, checksums, sessions, history or tables, and only its leader indexes the values.
+ */
+import type { ChildProcess } from 'node:child_process';
+import { once } from 'node:events';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import type { Peer } from '../cluster_peer.ts';
+import { anyEnds, forkChild, freePorts, residentMb, stopChild } from '../processes.ts';
+import { batchPerTurn, dial } from './bare_log_stream.ts';
+
+const PROGRAM = fileURLToPath(new URL('./bare_log_node.js', import.meta.url));
+
+export async function startBareLog(directory: string): Promise<Peer> {
+  const [leaderPort = 0, ...followerPorts] = await freePorts(3);
+  const children: ChildProcess[] = [];
+  for (const ports of [...followerPorts.map((port) => [port]), [leaderPort, ...followerPorts]]) {
+    const child = forkChild(PROGRAM, [join(directory, `bare-log-${ports[0]}`), ...ports.map(String)]);
+    children.push(child);
+    await Promise.race([once(child, 'message'), anyEnds([child])]);
+  }
+  const socket = await dial(leaderPort);
+  const send = batchPerTurn((bytes) => socket.write(bytes));
+  const waiting: (() => void)[] = [];
+  socket.on('data', (acks) => {
+    for (const resolve of waiting.splice(0, acks.length)) resolve();
+  });
+  return {
+    name: 'floor',
+    put: (key, value) =>
+      new Promise<void>((resolve) => {
+        waiting.push(resolve);
+        send(key);
+        send(value);
+      }),
+    residentMb: () => residentMb(children.map(({ pid }) => pid)),
+    async stop() {
+      socket.destroy();
+      await Promise.all(children.map(stopChild));
+    },
+  };
+}

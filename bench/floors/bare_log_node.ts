@@ -1,0 +1,70 @@
+/**
+ * One process of the bare replicated log: `node bare_log_node.js FILE PORT [FOLLOWER_PORT...]`.
+ *
+ * It appends what it receives with group commit. A leader also sends it to its followers, and acknowledges a
+ * record once a majority has synced it. The file is preallocated and written as a ring.
+ */
+import { fdatasync, fsyncSync, openSync, writeSync } from 'node:fs';
+import { createServer, type Socket } from 'node:net';
+import { KEY_BYTES } from '../engine/data.ts';
+import { batchPerTurn, dial, HOST, RECORD_BYTES } from './bare_log_stream.ts';
+
+const FILE_BYTES = 256 * 1024 * 1024;
+
+const [, , path = '', port, ...followerPorts] = process.argv;
+const file = openSync(path, 'w');
+const zeros = Buffer.alloc(1024 * 1024);
+for (let at = 0; at < FILE_BYTES; at += zeros.length) writeSync(file, zeros);
+fsyncSync(file);
+const followers = await Promise.all(followerPorts.map((text) => dial(Number(text))));
+
+function serve(sender: Socket): void {
+  /** Durable records of this process, then of each follower. */
+  const durable = [0, ...followers.map(() => 0)];
+  const values = new Map<string, Buffer>();
+  let partial: Buffer = Buffer.alloc(0);
+  let acknowledged = 0;
+  let written = 0;
+  let position = 0;
+  let syncing = false;
+
+  const advance = (node: number, records: number): void => {
+    durable[node] = records;
+    const committed = durable.toSorted((a, b) => b - a)[durable.length >> 1]!;
+    if (committed > acknowledged) sender.write(zeros.subarray(0, committed - acknowledged));
+    acknowledged = committed;
+  };
+  const sync = (): void => {
+    if (syncing || durable[0] === written) return;
+    syncing = true;
+    const records = written;
+    fdatasync(file, (error) => {
+      if (error) throw error;
+      syncing = false;
+      advance(0, records);
+      sync();
+    });
+  };
+  const append = (received: Buffer): void => {
+    const bytes = partial.length === 0 ? received : Buffer.concat([partial, received]);
+    const whole = bytes.subarray(0, bytes.length - (bytes.length % RECORD_BYTES));
+    partial = bytes.subarray(whole.length);
+    for (const follower of followers) follower.write(whole);
+    if (position + whole.length > FILE_BYTES) position = 0;
+    position += writeSync(file, whole, 0, whole.length, position);
+    written += whole.length / RECORD_BYTES;
+    sync();
+    if (followers.length === 0) return;
+    for (let at = 0; at < whole.length; at += RECORD_BYTES)
+      values.set(
+        whole.toString('latin1', at, at + KEY_BYTES),
+        whole.subarray(at + KEY_BYTES, at + RECORD_BYTES),
+      );
+  };
+
+  for (const [i, follower] of followers.entries())
+    follower.on('data', (acks) => advance(i + 1, durable[i + 1]! + acks.length));
+  sender.on('data', batchPerTurn(append));
+}
+
+createServer({ noDelay: true }, serve).listen(Number(port), HOST, () => process.send?.('listening'));

@@ -1,0 +1,43 @@
+/** Start-up time of whole processes: importing the package and one `kvorum get`, beside an empty program. */
+import { execFileSync } from 'node:child_process';
+import { fileURLToPath } from 'node:url';
+import { startKvorum } from './kvorum_cluster.ts';
+import { median } from './latency.ts';
+import type { BenchOptions, Emit } from './result.ts';
+
+const PACKAGE = new URL('../esm/index.js', import.meta.url).href;
+const COMMAND = fileURLToPath(new URL('../esm/cli/main.js', import.meta.url));
+const STARTS_PER_ROUND = 5;
+
+export async function run(emit: Emit, options: BenchOptions): Promise<void> {
+  const node = await startKvorum(options, { count: 1 });
+  const program = (code: string): string[] => ['--input-type=module', '--eval', code];
+  const opens = `const { open } = await import('${PACKAGE}'); await (await open({ memory: true })).close();`;
+  const cases = [
+    { peer: 'floor', name: 'start import', args: program('0') },
+    { peer: 'kvorum', name: 'start import', args: program(`import '${PACKAGE}';`) },
+    { peer: 'kvorum', name: 'start import and open', args: program(opens) },
+    {
+      peer: 'kvorum',
+      name: 'start command',
+      args: [COMMAND, '--endpoints', node.options.endpoints.join(), 'get', 'ready'],
+    },
+  ];
+  try {
+    const timesMs = cases.map((): number[] => []);
+    for (let start = 0; start < options.rounds * STARTS_PER_ROUND; start++) {
+      for (const [i, { args }] of cases.entries()) {
+        const beganMs = performance.now();
+        // An empty environment: NODE_OPTIONS or NODE_EXTRA_CA_CERTS would add their own start-up time.
+        execFileSync(process.execPath, args, { env: {} });
+        timesMs[i]!.push(performance.now() - beganMs);
+      }
+    }
+    for (const [i, { peer, name }] of cases.entries()) {
+      const tookMs = median(timesMs[i]!);
+      emit({ peer, case: name, opsPerSecond: 1_000 / tookMs, p50Us: tookMs * 1_000, note: 'whole process' });
+    }
+  } finally {
+    await node.stop();
+  }
+}
