@@ -15,6 +15,10 @@ const POLL_MS = 20;
 const FOREVER_MS = 2 ** 31 - 1;
 
 const stores = new Set<OpenStore>();
+/** A process may load several copies of this module. A busy store of any copy keeps all stores open. */
+const ALL_STORES = Symbol.for('kvorum.openStores');
+const allStores: Set<OpenStore> = Reflect.get(process, ALL_STORES) ?? new Set();
+Reflect.set(process, ALL_STORES, allStores);
 let polling = false;
 
 /** Returns the function to call when the program closes the store itself. */
@@ -22,8 +26,10 @@ export function closeOnExit(store: OpenStore): () => void {
   // One listener for all stores: Node warns of a leak after ten.
   if (stores.size === 0) process.on('beforeExit', onEmptyEventLoop);
   stores.add(store);
+  allStores.add(store);
   return () => {
     stores.delete(store);
+    allStores.delete(store);
     if (stores.size === 0) process.off('beforeExit', onEmptyEventLoop);
   };
 }
@@ -56,4 +62,4 @@ function onEmptyEventLoop(): void {
     });
 }
 
-const isAnyBusy = (): boolean => [...stores].some((store) => store.isBusy());
+const isAnyBusy = (): boolean => [...allStores].some((store) => store.isBusy());
