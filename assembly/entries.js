@@ -30,15 +30,25 @@ await build({
   format: 'esm',
   splitting: true,
 });
-await build({
-  ...common,
-  entryPoints: ['build/src/cli/main.js'],
-  external: [...common.external, 'cli-progress', 'commander', 'jsonc-parser', 'yaml'],
-  minifyWhitespace: true,
-  outdir: 'build/esm/cli',
-  format: 'esm',
-  splitting: true,
-});
+// Separate builds: sharing code with the full program would split the small one into thirty files.
+for (const entry of ['main', 'data_program', 'full_program'])
+  await build({
+    ...common,
+    entryPoints: [`build/src/cli/${entry}.js`],
+    external: [
+      ...common.external,
+      'cli-progress',
+      'commander',
+      'jsonc-parser',
+      'yaml',
+      './data_program.js',
+      './full_program.js',
+    ],
+    minifyWhitespace: true,
+    outdir: 'build/esm/cli',
+    format: 'esm',
+    splitting: true,
+  });
 for (const command of ['build/src/cli/main.js', 'build/esm/cli/main.js'])
   chmodSync(join(root, command), 0o755);
 await build({

@@ -8,6 +8,7 @@ export * from './block_abi';
 export * from './flush_abi';
 export * from './lookup_abi';
 export * from './merge_abi';
+export { deferLinks, linkAll } from './skiplist';
 
 import { cursorNodeOf, cursorVersionOf, HEAD, STAGE_BYTES, stage, TAIL, useSlot } from './arena';
 import { compareBytes } from './compare';
@@ -22,7 +23,7 @@ import {
   resetMemtable,
   versionAt,
 } from './memtable';
-import { findBefore, nextNode, nodeKey, nodeKeyLength } from './skiplist';
+import { findBefore, linkAll, nextNode, nodeKey, nodeKeyLength } from './skiplist';
 
 /** Makes the memory an empty memtable with 2^slotsLog2 index slots, for so many threads. 0: the memory cannot grow so far. */
 export function reset(slotsLog2: u32, seed: u64, threads: u32): u32 {
@@ -32,6 +33,12 @@ export function reset(slotsLog2: u32, seed: u64, threads: u32): u32 {
 /** Lets this instance search with slot `index` (0 unless this is called). REQUIRES: nobody else uses it. */
 export function setSlot(index: u32): void {
   useSlot(index);
+}
+
+/** Copies faster than JavaScript can in shared memory. The target may be the key stage. */
+export function copyBytes(target: u32, source: u32, length: u32): void {
+  forgetFound();
+  memory.copy(target, source, length);
 }
 
 /** Makes room for one put. 0: the memory cannot grow so far; nothing changed. */
@@ -79,6 +86,7 @@ export function findAt(keyLength: u32, revision: f64): u32 {
 /** The first node at or after the staged key (`after` 0) or strictly after it (`after` 1); 0: none. */
 export function seek(keyLength: u32, after: u32): u32 {
   forgetFound();
+  linkAll();
   const node = nextNode(findBefore(stage(), keyLength));
   if (node == 0 || after == 0) return node;
   return compareBytes(nodeKey(node), nodeKeyLength(node), stage(), keyLength) == 0 ? nextNode(node) : node;
@@ -86,23 +94,27 @@ export function seek(keyLength: u32, after: u32): u32 {
 
 /** The node of exactly the staged key, 0 when there is none. */
 export function nodeOf(keyLength: u32): u32 {
+  linkAll();
   return findStaged(keyLength);
 }
 
 /** The last node before the staged key, 0: none. */
 export function seekBefore(keyLength: u32): u32 {
   forgetFound();
+  linkAll();
   const node = findBefore(stage(), keyLength);
   return node == HEAD ? 0 : node;
 }
 
 /** The first node, 0: none. */
 export function first(): u32 {
+  linkAll();
   return nextNode(HEAD);
 }
 
 /** The last node, 0: none. */
 export function last(): u32 {
+  linkAll();
   const node = atomic.load<u32>(TAIL);
   return node == HEAD ? 0 : node;
 }

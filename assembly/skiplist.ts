@@ -12,12 +12,21 @@
 // Invariants: a node is complete before it is linked, level 0 first; a reader that runs beside the writer sees a node or not, never half
 // of one. SPLICE holds, for each level, the last node at or before the latest insert: keys that arrive in order need two
 // comparisons and no search. One node in four has a tower higher by one.
+//
+// Point reads use the hash index, so only scans and flushes need the order. After `deferLinks` the writer
+// collects new nodes in an unsorted list, and later sorts and links them together, which saves most cache
+// misses. In that list `next` is the next unlinked node and `previous` holds the height of the tower.
 
 import { alignNode, HEAD, HEIGHT, NEXT_HEIGHT, RANDOM_STATE, SPLICE, TAIL } from './arena';
 import { compareBytes } from './compare';
 
 export const MAX_HEIGHT: u32 = 12;
 export const NODE_KEY: u32 = 12;
+
+// Per instance: only the writer's instance has unlinked nodes.
+let maxUnlinked: u32 = 0;
+let unlinked: u32 = 0;
+let unlinkedCount: u32 = 0;
 
 export function nodeVersions(node: u32): u32 {
   return atomic.load<u32>(node);
@@ -56,6 +65,8 @@ export function nextTowerBytes(): u32 {
 
 /** REQUIRES: a zeroed header. */
 export function resetSkiplist(): void {
+  unlinked = 0;
+  unlinkedCount = 0;
   store<u32>(HEIGHT, 1);
   store<u32>(TAIL, HEAD);
   store<u32>(RANDOM_STATE, 0x9e3779b9);
@@ -83,16 +94,22 @@ export function findBefore(key: u32, length: u32): u32 {
   return node;
 }
 
-/** Brings SPLICE to where a key belongs. REQUIRES: the key is not in the list. */
+/** True if the key belongs directly behind the splice on this level. */
+function fitsSplice(level: u32, key: u32, length: u32): bool {
+  const before = spliceAt(level);
+  const next = load<u32>(linkPlace(before, level));
+  if (next != 0 && compareNode(next, key, length) < 0) return false;
+  return before == HEAD || compareNode(before, key, length) < 0;
+}
+
+/** Moves SPLICE to a key: climbs to the first level that fits, then descends. REQUIRES: the key is not linked. */
 function seekSplice(key: u32, length: u32): void {
-  const last = spliceAt(0);
-  if (last == HEAD || compareNode(last, key, length) < 0) {
-    const next = nextNode(last);
-    if (next == 0 || compareNode(next, key, length) > 0) return;
-  }
-  let node: u32 = HEAD;
+  const height = load<u32>(HEIGHT);
+  let level: u32 = 0;
+  while (level < height && !fitsSplice(level, key, length)) level++;
+  let node: u32 = level < height ? spliceAt(level) : HEAD;
   let known: u32 = 0;
-  for (let level = load<u32>(HEIGHT); level > 0; ) {
+  while (level > 0) {
     // Only this thread writes.
     const next = load<u32>(linkPlace(node, level - 1));
     if (next != known && next != 0 && compareNode(next, key, length) < 0) {
@@ -117,16 +134,70 @@ function drawHeight(): void {
 }
 
 /**
- * Links a node whose key is in place behind the header, and gives where the next node may stand.
+ * Adds a node whose key is in place behind the header, and gives where the next node may stand.
  * REQUIRES: the key is not in the list; nextTowerBytes are free before `node`, maxNodeBytes(length) from it on.
  */
 export function insertNode(node: u32, length: u32, version: u32): u32 {
   assert(node > HEAD && (node & 7) == 4, 'a node lies where none can be');
-  const key = nodeKey(node);
   const height = load<u32>(NEXT_HEIGHT);
   store<u32>(node, version);
   store<u32>(node, length, 8);
-  seekSplice(key, length);
+  if (fitsSplice(0, nodeKey(node), length)) linkAtSplice(node, height);
+  else {
+    store<u32>(node, height, 4);
+    store<u32>(linkPlace(node, 0), unlinked);
+    unlinked = node;
+    if (++unlinkedCount > maxUnlinked) linkAll();
+  }
+  drawHeight();
+  return alignNode(node + NODE_KEY + length + nextTowerBytes());
+}
+
+/** Lets up to `count` nodes stay unlinked. Scans through other instances do not see them. */
+export function deferLinks(count: u32): void {
+  maxUnlinked = count;
+}
+
+/** Links all unlinked nodes, in key order. */
+export function linkAll(): void {
+  if (unlinkedCount == 0) return;
+  for (let node = takeSorted(unlinkedCount); node != 0; ) {
+    const next = load<u32>(linkPlace(node, 0));
+    seekSplice(nodeKey(node), nodeKeyLength(node));
+    linkAtSplice(node, load<u32>(node, 4));
+    node = next;
+  }
+  unlinkedCount = 0;
+}
+
+/** Merge sort: removes `count` nodes (at least one) from the unlinked list and returns them as a sorted list. */
+function takeSorted(count: u32): u32 {
+  if (count == 1) {
+    const node = unlinked;
+    unlinked = load<u32>(linkPlace(node, 0));
+    store<u32>(linkPlace(node, 0), 0);
+    return node;
+  }
+  let a = takeSorted(count >> 1);
+  let b = takeSorted(count - (count >> 1));
+  let first: u32 = 0;
+  let last: u32 = 0;
+  while (a != 0) {
+    const aFirst = compareNode(a, nodeKey(b), nodeKeyLength(b)) < 0;
+    const smaller = select<u32>(a, b, aFirst);
+    b = select<u32>(b, a, aFirst);
+    a = load<u32>(linkPlace(smaller, 0));
+    if (last == 0) first = smaller;
+    else store<u32>(linkPlace(last, 0), smaller);
+    last = smaller;
+  }
+  store<u32>(linkPlace(last, 0), b);
+  return first;
+}
+
+function linkAtSplice(node: u32, height: u32): void {
+  const key = nodeKey(node);
+  const length = nodeKeyLength(node);
   if (height > load<u32>(HEIGHT)) store<u32>(HEIGHT, height);
   const before = spliceAt(0);
   const after = nextNode(before);
@@ -141,6 +212,4 @@ export function insertNode(node: u32, length: u32, version: u32): u32 {
   }
   if (after == 0) atomic.store<u32>(TAIL, node);
   else atomic.store<u32>(after, node, 4);
-  drawHeight();
-  return alignNode(node + NODE_KEY + length + nextTowerBytes());
 }

@@ -3,7 +3,7 @@
  *
  * Invariant: each has a sentence (`describe`): docs/configuration.md and `kvorum config docs` are made of them.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { isNatsName, isPeerAddress } from './address.ts';
 import { auditSettings } from './settings/audit_settings.ts';
 import { auth } from './settings/auth_settings.ts';
@@ -144,7 +144,11 @@ const storage = z.strictObject({
     'Tables: a block, the smallest thing that is read and cached. Larger ones need less memory for their index.',
   ),
   tableSizeBytes: number(MIB, GIB, 64 * MIB, 'Tables: files are cut near this.'),
-  blockCacheBytes: number(0, GIB, 128 * MIB, 'Tables: blocks that are kept in memory.'),
+  blockCacheBytes: whole(
+    0,
+    1536 * MIB,
+    'Tables: the most memory for cached blocks; the cache grows only as blocks are read. Without this setting: a quarter of the memory that the process may use, and no growth while memory is short.',
+  ).optional(),
   compression: z
     .enum(['none', 'lz4'])
     .default('none')

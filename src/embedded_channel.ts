@@ -18,7 +18,7 @@ import type { StoreSnapshot } from './client/snapshot_types.ts';
 import { KvError } from './errors.ts';
 import type { Command, CommandResult } from './kv/command.ts';
 import type { Timers } from './ports.ts';
-import { copyRecord, isLent, type MaybePromise, ownedRecord, type StoredRecord } from './record.ts';
+import { copyRecord, isLent, type MaybePromise, type StoredRecord } from './record.ts';
 import { THE_CLUSTER } from './security/identity.ts';
 import type {
   GetRequest,
@@ -40,7 +40,6 @@ export class EmbeddedChannel implements Channel {
   readonly #service: LocalService;
   readonly #stop: () => Promise<void>;
   readonly #timers: Timers | undefined;
-  readonly #copies = new Copies();
   readonly #watches = new Set<BatchQueue>();
   /** Calls under way, but for reads and writes of keys. */
   #asked = 0;
@@ -105,8 +104,7 @@ export class EmbeddedChannel implements Channel {
       record.catch(() => undefined);
       return NOT_AT_ONCE;
     }
-    if (record === undefined) return undefined;
-    return isLent(record.value) ? this.#copies.copy(record.value) : record.value;
+    return record?.value;
   }
 
   get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse> {
@@ -167,28 +165,6 @@ export class EmbeddedChannel implements Channel {
   }
 }
 
-/** Copies of values. Small ones share memory, a slab at a time: an ArrayBuffer of its own costs more than the copy. A copy kept for long keeps its slab. */
-class Copies {
-  static readonly SLAB_BYTES = 16 * 1024;
-  static readonly MAX_SHARED_BYTES = 2 * 1024;
-  #slab = new Uint8Array(0);
-  #used = 0;
-
-  copy(value: Uint8Array): Uint8Array {
-    const { length } = value;
-    if (length > Copies.MAX_SHARED_BYTES) return new Uint8Array(value);
-    if (this.#used + length > this.#slab.length) {
-      this.#slab = Buffer.allocUnsafeSlow(Copies.SLAB_BYTES);
-      this.#used = 0;
-    }
-    const at = this.#used;
-    // Each on a word of its own, for whoever wants to see numbers in it.
-    this.#used = (at + length + 7) & ~7;
-    this.#slab.set(value, at);
-    return new Uint8Array(this.#slab.buffer, at, length);
-  }
-}
-
 const TRUSTED: CallOptions = Object.freeze({ identity: THE_CLUSTER });
 
 /** Whoever has the store open in this process may do everything. */
@@ -206,7 +182,12 @@ function ownedGet({ revision, record }: GetResponse): GetResponse {
 }
 
 function ownedScan({ revision, records, more }: ScanPageResponse): ScanPageResponse {
-  return { revision, records: records.map(ownedRecord), more };
+  return { revision, records: records.map(ownedScanned), more };
+}
+
+/** A scanned record's key and value come from the same source, so the key tells for both. */
+function ownedScanned(record: StoredRecord): StoredRecord {
+  return isLent(record.key) ? copyRecord(record) : record;
 }
 
 /** The key of an answer is the caller's, who may use its bytes again. */

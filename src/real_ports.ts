@@ -1,5 +1,6 @@
 /** The ports of this process: its clock, its timers, its randomness. */
 import { randomBytes } from 'node:crypto';
+import { performance } from 'node:perf_hooks';
 import type { Ports } from './ports.ts';
 
 /** Node's timers know no longer delay (24 days): they would run at once. */

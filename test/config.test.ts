@@ -24,7 +24,7 @@ test('no settings at all: every default is there, and the defaults pass their ow
   assert.is(config.storage.tree, 'tables');
   assert.is(config.storage.blockSizeBytes, 4096);
   assert.is(config.storage.tableSizeBytes, 64 * 1024 * 1024);
-  assert.is(config.storage.blockCacheBytes, 128 * 1024 * 1024);
+  assert.is(config.storage.blockCacheBytes, undefined);
   assert.is(config.storage.compression, 'none');
   assert.is(config.storage.compactionRateBytes, undefined);
   assert.is(config.door.clientListen, '127.0.0.1:7400');

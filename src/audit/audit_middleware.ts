@@ -10,7 +10,7 @@ import type { Clock } from '../ports.ts';
 import type { Middleware, ServiceCall } from '../service/pipeline.ts';
 import { isDenial } from './denials.ts';
 import { describedCall, type Importance, importanceOf, nameOf } from './described_call.ts';
-import { whoFields } from './who_fields.ts';
+import { type Who, whoFields } from './who_fields.ts';
 
 const COUNTS_INTERVAL_MS = 60_000;
 
@@ -38,6 +38,7 @@ export class AuditMiddleware implements Middleware {
   readonly #clock: Clock;
   readonly #reads: boolean;
   readonly #required: boolean;
+  #last: Who & { readonly fields: string } = { fields: '' };
   #keepAlives = { calls: 0, sinceMs: 0 };
 
   constructor({ log, clock, reads, required }: AuditMiddlewareOptions) {
@@ -69,8 +70,8 @@ export class AuditMiddleware implements Middleware {
     if (!isWanted && !isDenial(result)) return;
     // The door's own reads: health checks, and the look at what a long delete removes.
     if (importance === 'read' && call.identity?.user === '') return;
-    const described = describedCall(operation, call.request, answer);
-    const who = whoFields(call, operation === 'auth.authenticate' ? call.request : undefined);
+    const described = describedCall(call, answer);
+    const who = operation === 'auth.authenticate' ? whoFields(call, call.request) : this.#whoFields(call);
     const revision = revisionOf(operation, answer);
     const shownRevision = revision === undefined ? '' : `,"revision":${revision}`;
     const took = Math.round(tookMs * 10) / 10;
@@ -92,6 +93,13 @@ export class AuditMiddleware implements Middleware {
       'leaseKeepAlive',
       `"event":"counted","operation":"leaseKeepAlive","calls":${calls},"from":"${since}"`,
     );
+  }
+
+  /** Calls of one connection end in runs, so the last result usually fits. */
+  #whoFields({ identity, caller }: Who): string {
+    if (identity !== this.#last.identity || caller !== this.#last.caller)
+      this.#last = { identity, caller, fields: whoFields({ identity, caller }) };
+    return this.#last.fields;
   }
 
   #records(importance: Importance): boolean {

@@ -3,12 +3,13 @@
  *
  * Invariants: fields are picked one by one, so that no value, password or token is ever among them; operations have their names from a fixed list.
  */
-import { KvError } from '../errors.ts';
+
 import type { Command, Operation, TxnBody } from '../kv/command.ts';
 import { USER_SPACE_END } from '../kv/keyspace.ts';
 import type { AuthRequest } from '../service/auth_messages.ts';
+import type { ServiceCall } from '../service/pipeline.ts';
+import { writtenCommand } from '../service/written_command.ts';
 import { actionOf } from '../wire/actions.ts';
-import { decodeCommand } from '../wire/command_codec.ts';
 import { ConcernedKeys } from './concerned_keys.ts';
 import { jsonText, shownText } from './shown_text.ts';
 
@@ -78,8 +79,12 @@ export interface Described {
 }
 
 /** `answer`: what a write gave, if it gave anything. */
-export function describedCall(operation: string, request: unknown, answer: unknown): Described {
-  if (operation === 'write') return describedWrite(request, answer);
+export function describedCall(
+  call: Pick<ServiceCall, 'operation' | 'request' | 'command'>,
+  answer: unknown,
+): Described {
+  const { operation, request } = call;
+  if (operation === 'write') return describedWrite(writtenCommand(call), answer);
   if (operation === 'auth.change') return describedAuthChange(request as AuthRequest);
   const name = nameOf(operation);
   switch (operation) {
@@ -107,8 +112,7 @@ export function describedCall(operation: string, request: unknown, answer: unkno
   }
 }
 
-function describedWrite(request: unknown, answer: unknown): Described {
-  const command = commandIn(request);
+function describedWrite(command: Command | undefined, answer: unknown): Described {
   if (command === undefined) return { operation: 'write', fields: '' };
   switch (command.type) {
     case 'write': {
@@ -197,17 +201,6 @@ function rangeFields(operation: string, request: unknown): string {
   // A scan without an end goes to the last key.
   keys.add(key, end instanceof Uint8Array ? end : operation === 'scan' ? USER_SPACE_END : undefined);
   return keys.fields();
-}
-
-/** undefined: the service says what is wrong with it. */
-function commandIn(request: unknown): Command | undefined {
-  if (!(request instanceof Uint8Array)) return undefined;
-  try {
-    return decodeCommand(request);
-  } catch (error) {
-    if (error instanceof KvError) return undefined;
-    throw error;
-  }
 }
 
 function partOf(whole: unknown, name: string): unknown {

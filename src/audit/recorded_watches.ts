@@ -19,7 +19,7 @@ export function withRecordedWatches(service: Service, options: Options): Service
     auth: withRecordedCertificates(service.auth, options),
     async watch(request, sink, call) {
       // Made now: the request's bytes are good for this call only.
-      const fields = `${whoFields(call ?? {})},"operation":"watchEnd"${describedCall('watch', request, undefined).fields}`;
+      const fields = `${whoFields(call ?? {})},"operation":"watchEnd"${describedCall({ operation: 'watch', request }, undefined).fields}`;
       const watch = new RecordedWatch(options, fields, sink);
       return watch.begun(await service.watch(request, watch, call));
     },

@@ -6,7 +6,7 @@
  *
  * Invariant: at most one holder has the highest term. A holder that was cut off finds a higher term when it renews; what it wrote meanwhile carries its own term in its name and replaces nothing.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError } from '../errors.ts';
 import type { Clock } from '../ports.ts';
 import { LEASES, leaseName, parseLeaseTerm } from './archive_format.ts';

@@ -3,7 +3,7 @@
  *
  * Parts are objects of their own, so that a store of any size is written and read piece by piece, and a piece that failed is repeated alone.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError } from '../errors.ts';
 import { type ArchivedSnapshot, damagedObject, partsFolder, snapshotName } from './archive_format.ts';
 

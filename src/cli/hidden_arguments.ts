@@ -3,7 +3,7 @@
  *
  * On Linux and macOS a process's title takes the place of its arguments. Others can still see them until the program has been loaded: a file, the environment or the prompt is better.
  */
-import { addressesWithoutCredentials, HIDDEN, withoutCredentials } from '../settings/secret_text.ts';
+import { addressesWithoutCredentials, HIDDEN, withoutCredentials } from '../settings/hidden_credentials.ts';
 
 /** What is shown of the value of an option. */
 const SHOWN: Readonly<Record<string, (value: string) => string>> = {

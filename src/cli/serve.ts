@@ -98,10 +98,12 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   const { config, given } = await readSettings(options);
   await warnOfUnknownVariables();
   // Loaded here: commands that only talk to a server should not wait for what one is made of.
-  const [{ startServer }, { pinoLogger }] = await Promise.all([
+  const [{ startServer }, { pinoLogger }, { allowHeapGrowth }] = await Promise.all([
     import('../server.ts'),
     import('../observability/pino_logger.ts'),
+    import('./heap_growth.ts'),
   ]);
+  allowHeapGrowth();
   const founders = foundersOf(options);
   const join = options.join ?? joinFileAddress(options.joinFile);
   const logger = pinoLogger(config.node.logLevel, { pid: process.pid }, { format: config.log.format });

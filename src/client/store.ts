@@ -110,7 +110,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     try {
       if (options === NO_OPTIONS && core.channel.valueAtOnce !== undefined) {
         core.checkOpen();
-        const value = core.channel.valueAtOnce(storedKeyOf(key, core.limits.maxKeyBytes));
+        const value = core.channel.valueAtOnce(core.keyBuffer.storedKey(key, core.limits.maxKeyBytes));
         if (value !== NOT_AT_ONCE) {
           return value === undefined ? NO_VALUE : Promise.resolve(form.decode(value));
         }
@@ -346,7 +346,8 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     const { core } = this;
     core.checkOpen();
     const stored = storedKeyOf(key, core.limits.maxKeyBytes);
-    return { key: stored, ...readOptionsOf(options, core.seenRevision) };
+    const { level, minRevision, revision, atTimeMs } = readOptionsOf(options, core.seenRevision);
+    return { key: stored, level, minRevision, revision, atTimeMs };
   }
 }
 

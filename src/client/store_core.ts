@@ -4,6 +4,7 @@
  * Invariants: a write over a channel that may repeat it carries a session and a sequence; after the loss of the session only a write that was certainly not
  * applied is sent again.
  */
+
 import { KvError } from '../errors.ts';
 import type { Command, CommandResult, WriteId } from '../kv/command.ts';
 import type { Ports } from '../ports.ts';
@@ -14,6 +15,7 @@ import { NO_WRITE_ID } from '../wire/write_id.ts';
 import type { Channel } from './channel.ts';
 import { cancelled, waitUntil } from './deadline.ts';
 import type { Counters } from './increment.ts';
+import { KeyBuffer } from './key_buffer.ts';
 import type { StoreLimits } from './operations.ts';
 import type { CallOptions } from './store_types.ts';
 import { WriteSession } from './write_session.ts';
@@ -46,6 +48,7 @@ export class StoreCore {
   readonly closeController = new AbortController();
   readonly session: WriteSession | undefined;
   readonly ports: Ports;
+  readonly keyBuffer = new KeyBuffer();
   /** Made with the first increment. */
   counters: Counters | undefined;
   private readonly timeoutMs: number;

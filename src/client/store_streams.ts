@@ -4,6 +4,7 @@
  * Invariants: all pages of a scan show one revision; at most one page is fetched ahead of its use; a watch ends quietly with its signal or the store's close, and
  * otherwise only by throwing.
  */
+
 import { KvError } from '../errors.ts';
 import type { KvEvent } from '../kv/command.ts';
 import { keyAfter, type MaybePromise, type StoredRecord } from '../record.ts';
@@ -12,6 +13,7 @@ import type { Channel } from './channel.ts';
 import { keysOf, rangeOf } from './key_range.ts';
 import { checkRevision, type StoreLimits } from './operations.ts';
 import { SCAN_OPTIONS, WATCH_OPTIONS } from './option_names.ts';
+import { PageItems } from './page_items.ts';
 import { readOptionsOf } from './ranges.ts';
 import type { ScanOptions, WatchOptions } from './store_types.ts';
 
@@ -28,11 +30,21 @@ export interface StreamSource {
   saw(revision: number): void;
 }
 
-export async function* scanEntries<T>(
+export function scanEntries<T>(
   source: StreamSource,
   options: ScanOptions,
   convert: (record: StoredRecord) => T,
 ): AsyncGenerator<T, void, undefined> {
+  return new PageItems(scanPages(source, options), (record) => {
+    source.checkOpen();
+    return convert(record);
+  });
+}
+
+async function* scanPages(
+  source: StreamSource,
+  options: ScanOptions,
+): AsyncGenerator<readonly StoredRecord[], void, undefined> {
   source.checkOpen();
   SCAN_OPTIONS.check(options);
   const range = rangeOf(options, source.limits.maxKeyBytes);
@@ -60,10 +72,7 @@ export async function* scanEntries<T>(
       // Its failure is thrown when its turn comes; a consumer that stops before has no interest in it.
       if (coming instanceof Promise) coming.catch(() => {});
     }
-    for (const record of page.records) {
-      source.checkOpen();
-      yield convert(record);
-    }
+    yield page.records;
   }
 }
 

@@ -53,8 +53,9 @@ export class WriteSession {
   /** The write is over for its caller, however it went: nobody will repeat it or ask for its result. */
   end(id: WriteId): void {
     if (id.session !== this.session) return;
-    this.answered.add(id.sequence);
-    while (this.answered.delete(this.answeredBelow)) this.answeredBelow++;
+    if (id.sequence === this.answeredBelow) this.answeredBelow++;
+    else this.answered.add(id.sequence);
+    while (this.answered.size > 0 && this.answered.delete(this.answeredBelow)) this.answeredBelow++;
     this.wake();
   }
 

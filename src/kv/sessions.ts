@@ -133,7 +133,7 @@ export class SessionTable {
     for (const session of this.sessions.values()) {
       const results: { sequence: number; result: CommandResult }[] = [];
       for (let slot = 0; slot < session.sequences.length; slot++) {
-        const sequence = session.sequences[slot] as number;
+        const sequence = integerAt(session.sequences, slot);
         if (sequence !== 0) results.push({ sequence, result: resultIn(session, slot) });
       }
       results.sort((a, b) => a.sequence - b.sequence);
@@ -225,10 +225,15 @@ function grow(session: Session, sequence: number): void {
   }
 }
 
+/** Math.trunc yields a small integer. A boxed double would make V8 change the layout of every put result. */
+function integerAt(numbers: Float64Array, slot: number): number {
+  return Math.trunc(numbers[slot] as number);
+}
+
 function resultIn(session: Session, slot: number): CommandResult {
   const other = session.others[slot];
   if (other === undefined) {
-    return { type: 'put', revision: session.revisions[slot] as number, previous: undefined };
+    return { type: 'put', revision: integerAt(session.revisions, slot), previous: undefined };
   }
   return other.type === 'packedTxn' ? unpackTxn(other) : other;
 }

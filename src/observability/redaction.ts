@@ -3,7 +3,7 @@
  *
  * Invariants: takes time in proportion to the text; what is not a secret stays as it is.
  */
-import { HIDDEN } from '../settings/secret_text.ts';
+import { HIDDEN } from '../settings/hidden_credentials.ts';
 
 /** A field with such a name is hidden whole. */
 const SECRET_NAME =

@@ -73,6 +73,11 @@ export class Raft implements RaftCore {
   get leader(): NodeId {
     return this.#state.leader;
   }
+  get replicatedIndex(): number {
+    let index = this.commitIndex;
+    if (this.role === 'leader') for (const { match } of this.#state.followers) index = Math.min(index, match);
+    return index;
+  }
   get commitIndex(): number {
     return this.#state.view.commitIndex;
   }

@@ -349,4 +349,6 @@ export interface RaftCore {
   readonly term: number;
   readonly leader: NodeId;
   readonly commitIndex: number;
+  /** The highest committed index that no follower of this node still needs. */
+  readonly replicatedIndex: number;
 }

@@ -6,6 +6,7 @@
  * Invariants: `end` is called exactly once for each `begin` that did not throw, in the opposite order, when the call has its outcome; a call that is refused here does not reach the service; with
  * nothing to put around it the service is handed on as it is, and costs nothing more.
  */
+import type { Command } from '../kv/command.ts';
 import type { Span } from '../observability/tracing/tracer.ts';
 import type { Clock } from '../ports.ts';
 import type { Identity } from '../security/identity.ts';
@@ -13,6 +14,7 @@ import type { Caller } from './caller.ts';
 import type { RequestContext } from './request_context.ts';
 import type { CallOptions, Service } from './service.ts';
 import type { WriteStages } from './write_stages.ts';
+import { tryDecodeCommand } from './written_command.ts';
 
 export interface ServiceCall {
   /** As the service calls it: `write`, `get`, `auth.authenticate`, `leases.keepAlive`, ... */
@@ -29,6 +31,8 @@ export interface ServiceCall {
   readonly stages?: WriteStages | undefined;
   /** Its first argument: a request, or the bytes of a command. Good until the call returns. */
   readonly request: unknown;
+  /** The decoded request of a `write`. Middleware must not change it. */
+  readonly command?: Command | undefined;
   /** On the monotonic clock. */
   readonly startedMs: number;
 }
@@ -67,6 +71,7 @@ export function throughPipeline(service: Service, clock: Clock, around: readonly
     (...args: Args): Answer =>
       pipeline.run(operation, method, args, optionsOf);
   const { auth, leases, quotas, upgrade } = service;
+  const write = service.write.bind(service);
   return {
     auth: {
       authenticate: told('auth.authenticate', auth.authenticate.bind(auth), third),
@@ -95,7 +100,14 @@ export function throughPipeline(service: Service, clock: Clock, around: readonly
       status: told('upgrade.status', upgrade.status.bind(upgrade), first),
       finish: told('upgrade.finish', upgrade.finish.bind(upgrade), first),
     },
-    write: told('write', service.write.bind(service), second),
+    write: (bytes, options, command = tryDecodeCommand(bytes)) =>
+      pipeline.run<Parameters<Service['write']>, ReturnType<Service['write']>>(
+        'write',
+        write,
+        [bytes, options, command],
+        second,
+        command,
+      ),
     get: told('get', service.get.bind(service), second),
     scan: told('scan', service.scan.bind(service), second),
     range: told('range', service.range.bind(service), second),
@@ -126,6 +138,7 @@ class Call<Args extends readonly unknown[]> implements ServiceCall {
   readonly operation: string;
   readonly startedMs: number;
   span: Span | undefined;
+  command: Command | undefined;
   readonly #args: Args;
   readonly #optionsOf: CallOptionsOf<Args>;
 
@@ -168,8 +181,10 @@ class Pipeline {
     method: (...args: Args) => Answer,
     args: Args,
     optionsOf: CallOptionsOf<Args>,
+    command?: Command,
   ): Answer {
     const told = new Call(operation, args, optionsOf, this.#clock.monotonicMs());
+    told.command = command;
     let begun = 0;
     let answer: Answer;
     try {

@@ -6,13 +6,14 @@
  *
  * Invariants: as many buckets as quotas; a quota that stays as it is keeps its bucket when others change; nothing is looked at where no quota has such a limit.
  */
+
 import { KvError } from '../errors.ts';
 import type { Command, Operation } from '../kv/command.ts';
 import { USER_SPACE_END } from '../kv/keyspace.ts';
 import { PrefixIndex } from '../kv/prefix_index.ts';
 import { type QuotaState, shownPrefix } from '../kv/quotas.ts';
 import type { Clock } from '../ports.ts';
-import { decodeCommand } from '../wire/command_codec.ts';
+import { writtenCommand } from './written_command.ts';
 
 interface Bucket {
   readonly prefix: Uint8Array;
@@ -76,9 +77,10 @@ export class RequestRates {
     this.#quotas = quotas;
   }
 
-  #meet({ operation, request }: RatedCall, met: Set<Bucket>): void {
+  #meet(call: RatedCall, met: Set<Bucket>): void {
+    const { operation, request } = call;
     if (operation === 'write') {
-      const command = commandIn(request);
+      const command = writtenCommand(call);
       if (command !== undefined) this.#meetCommand(command, met);
     } else if (
       operation === 'get' ||
@@ -110,17 +112,6 @@ export class RequestRates {
   #meetKeys(key: Uint8Array, end: Uint8Array | undefined, met: Set<Bucket>): void {
     if (end !== undefined) this.#buckets.addMeeting(key, end, met);
     else for (let one = this.#buckets.deepest(key); one !== undefined; one = one.parent) met.add(one);
-  }
-}
-
-/** undefined: the service will say what is wrong with it. */
-function commandIn(request: unknown): Command | undefined {
-  if (!(request instanceof Uint8Array)) return undefined;
-  try {
-    return decodeCommand(request);
-  } catch (error) {
-    if (error instanceof KvError) return undefined;
-    throw error;
   }
 }
 

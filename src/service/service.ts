@@ -71,6 +71,8 @@ export interface CallOptions {
   readonly room?: AnswerRoom | undefined;
   /** The request's id and trace, where it has any. */
   readonly request?: RequestContext | undefined;
+  /** More writes follow in this turn: a single node queues this one, so that all share one log append. */
+  readonly moreFollow?: boolean | undefined;
   /** Filled in by the node for a write that was slow or is traced: calls that are to be told apart need options of their own. */
   stages?: WriteStages | undefined;
 }
@@ -189,7 +191,7 @@ export interface LocalService extends Service {
   writeAtOnce(command: Uint8Array, options?: CallOptions, decoded?: Command): MaybePromise<CommandResult>;
   /** Whether a linearizable read may be served now: then, in the same turn, `latest` is one. @throws KvError */
   readsAtOnce(): boolean;
-  /** The newest live version of a stored key here. Views are valid for this turn only. */
+  /** The newest live version of a stored key here. Its value is a copy. */
   latest(key: Uint8Array): MaybePromise<StoredRecord | undefined>;
 }
 
@@ -206,8 +208,8 @@ export interface SnapshotStream {
 
 export interface Service {
   readonly auth: AuthService;
-  /** Takes an encoded command from a client (checkClientCommand says which) and gives its result once it is applied: a FailedResult for what was refused in apply. */
-  write(command: Uint8Array, options?: CallOptions): Promise<CommandResult>;
+  /** Takes an encoded command from a client (checkClientCommand says which) and gives its result once it is applied: a FailedResult for what was refused in apply. `decoded` is `decodeCommand(command)`, if the caller has it. */
+  write(command: Uint8Array, options?: CallOptions, decoded?: Command): Promise<CommandResult>;
   /** The record's views are valid for this turn of the event loop only. */
   get(request: GetRequest, options?: CallOptions): MaybePromise<GetResponse>;
   scan(request: ScanPageRequest, options?: CallOptions): MaybePromise<ScanPageResponse>;

@@ -1,5 +1,5 @@
 /** Settings of the audit log (docs/audit.md): what is recorded, where, and how much of it is kept. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;

@@ -1,5 +1,5 @@
 /** The settings of tokens: what a node issues and accepts, and whom it trusts to name its users. */
-import { z } from 'zod';
+import * as z from 'zod';
 import { isError } from '../errors.ts';
 import { secret } from './secret_text.ts';
 import { PUBLIC_KEY_METHODS, readTokenWords } from './token_words.ts';

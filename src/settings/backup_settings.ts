@@ -1,5 +1,5 @@
 /** Settings of a node that a continuous backup reads from (docs/backup.md). */
-import { z } from 'zod';
+import * as z from 'zod';
 
 const GIB = 1024 * 1024 * 1024;
 

@@ -1,5 +1,5 @@
 /** Settings of the log (docs/logs.md): its form, and what counts as slow. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 const HOUR_MS = 3_600_000;
 

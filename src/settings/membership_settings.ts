@@ -1,5 +1,5 @@
 /** Settings of what a cluster does about its members by itself: replacing dead ones, and choosing who leads. The settings of the node that leads count. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 const MINUTE = 60_000;
 const DAY = 24 * 60 * MINUTE;

@@ -1,5 +1,5 @@
 /** Settings for those who probe a node and stop it (docs/probes.md): Kubernetes, a load balancer. */
-import { z } from 'zod';
+import * as z from 'zod';
 import { parseAddress } from '../address.ts';
 
 const SECOND = 1_000;

@@ -1,5 +1,5 @@
 /** Settings of the limits by user and by address (service/caller_rates.ts, service/failed_logins.ts). Each node counts for itself. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 const limit = (usual: number, effect: string) =>
   z.number().int().min(0).max(10_000_000).default(usual).describe(effect);

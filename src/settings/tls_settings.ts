@@ -1,5 +1,5 @@
 /** Settings of TLS: for clients, and between nodes. */
-import { z } from 'zod';
+import * as z from 'zod';
 import { isNatsName } from '../address.ts';
 
 const file = (effect: string) => z.string().min(1).optional().describe(effect);

@@ -1,5 +1,5 @@
 /** Settings of upgrades from one release to the next (docs/upgrading.md). */
-import { z } from 'zod';
+import * as z from 'zod';
 
 export const upgrade = z.strictObject({
   finish: z

@@ -8,8 +8,10 @@
  *   was active then: replaying the log from what is durable never meets versions missing that it read the first time;
  * - with a tree that must go to disk, a memtable that was flushed after a `load` stays until the entry is applied (engine_load.ts).
  */
+
 import type { StorageConfig } from '../config.ts';
 import { asError, KvError } from '../errors.ts';
+import { PendingMap } from '../pending_map.ts';
 import type { Clock, Ports, Timers } from '../ports.ts';
 import {
   type AppliedState,
@@ -36,6 +38,8 @@ import { memtablePressure, WriteThrottle } from './write_throttle.ts';
 
 /** How often the throttle is told of the pressure, in bytes written. */
 const PACE_BYTES = 128 * 1024;
+/** The retained memtable returns to the pool shortly before the active one is full. */
+const RETAIN_UNTIL_FILL = 0.9;
 const PAGE_OF_ROWS = {
   revision: NEWEST,
   reverse: false,
@@ -48,6 +52,8 @@ export interface StorageEngineOptions {
   readonly config: Pick<StorageConfig, 'memtableSizeBytes' | 'maxFrozenMemtables'>;
   readonly tree: Tree;
   readonly ports: Ports;
+  /** Serves point reads from the newest flushed memtable. REQUIRES: the tree has `getNow`. Default false. */
+  readonly retainsFlushed?: boolean;
   /** Where memtables come from; one of its own unless given. */
   readonly pool?: MemtablePool;
   /** For the threads that read beside this one. */
@@ -72,14 +78,14 @@ export class StorageEngine implements Engine {
   readonly #clock: Clock;
   readonly #timers: Timers;
   readonly #maxFrozenMemtables: number;
+  readonly #retainsFlushed: boolean;
   /** Bytes written since the throttle was last told of the pressure. */
   #unpaced = 0;
   #active: Memtable;
-  #frozen = false;
   /** Between a load and the end of its entry. */
   #loading = false;
   /** What checkReadable found in the tree for the writes that come next, by the very key that they bring: a block need not be read twice. Forgotten after an entry. */
-  readonly #checked = new Map<Uint8Array, StoredRecord | undefined>();
+  readonly #checked = new PendingMap<Uint8Array, StoredRecord | undefined>();
   #compactRevision = 0;
   /** The largest index that a memtable was frozen at, or that came with the tree. */
   #frozenIndex: number;
@@ -93,13 +99,14 @@ export class StorageEngine implements Engine {
     this.#clock = ports.clock;
     this.#timers = ports.timers;
     this.#maxFrozenMemtables = config.maxFrozenMemtables;
+    this.#retainsFlushed = options.retainsFlushed ?? false;
     tree.onDamage = (error) => this.onDamage(error);
     this.#shared = shared;
     if (shared !== undefined) shared.tree = tree.shared;
     const pool =
       options.pool ??
       new MemtablePool(
-        { sizeBytes: config.memtableSizeBytes, readers: shared?.readers ?? 0 },
+        { sizeBytes: config.memtableSizeBytes, readers: shared?.readers ?? 0, defersOrder: true },
         config.maxFrozenMemtables + 1,
         (memtable) => shared?.forget(memtable),
       );
@@ -146,13 +153,11 @@ export class StorageEngine implements Engine {
   }
 
   latest(key: Uint8Array): StoredRecord | undefined {
-    const record = this.#active.latest(key);
-    if (record !== undefined) return record;
-    return (this.#frozen ? this.#fromFrozen(key, NEWEST) : undefined) ?? this.#fromTree(key, NEWEST);
+    return this.at(key, NEWEST);
   }
 
   at(key: Uint8Array, revision: number): StoredRecord | undefined {
-    return this.#fromMemtables(key, revision) ?? this.#fromTree(key, revision);
+    return this.#layers.find(key, revision) ?? this.#fromTree(key, revision);
   }
 
   page(request: ScanRequest): ScanPage {
@@ -206,7 +211,7 @@ export class StorageEngine implements Engine {
   load(request: LoadRequest): MaybePromise<void> {
     if (this.synchronous) return undefined;
     this.#loading = true;
-    const isHere = (key: Uint8Array): boolean => this.#fromMemtables(key, NEWEST) !== undefined;
+    const isHere = (key: Uint8Array): boolean => this.#layers.find(key, NEWEST) !== undefined;
     const first = this.#loaded.load(this.#tree, request, isHere);
     const { naming } = request;
     if (naming === undefined || naming.length === 0) return first;
@@ -238,8 +243,7 @@ export class StorageEngine implements Engine {
   checkReadable(key: Uint8Array): MaybePromise<void> {
     // The bytes behind a key may be another one's by now.
     if (this.#checked.size > 0) this.#checked.delete(key);
-    if (this.#active.has(key) || !this.#tree.mayContain(key)) return undefined;
-    for (const { memtable } of this.#layers.newestFirst) if (memtable.has(key)) return undefined;
+    if (!this.#tree.mayContain(key) || this.#layers.has(key)) return undefined;
     if (this.synchronous && this.#tree.getNow !== undefined) {
       this.#checked.set(key, this.#tree.getNow(key, NEWEST));
       return undefined;
@@ -255,15 +259,15 @@ export class StorageEngine implements Engine {
     if (this.#loading) {
       this.#loading = false;
       this.#loaded.clear();
-      this.#dropFlushed();
+      this.#layers.dropFlushed(this.#retainsFlushed);
     }
     if (!this.#active.full) return;
     this.#freeze(index, term, captureState);
     this.#queue.start();
   }
 
-  get(key: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined> {
-    const record = this.#fromMemtables(key, revision) ?? this.#tree.get(key, revision);
+  get(key: Uint8Array, revision: number, copiesValue = false): MaybePromise<StoredRecord | undefined> {
+    const record = this.#layers.find(key, revision, copiesValue) ?? this.#tree.get(key, revision);
     return record instanceof Promise ? record.then(live) : live(record);
   }
 
@@ -309,7 +313,6 @@ export class StorageEngine implements Engine {
       await this.#tree.install(applied, records);
       this.#layers.replaceAll();
       this.#active = this.#layers.active;
-      this.#frozen = false;
       this.#loading = false;
       this.#loaded.clear();
       this.#compactRevision = 0;
@@ -345,6 +348,7 @@ export class StorageEngine implements Engine {
   #pace(): void {
     this.#unpaced = 0;
     const { usedBytes, sizeBytes } = this.#active;
+    if (usedBytes > sizeBytes * RETAIN_UNTIL_FILL) this.#layers.dropRetained();
     const waiting = this.#layers.waiting.length;
     const own = memtablePressure(waiting, usedBytes / sizeBytes, this.#maxFrozenMemtables);
     const pressure = Math.max(own, this.#tree.pressure ?? 0, this.room.pressure);
@@ -358,7 +362,6 @@ export class StorageEngine implements Engine {
   #freeze(index: number, term: number, captureState: () => Uint8Array): void {
     this.#layers.freeze({ index, term, state: captureState() }, this.#compactRevision);
     this.#active = this.#layers.active;
-    this.#frozen = true;
     this.#frozenIndex = index;
   }
 
@@ -371,26 +374,7 @@ export class StorageEngine implements Engine {
       this.#tree.compact(layer.compactRevision);
       this.history.flushed(layer.compactRevision);
     }
-    if (!this.#loading) this.#dropFlushed();
-  }
-
-  #dropFlushed(): void {
-    this.#layers.dropFlushed();
-    this.#frozen = this.#layers.newestFirst.length > 1;
-  }
-
-  #fromMemtables(key: Uint8Array, revision: number): StoredRecord | undefined {
-    const record = this.#active.at(key, revision);
-    return record === undefined && this.#frozen ? this.#fromFrozen(key, revision) : record;
-  }
-
-  #fromFrozen(key: Uint8Array, revision: number): StoredRecord | undefined {
-    const layers = this.#layers.newestFirst;
-    for (let i = 1; i < layers.length; i++) {
-      const record = layers[i]!.memtable.at(key, revision);
-      if (record !== undefined) return record;
-    }
-    return undefined;
+    if (!this.#loading) this.#layers.dropFlushed(this.#retainsFlushed);
   }
 
   #fromTree(key: Uint8Array, revision: number): StoredRecord | undefined {

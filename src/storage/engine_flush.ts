@@ -169,6 +169,8 @@ export class CompactedRun implements Run {
   readonly #compactRevision: number;
 
   constructor(memtable: Memtable, compactRevision: number) {
+    // The flush walks the skiplist through another instance.
+    memtable.linkAll();
     this.#run = memtable;
     this.#compactRevision = compactRevision;
     this.source = { memory: memtable.sharedMemory, compactRevision };

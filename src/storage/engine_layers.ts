@@ -1,12 +1,15 @@
 /**
  * The memtables of an engine: the active one, which is written to, and the frozen ones, which wait for their flush.
  *
+ * The newest flushed memtable may be retained for point reads until its memory is needed again. It holds the
+ * most recent writes, which are not in the block cache yet.
+ *
  * Invariants: revisions of a newer memtable are above those of an older one, key by key; a memtable goes back to the pool only when it has been dropped,
  * no page that may still look at it is under way, the turn in which that became so has ended (views are valid for a turn), and every reader thread has left the epoch
  * in which it could still find it (shared/epochs.ts).
  */
 import type { Timers } from '../ports.ts';
-import type { AppliedState, ScanRequest } from '../record.ts';
+import type { AppliedState, ScanRequest, StoredRecord } from '../record.ts';
 import type { Memtable } from './memtable.ts';
 import type { MemtablePool } from './memtable_pool.ts';
 import type { SharedReads } from './shared/shared_reads.ts';
@@ -38,6 +41,9 @@ export class Layers {
   #frozen: Layer[] = [];
   /** All, newest first. Replaced, never changed. */
   #newestFirst: readonly Layer[];
+  #retained: Layer | undefined;
+  /** What point reads search: `#newestFirst`, then the retained memtable. */
+  #searched: readonly Memtable[] = [];
 
   /** `shared`: for the threads that read the memtables, where there are any. */
   constructor(pool: MemtablePool, timers: Timers, shared?: SharedReads) {
@@ -66,6 +72,20 @@ export class Layers {
     return this.#newestFirst.reduce((sum, layer) => sum + layer.memtable.usedBytes, 0);
   }
 
+  /** The newest version of a key at or below a revision, tombstones included. */
+  find(key: Uint8Array, revision: number, copiesValue = false): StoredRecord | undefined {
+    const memtables = this.#searched;
+    for (let i = 0; i < memtables.length; i++) {
+      const record = memtables[i]!.at(key, revision, copiesValue);
+      if (record !== undefined) return record;
+    }
+    return undefined;
+  }
+
+  has(key: Uint8Array): boolean {
+    return this.#searched.some((memtable) => memtable.has(key));
+  }
+
   /** Whether any memtable has a record, be it a tombstone, that a scan of this range at this revision has to look at. */
   anyIn({ start, end, revision }: ScanRequest): boolean {
     const probe = {
@@ -85,6 +105,7 @@ export class Layers {
 
   /** Freezes the active memtable and begins a new one. */
   freeze(applied: AppliedState, compactRevision: number): void {
+    this.#shared?.epochs.collect();
     const next = new Layer(this.#pool.acquire());
     this.#active.applied = applied;
     this.#active.compactRevision = compactRevision;
@@ -93,17 +114,28 @@ export class Layers {
     this.#changed();
   }
 
-  /** Drops the frozen memtables that are flushed. */
-  dropFlushed(): void {
+  /** Drops the frozen memtables that are flushed. With `retains`, the newest of them stays readable. */
+  dropFlushed(retains: boolean): void {
     const dropped = this.#frozen.filter((layer) => layer.flushed);
     if (dropped.length === 0) return;
     this.#frozen = this.#frozen.filter((layer) => !layer.flushed);
+    this.dropRetained();
+    if (retains && this.#frozen.length === 0) this.#retained = dropped.pop();
     this.#changed();
     for (const layer of dropped) this.#drop(layer);
   }
 
+  dropRetained(): void {
+    const retained = this.#retained;
+    if (retained === undefined) return;
+    this.#retained = undefined;
+    this.#publish();
+    this.#drop(retained);
+  }
+
   /** Drops everything and begins anew. */
   replaceAll(): void {
+    this.dropRetained();
     const dropped = this.#newestFirst;
     this.#active = new Layer(this.#pool.acquire());
     this.#frozen = [];
@@ -131,7 +163,8 @@ export class Layers {
   }
 
   #publish(): void {
-    this.#shared?.publishList(this.#newestFirst.map((layer) => layer.memtable));
+    this.#searched = this.#newestFirst.concat(this.#retained ?? []).map((layer) => layer.memtable);
+    this.#shared?.publishList(this.#searched);
   }
 
   #drop(layer: Layer): void {

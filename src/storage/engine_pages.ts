@@ -12,10 +12,10 @@
 import {
   compareKeys,
   compareRecords,
-  copyRecord,
   FLAG_TOMBSTONE,
   keyAfter,
   type MaybePromise,
+  ownedRecord,
   type ScanPage,
   type ScanRequest,
   type StoredRecord,
@@ -32,6 +32,8 @@ interface PageMerge<Request> {
   /** What every source is asked in this round. */
   readonly round: Request;
   readonly page: { records: StoredRecord[]; more: boolean };
+  /** The part of the round that memtables must answer, given the tree's page. */
+  roundWithin(treePage: ScanPage): Request;
   /** Takes the sources' pages, newest source first; true when the page is done. */
   take(pages: readonly ScanPage[]): boolean;
 }
@@ -79,15 +81,22 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
     this.round = this.#roundFrom(request.start, request.end);
   }
 
+  roundWithin({ records, more }: ScanPage): ScanRequest {
+    const { round } = this;
+    const last = more ? records.at(-1) : undefined;
+    if (last === undefined) return round;
+    return round.reverse ? { ...round, start: last.key } : { ...round, end: keyAfter(last.key) };
+  }
+
   take(pages: readonly ScanPage[]): boolean {
     const { reverse, tombstones } = this.#request;
     const sign = reverse ? -1 : 1;
     const bound = nearestEnd(pages, (a, b) => sign * compareKeys(a.key, b.key));
-    const cursors = pages.map((page) => pageCursor(page.records));
+    const cursors = pages.filter(({ records }) => records.length > 0).map((page) => pageCursor(page.records));
     for (;;) {
       const record = nextByKey(cursors, reverse);
       if (record === undefined) break;
-      if (bound !== undefined && sign * compareKeys(record.key, bound.key) > 0) break;
+      if (cursors.length > 1 && bound !== undefined && sign * compareKeys(record.key, bound.key) > 0) break;
       if ((record.flags & FLAG_TOMBSTONE) !== 0 && tombstones !== true) continue;
       if (!this.add(record)) return true;
     }
@@ -113,6 +122,10 @@ export class VersionsMerge extends PageLimits implements PageMerge<VersionsReque
     super(request.limit, request.maxBytes);
     this.#request = request;
     this.round = this.#roundAfter(request.after);
+  }
+
+  roundWithin(): VersionsRequest {
+    return this.round;
   }
 
   take(pages: readonly ScanPage[]): boolean {
@@ -173,7 +186,8 @@ function takeRound<Request>(
   treePage: ScanPage,
 ): boolean {
   const pages: ScanPage[] = [];
-  for (const layer of list) if (layer.memtable.recordCount > 0) pages.push(readLayer(layer, merge.round));
+  const round = merge.roundWithin(treePage);
+  for (const layer of list) if (layer.memtable.recordCount > 0) pages.push(readLayer(layer, round));
   pages.push(treePage);
   return merge.take(pages);
 }
@@ -192,7 +206,7 @@ async function continueLater<Request>(
     let treePage: MaybePromise<ScanPage> = first;
     let copied = 0;
     for (;;) {
-      for (; copied < records.length; copied++) records[copied] = copyRecord(records[copied]!);
+      for (; copied < records.length; copied++) records[copied] = ownedRecord(records[copied]!);
       if (takeRound(merge, list, readLayer, await treePage)) return merge.page;
       treePage = readTree(merge.round);
     }

@@ -115,8 +115,8 @@ export interface Engine extends KvEngine {
    * `captureState` is called in that case and must give the state as of this entry.
    */
   afterEntry(index: number, term: number, captureState: () => Uint8Array): void;
-  /** Point read for the doors: a record whose views are valid for this turn only. Tombstones are left out. */
-  get(key: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined>;
+  /** Point read for the doors: omits tombstones. Without `copiesValue` the value is valid for this turn only. */
+  get(key: Uint8Array, revision: number, copiesValue?: boolean): MaybePromise<StoredRecord | undefined>;
   /** Records may be views, valid for this turn only. */
   scan(request: ScanRequest): MaybePromise<ScanPage>;
   versions(request: VersionsRequest): MaybePromise<ScanPage>;

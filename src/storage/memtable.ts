@@ -21,6 +21,9 @@ const BYTES_PER_SLOT = 512;
 /** An entry of the log may end beyond the soft size; this much of that needs no growth. */
 const HEADROOM_BYTES = 1024 * 1024;
 
+/** Bounds the pause in which unlinked keys are sorted to a few milliseconds. */
+const MAX_UNLINKED_KEYS = 8192;
+
 const PUT_DONE = 0;
 
 export interface MemtableOptions {
@@ -32,6 +35,8 @@ export interface MemtableOptions {
   readonly hashSeed?: bigint;
   /** Threads that may read beside this one. Default 0. */
   readonly readers?: number;
+  /** Sorts new keys in batches. Other threads then may scan or flush only after `linkAll`. Default false. */
+  readonly defersOrder?: boolean;
   readonly build?: WasmBuild;
 }
 
@@ -55,7 +60,13 @@ export class Memtable extends MemtableReads implements Run {
     this.fullBytes = fullBytes;
     this.readers = readers;
     this.hashSeed = options.hashSeed ?? 0n;
+    if (options.defersOrder === true) this.mem.wasm.deferLinks(MAX_UNLINKED_KEYS);
     this.reset();
+  }
+
+  /** Puts all keys in order. Scans on this thread do that themselves. */
+  linkAll(): void {
+    this.mem.wasm.linkAll();
   }
 
   /** Empties the memtable. REQUIRES: nobody holds views or handles of it any more. */

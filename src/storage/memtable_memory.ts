@@ -7,6 +7,7 @@
  * (nodes, versions, values) lies inside reservations; only hash tables, which it never reads, may lie beyond the views. In a thread that does not write, `reach` runs after
  * each search instead: whatever a search can find lies below `top`.
  */
+
 import { KvError } from '../errors.ts';
 import type { StoredRecord } from '../record.ts';
 import {
@@ -30,6 +31,7 @@ import {
   valuePlace,
   valueWord,
 } from './memtable_layout.ts';
+import { ValueCopier } from './value_copier.ts';
 import {
   createWasmMemory,
   instantiateWasm,
@@ -61,7 +63,7 @@ const SLACK = 64;
 /** Up to here a loop beats the call of a built-in. */
 const SHORT_COPY_BYTES = 16;
 /** From here on, a copy by words saves more than the bytes that it takes to bring a value into phase. */
-export const MIN_PHASED_BYTES = 64;
+const MIN_PHASED_BYTES = 64;
 
 /** The address space that a memory may grow into: addresses stay below 2 GiB, so that they never turn negative. */
 const ADDRESS_LIMIT = 2 ** 31 - 65536;
@@ -78,6 +80,7 @@ export class MemtableMemory {
   byteLength = 0;
   private readonly stageAt: number;
   private readonly batchAt: number;
+  private readonly copier: ValueCopier;
   private buffer: ArrayBufferLike;
   private u8: Uint8Array;
   private u32: Uint32Array;
@@ -109,6 +112,7 @@ export class MemtableMemory {
     this.stageAt = STAGE + slot * SLOT_BYTES;
     this.batchAt = (this.stageAt >>> 2) + BATCH;
     this.buffer = this.memory.buffer;
+    this.copier = new ValueCopier(this.wasm, this.buffer, this.stageAt);
     this.u8 = new Uint8Array(this.buffer);
     this.u32 = new Uint32Array(this.buffer);
     this.f64 = new Float64Array(this.buffer);
@@ -254,11 +258,20 @@ export class MemtableMemory {
     return new Uint8Array(this.buffer, valuePlace(version, word), valueLength(word));
   }
 
+  valueCopy(version: number): Uint8Array {
+    const word = this.valueWord(version);
+    return this.copier.copy(valuePlace(version, word), valueLength(word));
+  }
+
   /** A record whose key and value are views. */
   record(key: Uint8Array, version: number, keysOnly: boolean): StoredRecord {
+    return this.recordWith(key, keysOnly ? NO_BYTES : this.valueView(version), version);
+  }
+
+  recordWith(key: Uint8Array, value: Uint8Array, version: number): StoredRecord {
     return {
       key,
-      value: keysOnly ? NO_BYTES : this.valueView(version),
+      value,
       modRevision: this.modRevision(version),
       createRevision: this.createRevision(version),
       version: this.version(version),

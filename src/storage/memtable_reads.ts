@@ -13,16 +13,10 @@ import {
   type StoredRecord,
   type VersionsRequest,
 } from '../record.ts';
-import { BATCH_ENTRIES, type MemtableMemory, MIN_PHASED_BYTES } from './memtable_memory.ts';
-
-/** Small copies share slabs: one allocation for many. A copy kept for long keeps its slab. */
-const COPY_SLAB_BYTES = 32 * 1024;
-const MAX_SLAB_COPY_BYTES = 4 * 1024;
+import { BATCH_ENTRIES, type MemtableMemory } from './memtable_memory.ts';
 
 export class MemtableReads {
   protected readonly mem: MemtableMemory;
-  private slab = new Uint8Array(0);
-  private slabUsed = 0;
 
   constructor(mem: MemtableMemory) {
     this.mem = mem;
@@ -63,23 +57,7 @@ export class MemtableReads {
 
   /** A copy of the value of a handle. Small ones share an ArrayBuffer. */
   valueCopy(handle: number): Uint8Array {
-    const view = this.mem.valueView(handle);
-    const length = view.length;
-    // From shared memory, words are copied only between places that are alike in their last three bits: four times as fast.
-    const phase = length < MIN_PHASED_BYTES ? this.slabUsed & 7 : view.byteOffset & 7;
-    if (length > MAX_SLAB_COPY_BYTES) {
-      const copy = new Uint8Array(Buffer.allocUnsafeSlow(length + phase).buffer, phase, length);
-      copy.set(view);
-      return copy;
-    }
-    let at = this.slabUsed + ((phase - this.slabUsed) & 7);
-    if (at + length > this.slab.length) {
-      this.slab = new Uint8Array(Buffer.allocUnsafeSlow(COPY_SLAB_BYTES).buffer);
-      at = phase;
-    }
-    this.slabUsed = at + length;
-    this.slab.set(view, at);
-    return new Uint8Array(this.slab.buffer, at, length);
+    return this.mem.valueCopy(handle);
   }
 
   modRevision(handle: number): number {
@@ -131,9 +109,10 @@ export class MemtableReads {
   }
 
   /** The newest version at or below a revision, tombstones included. `key` of the record is the caller's. */
-  at(key: Uint8Array, revision: number): StoredRecord | undefined {
+  at(key: Uint8Array, revision: number, copiesValue = false): StoredRecord | undefined {
     const handle = this.findAt(key, revision);
-    return handle === 0 ? undefined : this.mem.record(key, handle, false);
+    if (handle === 0) return undefined;
+    return this.mem.recordWith(key, copiesValue ? this.valueCopy(handle) : this.valueView(handle), handle);
   }
 
   /** Per key of a range, the newest version at or below a revision. Records are views. `more` is exact. */

@@ -2,10 +2,12 @@
  * Opens the tree that the settings name. The RocksDB tree is loaded only when it is asked for: its binding is an optional dependency. Kvorum's own tables flush and
  * compact on a thread of their own where the disk is the real one, and on this thread, in slices, with any other.
  */
+
 import type { StorageConfig } from '../config.ts';
 import type { Ports } from '../ports.ts';
 import type { Disk } from './disk.ts';
 import { NodeDisk } from './node_disk.ts';
+import { automaticCache, processMemory } from './process_memory.ts';
 import { InlineRunner } from './tables/job_runner.ts';
 import { DEFAULT_SETTINGS, TablesTree, type TablesTreeSettings } from './tables/tables_tree.ts';
 import { WorkerRunner } from './tables/worker_runner.ts';
@@ -37,7 +39,7 @@ export function tablesSettings(config: StorageConfig): TablesTreeSettings {
     ...DEFAULT_SETTINGS,
     blockSizeBytes,
     tableSizeBytes,
-    blockCacheBytes,
+    ...(blockCacheBytes === undefined ? automaticCache(processMemory()) : { blockCacheBytes }),
     compression,
     compactionRateBytes: config.compactionRateBytes ?? DEFAULT_SETTINGS.compactionRateBytes,
     levelBaseBytes: DEFAULT_SETTINGS.l0Trigger * config.memtableSizeBytes,

@@ -142,6 +142,9 @@ const MERGE_NAMES: readonly (keyof MergeExports)[] = [
 export interface WasmExports extends FlushExports, LookupExports, MergeExports {
   reset(slotsLog2: number, seed: bigint, threads: number): number;
   setSlot(index: number): void;
+  copyBytes(target: number, source: number, length: number): void;
+  deferLinks(maxUnlinked: number): void;
+  linkAll(): void;
   reserve(keyLength: number, valueLength: number): number;
   commit(
     keyLength: number,
@@ -210,6 +213,9 @@ export interface WasmExports extends FlushExports, LookupExports, MergeExports {
 const EXPORT_NAMES: readonly (keyof WasmExports)[] = [
   'reset',
   'setSlot',
+  'copyBytes',
+  'deferLinks',
+  'linkAll',
   'reserve',
   'commit',
   'find',

@@ -1,7 +1,7 @@
 /**
  * A ring of frames in shared memory: one thread puts in, one takes out, nobody waits.
  *
- *     frame   payloadBytes:u32 kind:u32 id:u32 payload, padded to four bytes      payloadBytes 0xffffffff: the rest of the ring up to its end is skipped
+ *     frame   payloadBytes:u32 kind:u32 id:u32 0:u32 payload, padded to eight bytes      payloadBytes 0xffffffff: the rest of the ring up to its end is skipped
  *     head    bytes ever put in, tail: bytes ever taken out (32 bits, they go round); on cache lines of their own
  *
  * Invariants: only the putting thread stores `head`, after the frame is written; only the taking thread stores `tail`, when it is done with the frame's bytes. A
@@ -11,7 +11,8 @@ import { KvError } from '../errors.ts';
 
 /** Two cache lines: head and tail. */
 export const RING_WORDS_BYTES = 128;
-const FRAME_HEADER_BYTES = 12;
+/** Keeps payloads 8-aligned: V8 copies unaligned shared memory byte by byte. */
+const FRAME_HEADER_BYTES = 16;
 const SKIP = -1;
 
 export class ByteRing {
@@ -47,7 +48,7 @@ export class ByteRing {
 
   /** Whether a push of so many bytes would find room now, and so until this thread pushes something else. */
   hasRoom(payloadBytes: number): boolean {
-    const frameBytes = FRAME_HEADER_BYTES + ((payloadBytes + 3) & ~3);
+    const frameBytes = FRAME_HEADER_BYTES + ((payloadBytes + 7) & ~7);
     const sizeBytes = this.#mask + 1;
     const head = Atomics.load(this.#head, 0);
     const at = head & this.#mask;
@@ -57,7 +58,7 @@ export class ByteRing {
 
   /** False: no room now. */
   push(kind: number, id: number, payload: Uint8Array): boolean {
-    const frameBytes = FRAME_HEADER_BYTES + ((payload.length + 3) & ~3);
+    const frameBytes = FRAME_HEADER_BYTES + ((payload.length + 7) & ~7);
     const sizeBytes = this.#mask + 1;
     let head = Atomics.load(this.#head, 0);
     if (!this.hasRoom(payload.length)) return false;
@@ -98,7 +99,7 @@ export class ByteRing {
     this.kind = this.#words[word + 1]!;
     this.id = this.#words[word + 2]!;
     this.payload = this.#bytes.subarray(from, from + length);
-    this.#frameBytes = FRAME_HEADER_BYTES + ((length + 3) & ~3);
+    this.#frameBytes = FRAME_HEADER_BYTES + ((length + 7) & ~7);
     return true;
   }
 

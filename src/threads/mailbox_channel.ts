@@ -35,9 +35,9 @@ export class MailboxChannel implements Channel {
   }
 
   write(command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {
-    return this.#call(options, true, () =>
-      this.#client.call(REQUEST.WRITE, command, decodeResult, options.timeoutMs),
-    );
+    const send = (): Promise<CommandResult> =>
+      this.#client.call(REQUEST.WRITE, command, decodeResult, options.timeoutMs);
+    return options.signal === undefined ? send() : this.#call(options, true, send);
   }
 
   /** What this thread sees is as new as whatever was acknowledged: all levels are the same. */

@@ -4,8 +4,10 @@
  * Invariants: requests are carried out in the order in which they were made; every one is settled once: by its reply, by a time-out, or by the end of the store; what
  * waits here because the ring is full is bounded (OVERLOADED beyond). A write that timed out, or was cut off by the end, may have been applied.
  */
+
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
 import { KvError } from '../errors.ts';
+import { PendingMap } from '../pending_map.ts';
 import type { Clock } from '../ports.ts';
 import type { GetResponse, ScanPageRequest, ScanPageResponse } from '../service/messages.ts';
 import type { MemoryMessage } from '../storage/shared/shared_reads.ts';
@@ -49,7 +51,7 @@ export class MailboxClient {
   readonly #clock: Clock;
   readonly #isClosed: () => boolean;
   readonly #writer = new ByteWriter();
-  readonly #pending = new Map<number, Pending>();
+  readonly #pending = new PendingMap<number, Pending>();
   /** Requests that found the ring full. */
   readonly #waiting: Frame[] = [];
   #waitingBytes = 0;
@@ -95,8 +97,7 @@ export class MailboxClient {
     timeoutMs: number | undefined,
   ): Promise<T> {
     return new Promise((resolve, reject) => {
-      this.#port.ref();
-      this.#calls++;
+      if (this.#calls++ === 0) this.#port.ref();
       this.#send(requestWord(kind, timeoutMs), payload, {
         isWrite: kind === REQUEST.WRITE,
         settle: (reader) => {

@@ -4,12 +4,14 @@
  * Invariants: a reader's requests reach the service in order; a reader that ended gets no replies, and whatever it had asked for is done or not as the service decides; replies
  * that the ring has no room for go through the port, so that nothing here ever waits for a reader.
  */
+
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
 import { KvError } from '../errors.ts';
 import type { CommandResult } from '../kv/command.ts';
 import { THE_CLUSTER } from '../security/identity.ts';
 import type { GetResponse, ScanPageResponse } from '../service/messages.ts';
 import type { Service } from '../service/service.ts';
+import { REQUEST_SLAB_BYTES, Slab } from '../slab.ts';
 import { readGet, readScan, writeGot, writePage } from '../wire/client_codec.ts';
 import { asKvError, encodeError } from '../wire/error_codec.ts';
 import { encodeResult } from '../wire/result_codec.ts';
@@ -36,6 +38,7 @@ export class MailboxServer {
   readonly #service: Service;
   /** There are replies that `flush` must tell of, and nobody has said so yet. */
   readonly #onReplies: () => void;
+  readonly #slab = new Slab(REQUEST_SLAB_BYTES);
   readonly #writer = new ByteWriter(1024);
   /** Payloads that came before the frames that stand for them were looked at. */
   readonly #large: { kind: number; payload: Uint8Array }[] = [];
@@ -61,8 +64,7 @@ export class MailboxServer {
     while (!this.#ended && requests.next()) {
       const { kind: word, id } = requests;
       // Copied, since the service keeps what it is given.
-      const bytes = Buffer.allocUnsafe(requests.payload.length);
-      bytes.set(requests.payload);
+      const bytes = this.#slab.copy(requests.payload);
       requests.release();
       count++;
       if ((word & 0xff) === REQUEST.LARGE) this.#carryOutLarge(id);
@@ -105,7 +107,11 @@ export class MailboxServer {
         case REQUEST.WRITE:
           return this.#answer(
             id,
-            this.#service.write(bytes, { timeoutMs, identity: THE_CLUSTER }),
+            this.#service.write(bytes, {
+              timeoutMs,
+              identity: THE_CLUSTER,
+              moreFollow: !this.#mailbox.requests.empty,
+            }),
             encodeResult,
           );
         case REQUEST.GET: {

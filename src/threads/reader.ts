@@ -7,12 +7,12 @@
  * Invariants: values are copies; a read looks at shared memory only between `enter` and `leave`, and never waits there.
  */
 import { threadId } from 'node:worker_threads';
+import { KeyBuffer } from '../client/key_buffer.ts';
 import { checkKey } from '../client/key_range.ts';
 import { checkRevision, checkTtl, checkValue } from '../client/operations.ts';
 import { createStore } from '../client/store.ts';
 import type { Key, KeyEntry, PutOptions, Store, Value } from '../client/store_types.ts';
 import { KvError } from '../errors.ts';
-import { SPACE_USER } from '../kv/keyspace.ts';
 import type { Ports } from '../ports.ts';
 import { copyRecord, FLAG_TOMBSTONE, type StoredRecord } from '../record.ts';
 import type { GetResponse } from '../service/messages.ts';
@@ -55,9 +55,7 @@ export class Reader {
   readonly #client: MailboxClient;
   readonly #handle: ReaderHandle;
   readonly #requestTimeoutMs: number;
-  /** The stored form of the key being read. */
-  readonly #key: Buffer;
-  #stored: Uint8Array;
+  readonly #keyBuffer = new KeyBuffer();
   #closed = false;
 
   /** See attachReader. */
@@ -72,9 +70,6 @@ export class Reader {
     this.#client.onMemory = (message) => this.#view.take(message);
     const { limits } = handle;
     this.#requestTimeoutMs = limits.requestTimeoutMs;
-    this.#key = Buffer.alloc(limits.maxKeyBytes + 1);
-    this.#key[0] = SPACE_USER;
-    this.#stored = this.#key.subarray(0, 1);
     const channel = new MailboxChannel(
       this.#client,
       (key, revision) => this.#response(key, revision),
@@ -261,16 +256,7 @@ export class Reader {
 
   /** The stored form of a key, valid until the next call. */
   #stage(key: Key): Uint8Array {
-    checkKey(key, this.#handle.limits.maxKeyBytes);
-    let length: number;
-    if (typeof key === 'string') {
-      length = this.#key.utf8Write(key, 1, this.#key.length - 1);
-    } else {
-      this.#key.set(key, 1);
-      length = key.length;
-    }
-    if (this.#stored.length !== length + 1) this.#stored = this.#key.subarray(0, length + 1);
-    return this.#stored;
+    return this.#keyBuffer.storedKey(key, this.#handle.limits.maxKeyBytes);
   }
 }
 

@@ -6,7 +6,9 @@
  * Invariants: a frame longer than the limit is refused as soon as its length is known, before memory is taken for it; the reader holds no more than the
  * bytes that arrived; a payload is a view of those bytes and stays valid as long as somebody holds it.
  */
+
 import { KvError } from '../errors.ts';
+import { FrameSplitter, LENGTH_BYTES } from './frame_splitter.ts';
 import type { ByteReader, ByteWriter } from './varint.ts';
 
 /** Numbers of the frames; never reused. Below 0x80 from the client (PING and PONG: both ways), from 0x80 the server's. */
@@ -60,8 +62,6 @@ export const OPCODE = {
 
 /** Bytes before the payload, the length among them. */
 export const FRAME_HEADER_BYTES = 9;
-const LENGTH_BYTES = 4;
-const EMPTY = new Uint8Array(0);
 /** Longest frame of a side that has not been greeted yet. */
 export const MAX_HELLO_BYTES = 1024;
 
@@ -85,15 +85,7 @@ export class FrameReader {
   opcode = 0;
   requestId = 0;
   private maxFrameBytes: number;
-  /** Unread bytes are [at, end) of `bytes`. */
-  private bytes: Uint8Array = EMPTY;
-  private at = 0;
-  private end = 0;
-  /** `bytes` is ours to append to behind `end`; views that were given out lie before it. */
-  private owned = false;
-  private payloadStart = 0;
-  private payloadEnd = 0;
-  private payloadBytes: Uint8Array = EMPTY;
+  private readonly splitter = new FrameSplitter((length) => this.checkLength(length), false);
 
   constructor(maxFrameBytes: number) {
     this.maxFrameBytes = maxFrameBytes;
@@ -101,7 +93,7 @@ export class FrameReader {
 
   /** Bytes that arrived and were not read as frames yet. */
   get unreadBytes(): number {
-    return this.end - this.at;
+    return this.splitter.unreadBytes;
   }
 
   /** Sets the limit for the frames to come (without the length field). */
@@ -111,26 +103,7 @@ export class FrameReader {
 
   /** Takes bytes that arrived; they must not be changed afterwards. */
   push(chunk: Uint8Array): void {
-    const unread = this.end - this.at;
-    if (unread === 0) {
-      this.bytes = chunk;
-      this.at = 0;
-      this.end = chunk.length;
-      this.owned = false;
-      return;
-    }
-    const needed = unread + chunk.length;
-    if (!this.owned || this.end + chunk.length > this.bytes.length) {
-      // Doubling keeps a frame that drips in byte by byte from being copied each time, without trusting its announced length.
-      const larger = new Uint8Array(Math.max(needed, Math.min(this.frameTotal(), needed * 2)));
-      larger.set(this.bytes.subarray(this.at, this.end));
-      this.bytes = larger;
-      this.at = 0;
-      this.end = unread;
-      this.owned = true;
-    }
-    this.bytes.set(chunk, this.end);
-    this.end += chunk.length;
+    this.splitter.push(chunk);
   }
 
   /**
@@ -138,11 +111,20 @@ export class FrameReader {
    * @throws KvError FRAME_TOO_LARGE, PROTOCOL: the stream cannot be followed any longer.
    */
   next(): boolean {
-    const unread = this.end - this.at;
-    if (unread < LENGTH_BYTES) return false;
-    const bytes = this.bytes;
-    const start = this.at;
-    const length = u32(bytes, start);
+    if (!this.splitter.next()) return false;
+    const { bytes, start } = this.splitter;
+    this.opcode = bytes[start]!;
+    this.requestId = u32(bytes, start + 1);
+    return true;
+  }
+
+  /** Points `reader` at the payload of the frame that `next` found. */
+  payload(reader: ByteReader): ByteReader {
+    const { bytes, start, end } = this.splitter;
+    return reader.reset(bytes, start + FRAME_HEADER_BYTES - LENGTH_BYTES, end);
+  }
+
+  private checkLength(length: number): void {
     if (length > this.maxFrameBytes) {
       throw new KvError(
         'FRAME_TOO_LARGE',
@@ -155,27 +137,6 @@ export class FrameReader {
     if (length < FRAME_HEADER_BYTES - LENGTH_BYTES) {
       throw new KvError('PROTOCOL', `malformed frame: ${length} bytes are too few`);
     }
-    if (unread < length + LENGTH_BYTES) return false;
-    this.opcode = bytes[start + 4]!;
-    this.requestId = u32(bytes, start + 5);
-    this.payloadBytes = bytes;
-    this.payloadStart = start + FRAME_HEADER_BYTES;
-    this.payloadEnd = this.at = start + length + LENGTH_BYTES;
-    return true;
-  }
-
-  /** Points `reader` at the payload of the frame that `next` found. */
-  payload(reader: ByteReader): ByteReader {
-    reader.bytes = this.payloadBytes;
-    reader.offset = this.payloadStart;
-    reader.end = this.payloadEnd;
-    return reader;
-  }
-
-  /** Bytes of the frame that is arriving, as far as it says and the limit allows; 0 when its length is not there yet. */
-  private frameTotal(): number {
-    if (this.end - this.at < LENGTH_BYTES) return 0;
-    return Math.min(u32(this.bytes, this.at), this.maxFrameBytes) + LENGTH_BYTES;
   }
 }
 

@@ -19,6 +19,7 @@
  * Here too: encodePut, the client's short way to a single put, and checkClientCommand, what a client may ask for.
  * Invariants: one command has one encoding; decoding allocates nothing before a count was checked against the bytes left; decoded keys and values are views.
  */
+
 import { KvError } from '../errors.ts';
 import type {
   Command,
@@ -31,6 +32,7 @@ import type {
 } from '../kv/command.ts';
 import { SPACE_USER, USER_SPACE_END } from '../kv/keyspace.ts';
 import { compareKeys } from '../record.ts';
+import { REQUEST_SLAB_BYTES, Slab } from '../slab.ts';
 import { readAuthChange, writeAuthChange } from './auth_codec.ts';
 import { checkLeaseId, readLeaseCommand, writeLeaseCommand } from './lease_codec.ts';
 import {
@@ -59,6 +61,8 @@ export const KIND_AUTH_CHANGE = 12;
 export const KIND_AS_USER = 13;
 
 const SHORT_COPY_BYTES = 32;
+const putSlab = new Slab(REQUEST_SLAB_BYTES);
+const { latin1Write, utf8Write } = Buffer.alloc(0);
 
 /** The bytes of a command. The result owns its memory. @throws RangeError on numbers that are no safe integers. */
 export function encodeCommand(command: Command): Uint8Array {
@@ -213,7 +217,7 @@ export function encodePut(
   const outstanding = sequence - acknowledgedBelow;
   let size = plainPutBytes(keyBytes, valueBytes, ttlMs) - 1 + varintBytes(session);
   if (session !== 0) size += varintBytes(sequence) + varintBytes(outstanding);
-  const bytes = Buffer.allocUnsafe(size);
+  const bytes = putSlab.allocate(size);
   bytes[0] = COMMAND_VERSION;
   bytes[1] = KIND_WRITE;
   let at = putVarint(bytes, 2, session);
@@ -238,7 +242,7 @@ export function plainPutBytes(keyBytes: number, valueBytes: number, ttlMs: numbe
  * live) begins, the value at the end. REQUIRES: sizes from `textBytes`, the key's one more; room for `plainPutBytes`.
  */
 export function putPlainPut(
-  bytes: Buffer,
+  bytes: Uint8Array,
   at: number,
   key: Uint8Array | string,
   keyBytes: number,
@@ -253,7 +257,7 @@ export function putPlainPut(
 }
 
 function putPutOperation(
-  bytes: Buffer,
+  bytes: Uint8Array,
   start: number,
   key: Uint8Array | string,
   keyBytes: number,
@@ -272,15 +276,15 @@ function putPutOperation(
   return putText(bytes, at, value, valueBytes);
 }
 
-function putText(bytes: Buffer, at: number, text: Uint8Array | string, size: number): number {
+function putText(bytes: Uint8Array, at: number, text: Uint8Array | string, size: number): number {
   if (typeof text !== 'string') {
     // A short copy costs less than the call of a built-in.
     if (size > SHORT_COPY_BYTES) bytes.set(text, at);
     else for (let i = 0; i < size; i++) bytes[at + i] = text[i] as number;
   }
   // As many bytes as characters: ASCII, for which the Latin-1 writer is the fastest.
-  else if (text.length === size) bytes.latin1Write(text, at, size);
-  else bytes.utf8Write(text, at, size);
+  else if (text.length === size) latin1Write.call(bytes, text, at, size);
+  else utf8Write.call(bytes, text, at, size);
   return at + size;
 }
 

@@ -8,7 +8,9 @@
  * that chunk; any other frame is assembled in one allocation of its exact size; after an error the stream has no frame boundary any more, so the
  * decoder refuses everything that follows.
  */
+
 import { KvError } from '../errors.ts';
+import { FrameSplitter } from './frame_splitter.ts';
 
 export const FRAME_HEADER_BYTES = 4;
 
@@ -23,12 +25,9 @@ const EMPTY = new Uint8Array(0);
 export class FrameDecoder {
   #maxFrameBytes: number;
   #stopped = false;
-  /** Bytes of a length that was cut by the end of a chunk, lowest first. */
-  #lengthSoFar = 0;
-  #lengthBytes = 0;
-  /** The frame being assembled, and how much of it is there. */
-  #frame: Uint8Array | undefined;
-  #filled = 0;
+  readonly #splitter = new FrameSplitter((length) => {
+    if (length > this.#maxFrameBytes) throw frameTooLarge(length, this.#maxFrameBytes);
+  }, true);
 
   /** @param maxFrameBytes largest payload accepted. */
   constructor(maxFrameBytes: number) {
@@ -43,12 +42,11 @@ export class FrameDecoder {
   /** Ignores everything from now on; also stops a `push` that is under way when called from `onFrame`. */
   stop(): void {
     this.#stopped = true;
-    this.#frame = undefined;
   }
 
   /** True when the stream may end here: no frame has begun. */
   get atBoundary(): boolean {
-    return this.#frame === undefined && this.#lengthBytes === 0;
+    return this.#splitter.unreadBytes === 0;
   }
 
   /**
@@ -57,36 +55,12 @@ export class FrameDecoder {
    * @throws KvError FRAME_TOO_LARGE when a length is above the limit; the decoder then ignores all further bytes.
    */
   push(chunk: Uint8Array, onFrame: (payload: Uint8Array) => void): void {
-    const end = chunk.length;
-    let at = 0;
+    if (this.#stopped) return;
+    const splitter = this.#splitter;
+    splitter.push(chunk);
     try {
-      while (at < end && !this.#stopped) {
-        if (this.#frame !== undefined) {
-          at = this.#fill(this.#frame, chunk, at, onFrame);
-          continue;
-        }
-        let length: number;
-        if (this.#lengthBytes === 0 && end - at >= FRAME_HEADER_BYTES) {
-          length = (chunk[at]! | (chunk[at + 1]! << 8) | (chunk[at + 2]! << 16)) + chunk[at + 3]! * 0x1000000;
-          at += FRAME_HEADER_BYTES;
-        } else {
-          this.#lengthSoFar += chunk[at]! * 2 ** (8 * this.#lengthBytes);
-          at++;
-          if (++this.#lengthBytes < FRAME_HEADER_BYTES) continue;
-          length = this.#lengthSoFar;
-          this.#lengthSoFar = 0;
-          this.#lengthBytes = 0;
-        }
-        if (length > this.#maxFrameBytes) throw frameTooLarge(length, this.#maxFrameBytes);
-        if (end - at >= length) {
-          at += length;
-          onFrame(chunk.subarray(at - length, at));
-        } else {
-          // Uninitialised: pages that are announced but never sent are never touched either.
-          this.#frame = Buffer.allocUnsafe(length);
-          this.#filled = 0;
-        }
-      }
+      while (!this.#stopped && splitter.next())
+        onFrame(splitter.bytes.subarray(splitter.start, splitter.end));
     } catch (error) {
       this.stop();
       throw error;
@@ -96,20 +70,9 @@ export class FrameDecoder {
   /** To be called when the stream has ended. @throws KvError PROTOCOL when it ended inside a frame. */
   end(): void {
     if (this.#stopped || this.atBoundary) return;
-    const have = this.#frame === undefined ? this.#lengthBytes : FRAME_HEADER_BYTES + this.#filled;
+    const have = this.#splitter.unreadBytes;
     this.stop();
     throw new KvError('PROTOCOL', `the stream ended inside a frame, after ${have} bytes of it`);
-  }
-
-  #fill(frame: Uint8Array, chunk: Uint8Array, at: number, onFrame: (payload: Uint8Array) => void): number {
-    const take = Math.min(frame.length - this.#filled, chunk.length - at);
-    frame.set(take === chunk.length ? chunk : chunk.subarray(at, at + take), this.#filled);
-    this.#filled += take;
-    if (this.#filled === frame.length) {
-      this.#frame = undefined;
-      onFrame(frame);
-    }
-    return at + take;
   }
 }
 

@@ -52,6 +52,8 @@ export class ByteReader {
   bytes: Uint8Array;
   offset: number;
   end: number;
+  /** `bytes.buffer`, cached because that getter is a runtime call. */
+  private buffer: ArrayBufferLike | undefined = undefined;
 
   constructor(bytes: Uint8Array, offset = 0, end: number = bytes.length) {
     this.bytes = bytes;
@@ -61,10 +63,11 @@ export class ByteReader {
   }
 
   /** Starts over on other bytes: lets a hot path keep one reader. */
-  reset(bytes: Uint8Array): this {
+  reset(bytes: Uint8Array, offset = 0, end: number = bytes.length): this {
+    if (bytes !== this.bytes) this.buffer = undefined;
     this.bytes = bytes;
-    this.offset = 0;
-    this.end = bytes.length;
+    this.offset = offset;
+    this.end = end;
     return this;
   }
 
@@ -145,7 +148,8 @@ export class ByteReader {
     const at = this.take(length);
     const { bytes } = this;
     // Not subarray: of a Buffer that is much slower.
-    return new Uint8Array(bytes.buffer, bytes.byteOffset + at, length);
+    this.buffer ??= bytes.buffer;
+    return new Uint8Array(this.buffer, bytes.byteOffset + at, length);
   }
 
   /** A view of a byte string. */

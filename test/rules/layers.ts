@@ -29,6 +29,8 @@ export const FOUNDATION = [
   'src/near_words.ts',
   'src/worker_file.ts',
   'src/record.ts',
+  'src/slab.ts',
+  'src/pending_map.ts',
   'src/durations.ts',
   'src/saved_text.ts',
   'src/private_file.ts',
@@ -47,6 +49,8 @@ const MESSAGES = ['src/service/messages.ts', 'src/service/auth_messages.ts', 'sr
 export const LAYERS: readonly Layer[] = [
   { name: 'durations', paths: ['src/durations.ts'], mayImport: ['src/errors.ts'], pure: true },
   { name: 'record', paths: ['src/record.ts'], mayImport: [] },
+  { name: 'pending map', paths: ['src/pending_map.ts'], mayImport: [], pure: true },
+  { name: 'slab', paths: ['src/slab.ts'], mayImport: [] },
   { name: 'errors', paths: ['src/errors.ts'], mayImport: [], pure: true },
   { name: 'ports', paths: ['src/ports.ts'], mayImport: [], pure: true },
   { name: 'version', paths: ['src/version.ts'], mayImport: [], pure: true },
@@ -138,7 +142,7 @@ export const LAYERS: readonly Layer[] = [
       'src/settings/audit_settings.ts',
       'src/storage/disk.ts',
       'src/wire/actions.ts',
-      'src/wire/command_codec.ts',
+      'src/service/written_command.ts',
       KEYSPACE,
     ],
     mayImportTypes: ['src/kv/', 'src/service/', 'src/security/', 'src/observability/'],
@@ -146,7 +150,7 @@ export const LAYERS: readonly Layer[] = [
   {
     name: 'observability',
     paths: ['src/observability/'],
-    mayImport: [...FOUNDATION, INSTRUMENTS, 'src/settings/secret_text.ts'],
+    mayImport: [...FOUNDATION, INSTRUMENTS, 'src/settings/hidden_credentials.ts'],
     packages: ['pino'],
   },
   {
@@ -279,6 +283,7 @@ export const LAYERS: readonly Layer[] = [
       'src/close_on_exit.ts',
       'src/connect.ts',
       'src/embedded.ts',
+      'src/lazy_entries.ts',
       'src/embedded_channel.ts',
       'src/server.ts',
       'src/server/',

@@ -78,6 +78,7 @@ const NOT_SIMULATED = [
   'src/storage/lock_holder.ts',
   'src/storage/lock_socket.ts',
   'src/storage/node_disk.ts',
+  'src/storage/process_memory.ts',
   'src/storage/rocksdb/',
   'src/storage/shortage.ts',
   'src/storage/tables/job_worker.ts',

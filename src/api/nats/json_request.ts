@@ -2,7 +2,7 @@
  * A message in JSON as the request that a route of REST takes: its fields are the parameters of the route, whether REST has them in the path, in the query or in a JSON body; `value` stands for a body
  * of bytes.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import type { BusMessage } from '../../nats/bus.ts';
 import { bytesOfBase64 } from '../base64.ts';

@@ -1,5 +1,5 @@
 /** Schemas that have a name in the OpenAPI document, and what most answers are made of. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 export const COMPONENTS = z.registry<{ readonly id: string }>();
 

@@ -1,5 +1,5 @@
 /** What locks and elections over HTTP share: a request that waits for its turn, and who has given it up. */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import { userKey } from '../../kv/keyspace.ts';
 import { lineOf, placeKey } from '../../recipes/line.ts';

@@ -3,7 +3,7 @@
  *
  * `If-Match` and `If-None-Match` turn a write into a compare-and-set, and let a read answer without a value that the client has.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import type { Compare } from '../../kv/command.ts';
 import type { StoredRecord } from '../../record.ts';
 import { HttpProblem } from './problem.ts';

@@ -1,5 +1,5 @@
 /** Counters over HTTP: `POST /v1/increment`. */
-import { z } from 'zod';
+import * as z from 'zod';
 import { bytesOfBase64 } from '../base64.ts';
 import { component, count, encoding } from './components.ts';
 import { jsonRoute, type Route } from './route.ts';

@@ -3,7 +3,7 @@
  *
  * Invariant: all pages of one walk show one revision: the cursor carries it.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import { keyAfter } from '../../record.ts';
 import type { CallOptions, Service } from '../../service/service.ts';

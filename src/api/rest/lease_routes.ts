@@ -1,5 +1,5 @@
 /** Leases over HTTP, below `/v1/leases`: keys that go together when their time is over. */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import { userKey } from '../../kv/keyspace.ts';
 import { leaseText as textOf } from '../../wire/lease_codec.ts';

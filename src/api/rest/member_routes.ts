@@ -1,5 +1,5 @@
 /** Members of the cluster over HTTP, below `/v1/members`, and who leads them. docs/members.md says when to change what. */
-import { z } from 'zod';
+import * as z from 'zod';
 import { isPeerAddress } from '../../address.ts';
 import { isAddress } from '../../config.ts';
 import { component, count } from './components.ts';

@@ -3,7 +3,7 @@
  *
  * Invariant: it is made of the routes themselves, so that it says of each what the door checks and answers.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { VERSION } from '../../version.ts';
 import { COMPONENTS, Problem } from './components.ts';
 import { KEY_HEADER } from './idempotency_key.ts';

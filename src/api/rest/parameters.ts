@@ -1,5 +1,5 @@
 /** What paths and queries say, as schemas from text to what the service takes: keys, ranges, freshness, times. */
-import { z } from 'zod';
+import * as z from 'zod';
 import { millisecondsOf } from '../../durations.ts';
 import { KvError } from '../../errors.ts';
 import { prefixEnd, storedKey, USER_SPACE_END } from '../../kv/keyspace.ts';

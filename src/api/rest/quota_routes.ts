@@ -1,5 +1,5 @@
 /** Quotas over HTTP, below `/v1/quotas`: what may lie under a prefix, and how often it may be asked for. */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import { storedKey, userKey } from '../../kv/keyspace.ts';
 import { component, count, encoding, revision, Written } from './components.ts';

@@ -3,7 +3,7 @@
  *
  * Invariant: one definition serves the door and the OpenAPI document (openapi.ts): what the document says of a request is what checks it.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import type { Limits } from '../../config.ts';
 import { KvError } from '../../errors.ts';
 import type { WriteId } from '../../kv/command.ts';

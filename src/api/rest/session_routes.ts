@@ -1,5 +1,5 @@
 /** Sessions of writes over HTTP: the first half of an `Idempotency-Key`. */
-import { z } from 'zod';
+import * as z from 'zod';
 import { write } from '../write.ts';
 import { component, count, Written } from './components.ts';
 import { wholeNumber } from './parameters.ts';

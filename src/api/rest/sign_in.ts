@@ -1,5 +1,5 @@
 /** Who a request comes from: `Authorization: Basic` with a name and a password, or a token: as `Bearer`, or alone, as clients of etcd send it in `Authorization` or `Token`; without either, a client certificate. */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import { type Caller, callerOf } from '../../service/caller.ts';
 import { certificateUser } from '../../service/certificate_user.ts';

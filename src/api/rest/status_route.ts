@@ -1,5 +1,5 @@
 /** What a node tells of itself: `GET /v1/status`. */
-import { z } from 'zod';
+import * as z from 'zod';
 import { component, count, revision } from './components.ts';
 import { jsonRoute, type Route } from './route.ts';
 

@@ -4,7 +4,7 @@
  * A text stands for bytes where `keyEncoding`, `valueEncoding`, ... beside it say `base64`; a lease is hexadecimal text. Names and relations between fields are checked as those of programs
  * (client/txn_form.ts), which is why unknown fields pass here.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import type { BatchOperation, TxnOperation, TxnRequest } from '../../client/store_types.ts';
 import { leaseFromText } from '../../wire/lease_codec.ts';
 import { bytesOfBase64 } from '../base64.ts';

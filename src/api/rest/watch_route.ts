@@ -4,7 +4,7 @@
  * Invariants: one message is one revision, with its number as id, so that a browser that reconnects (`Last-Event-ID`) misses nothing and sees nothing twice; a client that does not read holds the
  * watch back, not the node's memory.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { storedKey } from '../../kv/keyspace.ts';
 import type { WatchBatch, WatchRequest } from '../../service/messages.ts';
 import type { WatchHandle } from '../../service/service.ts';

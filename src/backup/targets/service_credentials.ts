@@ -4,7 +4,7 @@
  * Invariant: nothing is asked unless these variables are set.
  */
 import { readFileSync } from 'node:fs';
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError, messageOf } from '../../errors.ts';
 import { savedText } from '../../saved_text.ts';
 import { type Environment, type S3Credentials, variable, withToken } from './credential_types.ts';

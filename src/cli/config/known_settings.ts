@@ -1,5 +1,5 @@
 /** What is known of each setting, for those who read or show them as text. */
-import { z } from 'zod';
+import * as z from 'zod';
 import { configSchema } from '../../config_schema.ts';
 
 export interface KnownSetting {

@@ -42,6 +42,8 @@ const SECTION_TITLES: Readonly<Record<string, string>> = {
   raft: 'how nodes follow their leader',
   membership: 'replacing dead members, and who leads',
   door: 'addresses and connections',
+  tls: 'TLS for clients',
+  peerTls: 'TLS between nodes',
   auth: 'tokens and who issues them',
   nats: 'NATS servers, and who to be there',
   rates: 'requests and logins of one user or address',

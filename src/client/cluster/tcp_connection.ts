@@ -2,12 +2,14 @@
  * One connection of a client to a node: greeting, pipelined calls, streams, keep-alive. It knows nothing of other nodes and never repeats anything.
  *
  * Invariants: every call and stream that was sent is told its outcome exactly once: an answer, an error, or the loss of the connection; calls of one turn
- * of the event loop leave in one write; there is no timer per call: the owner calls `sweep` now and then; a connection that stays silent although
+ * of the event loop leave in few writes; there is no timer per call: the owner calls `sweep` now and then; a connection that stays silent although
  * an answer is due is given up after PING_AFTER_MS + PING_TIMEOUT_MS; no attempt is late while a large frame is on its way, in either direction.
  */
+
 import type { ByteStream, Dial } from '../../byte_stream.ts';
 import { KvError } from '../../errors.ts';
 import { dialTcp } from '../../net_streams.ts';
+import { PendingMap } from '../../pending_map.ts';
 import type { Ports } from '../../ports.ts';
 import { PROTOCOL_VERSION, readWelcome, type Welcome, writeHello } from '../../wire/client_codec.ts';
 import { beginFrame, endFrame, FrameReader, OPCODE } from '../../wire/client_frames.ts';
@@ -23,7 +25,10 @@ const PING_IDLE_AFTER_MS = 10_000;
 const PING_TIMEOUT_MS = 1_500;
 /** After a sign that a large frame moves, calls wait this long for the next one, or for their answer. */
 const MOVING_MS = 2_000;
-const EAGER_FLUSH_BYTES = 256 * 1024;
+/** Below the 64 KiB that a node reads at once: it starts on these requests while the client encodes more. */
+const EAGER_FLUSH_BYTES = 60 * 1024;
+/** The same for small requests. One large batch would make client and node take turns being idle. */
+const EAGER_FLUSH_REQUESTS = 64;
 const KEPT_BUFFER_BYTES = 1024 * 1024;
 /** So much of one frame without its end: it is large, or the link is slow. */
 const LARGE_FRAME_BYTES = 4 * 1024;
@@ -80,7 +85,7 @@ export function openConnection(address: string, options: ConnectionOptions): Pro
 export class TcpConnection {
   readonly address: string;
   /** Calls sent and not answered. */
-  private readonly calls = new Map<number, ConnectionCall>();
+  private readonly calls = new PendingMap<number, ConnectionCall>();
   private readonly streams = new Map<number, ConnectionStream>();
   private readonly options: ConnectionOptions;
   private readonly socket: ByteStream;
@@ -93,6 +98,7 @@ export class TcpConnection {
   private greeted: ((connection: TcpConnection) => void) | undefined;
   private refused: ((error: KvError) => void) | undefined;
   private lastId = 0;
+  private unsentRequests = 0;
   private gone = false;
   private leavingBecause: KvError | undefined;
   private lastReceivedMs: number;
@@ -260,7 +266,8 @@ export class TcpConnection {
 
   private writeRequest(request: WrittenRequest, requestId: number): void {
     writeRequest(this.out, request, requestId, this.welcome);
-    if (this.out.sizeBytes >= EAGER_FLUSH_BYTES) this.flush();
+    if (++this.unsentRequests >= EAGER_FLUSH_REQUESTS || this.out.sizeBytes >= EAGER_FLUSH_BYTES)
+      this.flush();
     else this.flushLater();
   }
 
@@ -277,6 +284,7 @@ export class TcpConnection {
 
   private flush(): void {
     this.flushScheduled = false;
+    this.unsentRequests = 0;
     const sizeBytes = this.out.sizeBytes;
     if (sizeBytes === 0 || this.gone) return;
     this.lastSentMs = this.options.ports.clock.monotonicMs();

@@ -11,7 +11,7 @@
  *
  * Invariants: what is fetched is checked whole before it is used; one repair at a time; every step may fail and is tried again.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { TimerHandle, Timers } from '../../ports.ts';

@@ -7,7 +7,6 @@
 
 import { KvError } from '../../errors.ts';
 import { type AuthChange, SECRET_BYTES } from '../../kv/auth_types.ts';
-import type { CommandResult } from '../../kv/command.ts';
 import type { Clock, Random } from '../../ports.ts';
 import type { MaybePromise } from '../../record.ts';
 import { type Identity, THE_CLUSTER } from '../../security/identity.ts';
@@ -23,6 +22,7 @@ import { type ClientCommandLimits, encodeCommand } from '../../wire/command_code
 import type { FeatureGate } from '../upgrade/feature_gate.ts';
 import type { AuthGate } from './auth_gate.ts';
 import { ClaimedRoles } from './claimed_roles.ts';
+import type { CommandSubmitter } from './command_submitter.ts';
 import { JwtIdentities } from './jwt_identities.ts';
 
 export interface AuthDeskOptions {
@@ -37,7 +37,7 @@ export interface AuthDeskOptions {
   readonly jwt: JwtTokens | undefined;
   /** Resolves when this node has applied what the cluster had committed. */
   readonly barrier: (options: CallOptions | undefined) => Promise<void>;
-  readonly write: (command: Uint8Array, change: AuthChange, options: CallOptions) => Promise<CommandResult>;
+  readonly submitter: CommandSubmitter;
 }
 
 export class AuthDesk implements AuthService {
@@ -123,7 +123,10 @@ export class AuthDesk implements AuthService {
 
   /** @throws KvError for what was refused when it was applied */
   async #write(change: AuthChange, options: CallOptions): Promise<void> {
-    const result = await this.#options.write(encodeCommand({ type: 'authChange', change }), change, options);
+    const result = await this.#options.submitter.submitInternal(
+      encodeCommand({ type: 'authChange', change }),
+      options,
+    );
     if (result.type === 'failed') throw new KvError(result.code, result.message);
   }
 

@@ -5,7 +5,7 @@
  * deadline. A forwarded write that was not answered may have been applied: it is never sent twice from here; clients with a
  * session repeat it safely.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import type { CommandResult } from '../../kv/command.ts';
 import type { TraceContext } from '../../observability/tracing/tracer.ts';
@@ -148,22 +148,19 @@ export class Forwarding {
   }
 
   async write(command: Uint8Array, deadlineMs: number, call?: CallOptions): Promise<CommandResult> {
-    const body = await this.#toLeaderCounted(command, deadlineMs, call);
-    const result = decodeResult(new ByteReader(body));
-    if ('revision' in result) await this.#reached(result.revision);
-    return result;
-  }
-
-  async #toLeaderCounted(command: Uint8Array, deadlineMs: number, call?: CallOptions): Promise<Uint8Array> {
+    let body: Uint8Array;
     this.pendingWrites++;
     try {
-      return await this.#toLeader(PEER_WRITE, command, deadlineMs, call?.request?.span?.context);
+      body = await this.#toLeader(PEER_WRITE, command, deadlineMs, call?.request?.span?.context);
     } catch (error) {
       this.failedWrites++;
       throw error;
     } finally {
       this.pendingWrites--;
     }
+    const result = decodeResult(new ByteReader(body));
+    if (result.revision > this.#options.revision()) await this.#reached(result.revision);
+    return result;
   }
 
   /** Whoever reads here next sees the write, also with the weakest reads. A node that is cut off answers all the same: the write is committed. */
@@ -264,18 +261,20 @@ export class Forwarding {
   }
 
   /** `trace`: of a write. */
-  async #toLeader(
+  #toLeader(
     operation: PeerOperation,
     body: Uint8Array,
     deadlineMs: number,
     trace?: TraceContext,
   ): Promise<Uint8Array> {
     const { raft, rpc, conditions, clock } = this.#options;
-    await conditions.until(
-      () => raft.leader !== 0,
-      deadlineMs,
-      () => new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again'),
-    );
+    if (raft.leader === 0) {
+      const late = (): KvError =>
+        new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again');
+      return conditions
+        .until(() => raft.leader !== 0, deadlineMs, late)
+        .then(() => this.#toLeader(operation, body, deadlineMs, trace));
+    }
     if (raft.leader === raft.id)
       throw new KvError('NO_LEADER', 'this node has just become the leader; try again', {
         details: { leader: raft.id },

@@ -75,10 +75,10 @@ export class KeyReads {
   /** The newest live version of a key here. REQUIRES: `servesAlone`, and nothing is being replaced. */
   latest(key: Uint8Array): MaybePromise<StoredRecord | undefined> {
     const { engine, stateMachine } = this.#options;
-    const found = engine.get(key, stateMachine.revision);
+    const found = engine.get(key, stateMachine.revision, true);
     if (found === undefined || found instanceof Promise || !this.#shouldBeGone(LINEARIZABLE, found))
       return found;
-    return this.#expired(() => engine.get(key, stateMachine.revision));
+    return this.#expired(() => engine.get(key, stateMachine.revision, true));
   }
 
   scan(request: ScanPageRequest, options?: CallOptions): MaybePromise<ScanPageResponse> {

@@ -13,7 +13,6 @@ import type { TraceContext, Tracer } from '../../observability/tracing/tracer.ts
 import type { Ports } from '../../ports.ts';
 import type { Member, RaftCore } from '../../raft/types.ts';
 import type { MaybePromise, StoredRecord } from '../../record.ts';
-import { type Identity, THE_CLUSTER } from '../../security/identity.ts';
 import type { JwtTokens } from '../../security/jwt/jwt_port.ts';
 import { type Passwords, ScryptPasswords } from '../../security/passwords.ts';
 import type { AdministrationCall } from '../../service/call_rights.ts';
@@ -40,25 +39,22 @@ import type {
   WatchSink,
 } from '../../service/service.ts';
 import type { Engine } from '../../storage/engine_port.ts';
-import { checkForwardedCommand } from '../../wire/as_user.ts';
-import { checkClientCommand, decodeCommand } from '../../wire/command_codec.ts';
 import type { LogPage, LogPageRequest } from '../../wire/log_page_codec.ts';
 import type { PeerOperation } from '../../wire/peer_codec.ts';
 import type { AlarmsResponse, ClusterHash, HashRequest, KeyHash } from '../../wire/upkeep_messages.ts';
 import type { Conditions } from '../conditions.ts';
-import { assertMakesRoom } from '../directory/ballast.ts';
 import type { Applier } from '../replication/applier.ts';
 import type { LoneWriter } from '../replication/lone_writer.ts';
 import type { Pins } from '../replication/pins.ts';
 import type { ReadBarrier } from '../replication/read_barrier.ts';
-import { checkReadable } from '../replication/readable.ts';
 import type { Replica } from '../replication/replica.ts';
 import type { StoreClock } from '../replication/store_clock.ts';
 import type { FeatureGate } from '../upgrade/feature_gate.ts';
 import { AuthDesk } from './auth_desk.ts';
 import { AuthGate } from './auth_gate.ts';
 import { AuthWatches } from './auth_watches.ts';
-import { AuthWrites, whenFresh } from './auth_writes.ts';
+import { whenFresh } from './auth_writes.ts';
+import { CommandSubmitter } from './command_submitter.ts';
 import { tracedWrite } from './forwarded_write.ts';
 import type { Forwarding } from './forwarding.ts';
 import { KeyReads } from './key_reads.ts';
@@ -112,7 +108,7 @@ export class KvService implements LocalService {
   readonly auth: AuthService;
   readonly leases: LeaseDesk;
   readonly #gate: AuthGate;
-  readonly #authWrites: AuthWrites;
+  readonly submitter: CommandSubmitter;
   readonly #authWatches: AuthWatches;
   readonly #members: MembershipCalls;
   readonly range: Service['range'];
@@ -123,8 +119,6 @@ export class KvService implements LocalService {
   readonly upgrade: UpgradeService;
   readonly #requestTimeoutMs: number;
   #clusterId: string | undefined;
-  /** Settles when the last write that waits for what it reads may be proposed; undefined: none waits. */
-  #checked: Promise<unknown> | undefined;
 
   constructor(options: KvServiceOptions) {
     this.#options = options;
@@ -153,18 +147,14 @@ export class KvService implements LocalService {
     this.range = (request, call) => ranges.range(request, call);
     this.rangePage = (request, call) => readRangePage(reads, request, call);
     this.#authWatches = new AuthWatches(gate, barrier);
-    this.#authWrites = new AuthWrites({
-      gate,
-      clock: ports.clock,
-      barrier,
-      submit: (encoded, decoded, timeoutMs, call) => this.#submit(encoded, decoded, { timeoutMs }, call),
-    });
+    const submitter = new CommandSubmitter({ ...desk, servesAlone: () => reads.servesAlone() });
+    this.submitter = submitter;
     this.leases = new LeaseDesk(desk);
     this.quotas = new QuotaDesk({
       ...options,
       gate,
       barrier: (call) => reads.fresh(call),
-      write: (command, call) => this.write(command, call),
+      submitter,
     });
     const { features } = options;
     this.upgrade = {
@@ -184,79 +174,16 @@ export class KvService implements LocalService {
       limits: config.limits,
       tokenTtlMs: config.node.tokenTtlMs,
       barrier,
-      write: async (command, change, call) =>
-        this.#write(command, { type: 'authChange', change }, call, call.identity),
+      submitter,
     });
   }
 
-  write(command: Uint8Array, options?: CallOptions): Promise<CommandResult> {
-    try {
-      const decoded = decodeCommand(command);
-      checkClientCommand(decoded, this.#options.config.limits, command.length);
-      const result = this.#write(command, decoded, options, options?.identity);
-      return result instanceof Promise ? result : Promise.resolve(result);
-    } catch (error) {
-      return Promise.reject(error);
-    }
+  write(command: Uint8Array, options?: CallOptions, decoded?: Command): Promise<CommandResult> {
+    return this.submitter.submit(command, options, decoded);
   }
 
-  writeAtOnce(
-    command: Uint8Array,
-    options?: CallOptions,
-    decoded: Command = decodeCommand(command),
-  ): MaybePromise<CommandResult> {
-    checkClientCommand(decoded, this.#options.config.limits, command.length);
-    return this.#write(command, decoded, options, options?.identity ?? THE_CLUSTER);
-  }
-
-  /** A command that was checked. */
-  #write(
-    command: Uint8Array,
-    decoded: Command,
-    options: CallOptions | undefined,
-    identity: Identity | undefined,
-  ): MaybePromise<CommandResult> {
-    if (!this.#gate.auth.enabled || decoded.type === 'asUser') return this.#submit(command, decoded, options);
-    this.#options.checkOpen();
-    return this.#authWrites.write(command, decoded, identity, this.#deadline(options), options);
-  }
-
-  /** Into the log, here or on the leader. `call`: as the service was called. */
-  #submit(
-    command: Uint8Array,
-    decoded: Command,
-    options: CallOptions | undefined,
-    call = options,
-  ): MaybePromise<CommandResult> {
-    const { raft, replica, forwarding, loneWriter, stateMachine, checkOpen } = this.#options;
-    checkOpen();
-    if (raft.role !== 'leader') return forwarding.write(command, this.#deadline(options), call);
-    if (this.#options.onlyMakesRoom()) assertMakesRoom(decoded);
-    const waits = this.#reads.servesAlone()
-      ? checkReadable(this.#options.engine, stateMachine.reads(decoded), stateMachine.revision)
-      : undefined;
-    if (waits !== undefined || this.#checked !== undefined)
-      return this.#proposeInTurn(command, waits, options, call);
-    const result = loneWriter.write(command, decoded, this.#timeoutMs(options));
-    return result ?? replica.propose(command, this.#deadline(options), call);
-  }
-
-  /** A write of a lone node waits until what it reads was found readable, and those after it wait with it: their order is that of the calls. */
-  #proposeInTurn(
-    command: Uint8Array,
-    waits: Promise<void> | undefined,
-    options: CallOptions | undefined,
-    call: CallOptions | undefined,
-  ): Promise<CommandResult> {
-    const kept = new Uint8Array(command);
-    const deadlineMs = this.#deadline(options);
-    const turn = Promise.allSettled([waits, this.#checked]);
-    this.#checked = turn;
-    return turn.then(([own]) => {
-      if (this.#checked === turn) this.#checked = undefined;
-      if (own.status === 'rejected') throw own.reason;
-      return this.#options.replica.propose(kept, deadlineMs, call);
-    });
+  writeAtOnce(command: Uint8Array, options?: CallOptions, source?: Command): MaybePromise<CommandResult> {
+    return this.submitter.submitEmbedded(command, options, source);
   }
 
   putAtOnce(
@@ -265,11 +192,7 @@ export class KvService implements LocalService {
     ttlMs: number,
     options?: CallOptions,
   ): MaybePromise<CommandResult> | undefined {
-    this.#options.checkOpen();
-    // The ordinary way says why not.
-    if (this.#options.onlyMakesRoom() || this.#gate.auth.enabled || this.#checked !== undefined)
-      return undefined;
-    return this.#options.loneWriter.put(key, value, ttlMs, this.#timeoutMs(options));
+    return this.submitter.tryPut(key, value, ttlMs, options);
   }
 
   /** A write that another node has forwarded: not passed on again. */
@@ -282,13 +205,7 @@ export class KvService implements LocalService {
 
   #writeHere(command: Uint8Array, options: CallOptions): Promise<CommandResult> {
     if (this.#options.raft.role !== 'leader') return Promise.reject(this.notLeader());
-    try {
-      const decoded = decodeCommand(command);
-      checkForwardedCommand(decoded, this.#options.config.limits, command.length);
-      return Promise.resolve(this.#submit(command, decoded, options));
-    } catch (error) {
-      return Promise.reject(error);
-    }
+    return this.submitter.submitForwarded(command, options);
   }
 
   get(request: GetRequest, options?: CallOptions): MaybePromise<GetResponse> {
@@ -437,11 +354,7 @@ export class KvService implements LocalService {
     return new KvError('NOT_LEADER', `node ${leader.id} at ${leader.clientAddress} leads`, { details });
   }
 
-  #timeoutMs(options: CallOptions | undefined): number {
-    return options?.timeoutMs ?? this.#requestTimeoutMs;
-  }
-
   #deadline(options: CallOptions | undefined): number {
-    return this.#options.ports.clock.monotonicMs() + this.#timeoutMs(options);
+    return this.#options.ports.clock.monotonicMs() + (options?.timeoutMs ?? this.#requestTimeoutMs);
   }
 }

@@ -5,7 +5,6 @@
  */
 
 import { KvError } from '../../errors.ts';
-import type { CommandResult } from '../../kv/command.ts';
 import type { QuotaLimits } from '../../kv/quota_command.ts';
 import type { QuotaState } from '../../kv/quotas.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
@@ -13,13 +12,14 @@ import type { CallOptions, QuotaService } from '../../service/service.ts';
 import { encodeCommand } from '../../wire/command_codec.ts';
 import type { QuotasResponse } from '../../wire/upkeep_messages.ts';
 import type { AuthGate } from './auth_gate.ts';
+import type { CommandSubmitter } from './command_submitter.ts';
 
 export interface QuotaDeskOptions {
   readonly stateMachine: StateMachine;
   readonly gate: AuthGate;
   /** Resolves when this node has applied what was decided before the call. */
   readonly barrier: (options: CallOptions | undefined) => Promise<void>;
-  readonly write: (command: Uint8Array, options: CallOptions | undefined) => Promise<CommandResult>;
+  readonly submitter: CommandSubmitter;
 }
 
 export class QuotaDesk implements QuotaService {
@@ -60,7 +60,7 @@ export class QuotaDesk implements QuotaService {
     options: CallOptions | undefined,
   ): Promise<number> {
     const command = encodeCommand({ type: 'quota', prefix, limits });
-    const result = await this.#options.write(command, options);
+    const result = await this.#options.submitter.submit(command, options);
     if (result.type === 'failed') throw new KvError(result.code, result.message);
     return result.revision;
   }

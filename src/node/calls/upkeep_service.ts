@@ -3,7 +3,7 @@
  *
  * Invariant: few hashes are computed at once, since each reads the whole store.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import type { CommandResult, PlainCommand } from '../../kv/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';

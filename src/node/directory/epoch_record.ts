@@ -8,7 +8,7 @@
  * the peers know; what `take` has accepted is on disk when it resolves. Only on a full disk do changes stay in memory until a later one can be written: a node must be able to start there,
  * to make room.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError, messageOf } from '../../errors.ts';
 import type { Random } from '../../ports.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';

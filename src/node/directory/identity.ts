@@ -8,7 +8,7 @@
  *
  * Invariants: a directory with a log but without node.json is refused.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { type ErrorCode, KvError, messageOf } from '../../errors.ts';
 import { decodeConfiguration, encodeConfiguration } from '../../raft/configuration.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';

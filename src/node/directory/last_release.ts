@@ -5,7 +5,7 @@
  *
  * Invariants: the file says nothing about the data; the newest release stays written there, and the first level. Without the file release 0.1.0 has made the directory.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import { type Disk, DiskError } from '../../storage/disk.ts';
 import { VERSION } from '../../version.ts';

@@ -122,7 +122,16 @@ async function openLocked(
   opened.push(snapshots);
   const place: Place = { disk, path, identity, log, snapshots };
   const { tree, damage } = await openTreeOrSetAside(place, options);
-  const engine = new StorageEngine({ config: config.storage, tree, ports, shared: options.shared });
+  // A retained memtable is a cache: a store that is configured with a smaller cache does without it.
+  const { blockCacheBytes = Number.POSITIVE_INFINITY, memtableSizeBytes } = config.storage;
+  const retainsFlushed = tree.getNow !== undefined && blockCacheBytes >= memtableSizeBytes;
+  const engine = new StorageEngine({
+    config: config.storage,
+    tree,
+    ports,
+    retainsFlushed,
+    shared: options.shared,
+  });
   opened.push(engine);
 
   const stateMachine = new StateMachine({ engine, limits: config.limits });

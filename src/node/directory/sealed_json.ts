@@ -5,7 +5,7 @@
  *
  * Invariants: a file is replaced whole (written under a temporary name, synced, renamed, directory synced), so that after a crash the old one or the new one is there.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { crc32 } from '../../storage/crc32.ts';
 import type { Disk } from '../../storage/disk.ts';
 import { isNewer, newerFormat } from '../../storage/newer_format.ts';

@@ -11,7 +11,7 @@
  *
  * Invariants: what others remember is compared with this node's state at the time of their answer, so a late answer raises no false alarm; a node that decides alone asks nobody.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Random, TimerHandle, Timers } from '../../ports.ts';

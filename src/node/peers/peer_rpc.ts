@@ -7,9 +7,11 @@
  * Invariants: every request settles once: with its answer, at its deadline, or when the connection to the peer is lost (an answer would not find its
  * way back). Frames may be lost, so an unanswered request that may write fails with `maybeApplied`.
  */
-import { z } from 'zod';
+
+import * as z from 'zod';
 import type { Transport } from '../../../transports/transport.ts';
 import { KvError } from '../../errors.ts';
+import { PendingMap } from '../../pending_map.ts';
 import type { Random } from '../../ports.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { asKvError } from '../../wire/error_codec.ts';
@@ -67,7 +69,7 @@ export class PeerRpc {
   readonly #nowMs: () => number;
   readonly #handle: PeerRequestHandler;
   readonly #breaker: CircuitBreaker;
-  readonly #pending = new Map<number, Pending>();
+  readonly #pending = new PendingMap<number, Pending>();
   readonly #tracing = new Set<NodeId>();
   #lastId: number;
   #incoming = 0;

@@ -5,7 +5,7 @@
  *
  * So a new call between nodes needs no new operation: whoever asks tells by the missing NAME that the other node does not know the question.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import { decodeJson } from '../../wire/peer_codec.ts';
 

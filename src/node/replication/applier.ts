@@ -249,8 +249,8 @@ export class Applier {
   }
 
   #load(entry: Entry): Promise<void> | undefined {
-    const { engine, stateMachine } = this.#options;
-    return engine.load(readsOf(entry, stateMachine)) ?? undefined;
+    const { engine, stateMachine, proposals } = this.#options;
+    return engine.load(readsOf(entry, stateMachine, proposals.commandsOf(entry))) ?? undefined;
   }
 
   #finish(entry: Entry): void {
@@ -277,9 +277,11 @@ export class Applier {
     const reader = new EntryReader(entry.data);
     const { index, term } = entry;
     let context: ApplyContext = { index, term, timeMs: reader.timeMs, limits: undefined };
-    while (reader.next()) {
+    const proposed = this.#options.proposals.commandsOf(entry);
+    for (let i = 0; reader.next(); i++) {
       if (reader.limits !== context.limits) context = { ...context, limits: reader.limits };
-      const result = stateMachine.apply(context, decodeCommand(reader.bytes, reader.start, reader.end));
+      const command = proposed[i]?.decoded ?? decodeCommand(reader.bytes, reader.start, reader.end);
+      const result = stateMachine.apply(context, command);
       results?.push(result);
     }
   }

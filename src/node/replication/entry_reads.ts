@@ -1,4 +1,5 @@
 /** What must be loaded before an entry of the log is applied: the reads of all its commands together. */
+import type { Command } from '../../kv/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Entry } from '../../raft/types.ts';
 import type { KeyVersion, LoadRange, LoadRequest, NamingRows } from '../../storage/engine_port.ts';
@@ -6,14 +7,18 @@ import { decodeCommand } from '../../wire/command_codec.ts';
 import { EntryReader } from '../../wire/entry_codec.ts';
 
 /** REQUIRES: a command entry. */
-export function readsOf(entry: Entry, stateMachine: StateMachine): LoadRequest {
+export function readsOf(
+  entry: Entry,
+  stateMachine: StateMachine,
+  proposed: readonly { readonly decoded: Command | undefined }[] = [],
+): LoadRequest {
   const keys: Uint8Array[] = [];
   const ranges: LoadRange[] = [];
   const older: KeyVersion[] = [];
   const naming: NamingRows[] = [];
   const reader = new EntryReader(entry.data);
-  while (reader.next()) {
-    const reads = stateMachine.reads(decodeCommand(reader.command()), reader.limits);
+  for (let i = 0; reader.next(); i++) {
+    const reads = stateMachine.reads(proposed[i]?.decoded ?? decodeCommand(reader.command()), reader.limits);
     for (const key of reads.keys) keys.push(key);
     for (const range of reads.ranges) ranges.push(range);
     for (const version of reads.older ?? []) older.push(version);

@@ -7,9 +7,11 @@
  *
  * Invariants: every waiter is settled exactly once; bytes queued and not yet answered stay below `maxPendingBytes`.
  */
+
 import { KvError } from '../../errors.ts';
-import type { CommandResult } from '../../kv/command.ts';
+import type { Command, CommandResult } from '../../kv/command.ts';
 import type { StateMachineLimits } from '../../kv/limits.ts';
+import { PendingMap } from '../../pending_map.ts';
 import type { Entry, ProposeResult } from '../../raft/types.ts';
 import type { CallOptions } from '../../service/service.ts';
 import type { Acknowledgement } from '../../service/write_stages.ts';
@@ -20,6 +22,7 @@ import type { SlowWrites } from './slow_writes.ts';
 
 interface Waiter {
   readonly command: Uint8Array;
+  readonly decoded: Command | undefined;
   readonly resolve: (result: CommandResult) => void;
   readonly reject: (error: KvError) => void;
   readonly deadlineMs: number;
@@ -68,7 +71,7 @@ export class Proposals {
   /** When the first command since the last `flush` was queued: the clock is read once a turn. */
   #turnMs = 0;
   /** Keyed by log index, oldest first. */
-  readonly #inFlight = new Map<number, Batch>();
+  readonly #inFlight = new PendingMap<number, Batch>();
   #inFlightBytes = 0;
   /** A traced write is queued. */
   #tracedQueued = false;
@@ -105,10 +108,15 @@ export class Proposals {
   }
 
   /**
-   * Queues a command for the next `flush`.
+   * Queues a command for the next `flush`. With `decoded`, the bytes must stay unchanged until they are applied.
    * @throws KvError OVERLOADED when too many bytes wait already.
    */
-  add(command: Uint8Array, deadlineMs: number, call?: CallOptions): Promise<CommandResult> {
+  add(
+    command: Uint8Array,
+    deadlineMs: number,
+    call?: CallOptions,
+    decoded?: Command,
+  ): Promise<CommandResult> {
     if (this.pendingBytes + command.length > this.#options.maxPendingBytes && this.pendingBytes > 0) {
       this.failed++;
       return Promise.reject(
@@ -120,7 +128,7 @@ export class Proposals {
     const queuedMs = this.#turnMs;
     if (call?.request?.span !== undefined) this.#tracedQueued = true;
     return new Promise((resolve, reject) => {
-      this.#queue.push({ command, resolve, reject, deadlineMs, call, queuedMs, overdue: false });
+      this.#queue.push({ command, decoded, resolve, reject, deadlineMs, call, queuedMs, overdue: false });
     });
   }
 
@@ -130,7 +138,16 @@ export class Proposals {
     return new Promise((resolve, reject) => {
       const command = NO_COMMAND;
       const waiters = [
-        { command, resolve, reject, deadlineMs, call: undefined, queuedMs: nowMs, overdue: false },
+        {
+          command,
+          decoded: undefined,
+          resolve,
+          reject,
+          deadlineMs,
+          call: undefined,
+          queuedMs: nowMs,
+          overdue: false,
+        },
       ];
       const times = { proposedMs: nowMs, loggedMs: nowMs, committedMs: nowMs, acknowledged: undefined };
       this.#inFlight.set(index, { term, waiters, bytes, ...times });
@@ -239,6 +256,12 @@ export class Proposals {
       new KvError('UNAVAILABLE', 'the leader changed before the write was committed; it did not take effect'),
     );
     return false;
+  }
+
+  /** The commands of an entry that this node proposed, in order. Empty for other entries. */
+  commandsOf({ index, term }: Entry): readonly { readonly decoded: Command | undefined }[] {
+    const batch = this.#inFlight.get(index);
+    return batch?.term === term ? batch.waiters : [];
   }
 
   /** Answers the waiters of an applied entry; results stand in the order of its commands. */

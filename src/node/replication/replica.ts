@@ -10,7 +10,7 @@
  */
 import type { Transport } from '../../../transports/transport.ts';
 import { KvError, messageOf } from '../../errors.ts';
-import type { CommandResult } from '../../kv/command.ts';
+import type { Command, CommandResult } from '../../kv/command.ts';
 import type { Clock, Timers } from '../../ports.ts';
 import {
   type Configuration,
@@ -103,8 +103,13 @@ export class Replica {
   }
 
   /** @throws KvError (as a rejection): see Proposals.add */
-  propose(command: Uint8Array, deadlineMs: number, call?: CallOptions): Promise<CommandResult> {
-    const result = this.#options.proposals.add(command, deadlineMs, call);
+  propose(
+    command: Uint8Array,
+    deadlineMs: number,
+    call?: CallOptions,
+    decoded?: Command,
+  ): Promise<CommandResult> {
+    const result = this.#options.proposals.add(command, deadlineMs, call, decoded);
     this.schedule();
     return result;
   }
@@ -290,6 +295,7 @@ export class Replica {
   /** The applier has moved on. */
   onApplied(index: number): void {
     this.#guard(() => this.#raft.applied(index));
+    this.#options.log.releaseCached(Math.min(index, this.#raft.replicatedIndex));
     this.#options.reads.applied(index);
     this.scheduleIfNeeded();
   }

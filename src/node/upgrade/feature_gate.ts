@@ -7,7 +7,7 @@
  *
  * Invariants: the level in force never falls; the leader raises it, and only to what it knows itself.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { KvError, messageOf } from '../../errors.ts';
 import type { Command, CommandResult } from '../../kv/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';

@@ -5,7 +5,7 @@
  *
  * Release 0.1.0 answers with its status: its `version`, and no level, which is level 0.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { messageOf } from '../../errors.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';

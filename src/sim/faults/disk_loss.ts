@@ -3,7 +3,7 @@
  *
  * REQUIRES: nobody runs on the disk, and it has no delay for whoever is nobody.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { DiskError } from '../../storage/disk.ts';
 import type { MemoryDisk } from '../../storage/memory_disk.ts';
 

@@ -9,7 +9,7 @@
  *
  * Nodes are named by id, or as whoever leads (or follows) when the step begins: faults that hit the leader find more.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import type { ConfigInput } from '../../config.ts';
 import { KvError } from '../../errors.ts';
 import type { LOSS_RULES } from '../../storage/memory_disk_nodes.ts';

@@ -70,9 +70,10 @@ export class EntryCache {
     else while (this.#first < index) this.#forget(this.#first++);
   }
 
-  /** Drops the oldest entries until at most `limitBytes` are held. */
-  evict(limitBytes: number): void {
-    while (this.#bytes > limitBytes && this.#first < this.#next) this.#forget(this.#first++);
+  /** Drops the oldest entries until at most `limitBytes` are held. Keeps entries after `lastIndex`. */
+  evict(limitBytes: number, lastIndex = this.#next): void {
+    while (this.#bytes > limitBytes && this.#first < this.#next && this.#first <= lastIndex)
+      this.#forget(this.#first++);
   }
 
   get(index: number): Entry | undefined {

@@ -20,6 +20,9 @@ import { openLog } from './open_log.ts';
 import { asOpenError } from './storage_failure.ts';
 import type { TermRuns } from './term_runs.ts';
 
+/** The newest entries stay cached for backups and for the next leader. */
+const MIN_CACHED_BYTES = 1024 * 1024;
+
 export interface SegmentedLogOptions {
   readonly disk: Disk;
   /** The log's own directory; made when missing. */
@@ -181,6 +184,11 @@ export class SegmentedLog implements RaftLog {
     const done = writer.submit(newTermOrVote, entries, mustSync);
     if (writer.queuedBytes === 0) this.#cache.evict(this.#cacheBytes);
     return done;
+  }
+
+  /** Drops cached entries up to `index`. Buffers that stay cached for long cause full garbage collections. */
+  releaseCached(index: number): void {
+    if (this.#writer.queuedBytes === 0) this.#cache.evict(MIN_CACHED_BYTES, index);
   }
 
   /**

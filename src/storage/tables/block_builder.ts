@@ -216,13 +216,11 @@ export class BlockBuilder {
 
   /** A u32 field of a finished block: one of BLOCK. */
   blockWord(block: number, field: number): number {
-    this.#refresh();
     return this.#u32[(this.#list + block * BLOCK_LIST_BYTES + field) >>> 2]!;
   }
 
   /** An f64 field of a finished block: one of BLOCK. */
   blockNumber(block: number, field: number): number {
-    this.#refresh();
     return this.#f64[(this.#list + block * BLOCK_LIST_BYTES + field) >>> 3]!;
   }
 
@@ -245,7 +243,7 @@ export class BlockBuilder {
 
   /** Bytes of the memory. */
   view(address: number, length: number): Uint8Array {
-    this.#refresh();
+    if (address + length > this.#u8.length) this.#refresh();
     return new Uint8Array(this.#buffer, address, length);
   }
 

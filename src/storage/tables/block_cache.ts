@@ -24,6 +24,11 @@ const MIN_WINDOW = 16;
 /** Free memory that fits no frame: so much and a quarter of the limit may lie about before frames make way for each other. */
 const FRAGMENTATION_BYTES = 4 * 1024 * 1024;
 const EVICTIONS_FOR_A_FIT = 32;
+/** The size of an automatic cache before it has grown. */
+const FIRST_CAPACITY_BYTES = 64 * 1024 * 1024;
+/** The cache asks `mayGrow` once for each step, and after a refusal once in so many misses. */
+const GROWTH_STEP_BYTES = 32 * 1024 * 1024;
+const MISSES_BETWEEN_ASKING = 8192;
 
 export class BlockCache {
   readonly limitBytes: number;
@@ -38,9 +43,31 @@ export class BlockCache {
   /** Misses so far, as far as admission counts them. */
   #time = 1;
 
-  constructor(memory: TableMemory, limitBytes: number) {
+  readonly #mayGrow: (() => boolean) | undefined;
+  /** The size that the cache may have now, and the size that it may grow to beside filters and indexes. */
+  #capacityBytes: number;
+  #maxCapacityBytes: number;
+  #missesUntilAsking = 0;
+
+  constructor(memory: TableMemory, limitBytes: number, mayGrow?: () => boolean) {
     this.#memory = memory;
     this.limitBytes = limitBytes;
+    this.#mayGrow = mayGrow;
+    this.#maxCapacityBytes = limitBytes;
+    this.#capacityBytes = mayGrow === undefined ? limitBytes : Math.min(limitBytes, FIRST_CAPACITY_BYTES);
+    memory.onShortage = () => {
+      if (this.frames === 0) return false;
+      this.#evict();
+      return true;
+    };
+  }
+
+  /** Shrinks the cache so that filters and indexes of this size could double. */
+  leaveRoomFor(metaBytes: number): void {
+    const freeBytes = Math.max(this.#memory.maximumBytes - 2 * metaBytes, this.#memory.maximumBytes / 16);
+    this.#maxCapacityBytes = Math.min(this.limitBytes, freeBytes);
+    this.#capacityBytes = Math.min(this.#capacityBytes, this.#maxCapacityBytes);
+    while (this.usedBytes > this.#capacityBytes) this.#evict();
   }
 
   /** The frame of an entry's block, 0 when it is not cached. */
@@ -55,12 +82,12 @@ export class BlockCache {
   admit(entry: number): number {
     const { u32 } = this.#memory;
     const bytes = frameBytes(u32[(entry + RAW_LENGTH) >>> 2]!);
-    if (bytes > MAX_CACHED_BLOCK_BYTES || bytes > this.limitBytes) return 0;
-    if (this.usedBytes + bytes > this.limitBytes) {
+    if (bytes > MAX_CACHED_BLOCK_BYTES || bytes > this.#capacityBytes) return 0;
+    if (this.usedBytes + bytes > this.#capacityBytes) {
       if (!this.#wantedBefore((entry + RECENCY) >>> 2)) return 0;
       // Frames that readers still look at are memory too.
-      if (this.#memory.retiredBytes > this.limitBytes >>> 3) return 0;
-      while (this.usedBytes + bytes > this.limitBytes) this.#evict();
+      if (this.#memory.retiredBytes > this.#capacityBytes >>> 3) return 0;
+      while (this.usedBytes + bytes > this.#capacityBytes) this.#evict();
     }
     const frame = this.#allocate(bytes);
     if (frame === 0) return 0;
@@ -92,6 +119,15 @@ export class BlockCache {
       const frame = this.frameOf(entry);
       if (frame !== 0) this.#retire(entry, frame);
     }
+  }
+
+  /** Enlarges a full cache. Only reads call it: a write replaces the version that it has looked up. */
+  growIfFull(): void {
+    if (this.usedBytes + MAX_CACHED_BLOCK_BYTES <= this.#capacityBytes) return;
+    if (this.#capacityBytes === this.#maxCapacityBytes || this.#missesUntilAsking-- > 0) return;
+    if (this.#mayGrow?.() !== false)
+      this.#capacityBytes = Math.min(this.#maxCapacityBytes, this.#capacityBytes + GROWTH_STEP_BYTES);
+    else this.#missesUntilAsking = MISSES_BETWEEN_ASKING;
   }
 
   #wantedBefore(word: number): boolean {
@@ -146,7 +182,7 @@ export class BlockCache {
     const memory = this.#memory;
     let frame = memory.allocateHere(bytes);
     if (frame !== 0) return frame;
-    if (memory.freeBytes <= (this.limitBytes >>> 2) + FRAGMENTATION_BYTES) frame = memory.allocate(bytes);
+    if (memory.freeBytes <= (this.#capacityBytes >>> 2) + FRAGMENTATION_BYTES) frame = memory.allocate(bytes);
     for (let i = 0; frame === 0 && this.frames > 0 && i < EVICTIONS_FOR_A_FIT; i++) {
       this.#evict();
       frame = memory.allocateHere(bytes);

@@ -124,8 +124,7 @@ export class BlockSource {
     const frame = this.#cache.admit(entry);
     if (compression === STORED_PLAIN) {
       if (frame === 0) return place;
-      // Admission may have grown the memory: no views of before.
-      this.#memory.u8.copyWithin(frame, place, place + rawLength);
+      this.#memory.wasm.copyBytes(frame, place, rawLength);
     } else {
       const target = frame === 0 ? this.#room(SCRATCH_FRAME, rawLength) : frame;
       if (!this.#decompress(place, packedLength, target, rawLength)) {

@@ -4,7 +4,9 @@
  *
  * Invariants: one look-up at a time; what it found is copied out before the thread reads again or leaves its epoch.
  */
+
 import type { StoredRecord } from '../../record.ts';
+import { ValueCopier } from '../value_copier.ts';
 import { SCRATCH_KEY, type TableViews } from './table_memory.ts';
 
 /** Nothing at or below the revision; a record; `entry`'s block is wanted; `entry`'s block makes no sense. */
@@ -20,10 +22,8 @@ const ENTRY = 80;
 const HITS = 104;
 /** Up to here a loop beats the call of a built-in. */
 const SHORT_COPY_BYTES = 16;
-/** Small copies share slabs: one allocation for many. A copy kept for long keeps its slab. */
-const COPY_SLAB_BYTES = 32 * 1024;
-const MAX_SLAB_COPY_BYTES = 4 * 1024;
-const NO_BYTES = new Uint8Array(0);
+/** Free once a look-up has ended. */
+const KEY_BUFFER = 73728;
 
 /** A look-up that was put aside; its key must be staged again before it goes on. */
 export type SavedLookup = Uint32Array;
@@ -32,13 +32,13 @@ export class LookupScratch {
   readonly #views: TableViews;
   readonly #address: number;
   readonly #word: number;
-  #slab: Uint8Array<ArrayBuffer> = new Uint8Array(0);
-  #slabUsed = 0;
+  readonly #copier: ValueCopier;
 
   constructor(views: TableViews, address: number) {
     this.#views = views;
     this.#address = address;
     this.#word = address >>> 2;
+    this.#copier = new ValueCopier(views.wasm, views.u8.buffer, address + KEY_BUFFER);
     views.f64[(address + HITS) >>> 3] = 0;
   }
 
@@ -100,11 +100,6 @@ export class LookupScratch {
     this.#views.u32.set(saved, this.#word + STATE_FIRST);
   }
 
-  /** After FOUND: where the record's value ends. */
-  get recordEnd(): number {
-    return this.#views.u32[this.#word + 2]! + this.#views.u32[this.#word + 3]!;
-  }
-
   /** After FOUND: the record, with a value of its own, and `key` as its key. */
   record(key: Uint8Array): StoredRecord {
     const views = this.#views;
@@ -113,7 +108,7 @@ export class LookupScratch {
     const double = this.#address >>> 3;
     return {
       key,
-      value: this.#valueCopy(u32[word + 2]!, u32[word + 3]!),
+      value: this.#copier.copy(u32[word + 2]!, u32[word + 3]!),
       modRevision: f64[double + 2]!,
       createRevision: f64[double + 3]!,
       version: f64[double + 4]!,
@@ -123,27 +118,5 @@ export class LookupScratch {
       lease: u32[word + 10] === 0 && u32[word + 11] === 0 ? 0n : views.i64[double + 5]!,
       expiresAtMs: f64[double + 6]!,
     };
-  }
-
-  #valueCopy(from: number, length: number): Uint8Array {
-    if (length === 0) return NO_BYTES;
-    // The writer, in another thread, may have grown the memory.
-    if (from + length > this.#views.u8.length) this.#views.refresh();
-    const view = new Uint8Array(this.#views.u8.buffer, from, length);
-    // From shared memory, words are copied only between places that are alike in their last three bits: twice as fast.
-    const phase = from & 7;
-    if (length > MAX_SLAB_COPY_BYTES) {
-      const copy = new Uint8Array(Buffer.allocUnsafeSlow(length + phase).buffer, phase, length);
-      copy.set(view);
-      return copy;
-    }
-    let at = this.#slabUsed + ((phase - this.#slabUsed) & 7);
-    if (at + length > this.#slab.length) {
-      this.#slab = new Uint8Array(Buffer.allocUnsafeSlow(COPY_SLAB_BYTES).buffer);
-      at = phase;
-    }
-    this.#slabUsed = at + length;
-    this.#slab.set(view, at);
-    return new Uint8Array(this.#slab.buffer, at, length);
   }
 }

@@ -23,6 +23,7 @@ export class SharedTables implements SharedTree {
   readonly #timers: Timers;
   readonly #readers = new Map<number, Reader>();
   #timer: TimerHandle | undefined;
+  #continues = false;
 
   constructor(set: TableSet, directory: string, timers: Timers) {
     this.#set = set;
@@ -34,7 +35,9 @@ export class SharedTables implements SharedTree {
     const { memory } = this.#set;
     const place = memory.addReader();
     this.#readers.set(place.reader, { place, seen: this.#wishes(place) });
-    this.#timer ??= this.#timers.every(WISHES_MS, () => this.#bring());
+    this.#timer ??= this.#timers.every(WISHES_MS, () => {
+      if (!this.#continues) this.#bring();
+    });
     return { memory: memory.memory, ...place, directory: this.#directory };
   }
 
@@ -57,6 +60,7 @@ export class SharedTables implements SharedTree {
   }
 
   #bring(): void {
+    const { cachedBlocks } = this.#set.stats();
     let left = MAX_BROUGHT;
     for (const reader of this.#readers.values()) {
       const wishes = this.#wishes(reader.place);
@@ -67,5 +71,8 @@ export class SharedTables implements SharedTree {
         this.#set.bring(Atomics.load(this.#set.memory.u32, ring + (((wishes - waiting) >>> 0) % WISHES)));
       reader.seen = (wishes - waiting) >>> 0;
     }
+    // A cold cache fills without pauses. A full one gains little, and would keep this thread busy.
+    this.#continues = left === 0 && this.#set.stats().cachedBlocks - cachedBlocks > MAX_BROUGHT / 2;
+    if (this.#continues) this.#timers.afterIo(() => this.#bring());
   }
 }

@@ -108,7 +108,9 @@ export interface ReaderPlace {
 /** The writer's side: allocation, publication, reclamation. */
 export class TableMemory extends TableViews {
   readonly #units = new BuddyAllocator();
-  readonly #maximumBytes: number;
+  readonly maximumBytes: number;
+  /** Frees some memory for an allocation that must not fail. Returns false if nothing is left to free. */
+  onShortage: () => boolean = () => false;
   readonly #epochs: Epochs;
   /** Runs of units that wait for readers: first, count, stamp. In the order in which they were retired. */
   #retired: number[] = [];
@@ -118,7 +120,7 @@ export class TableMemory extends TableViews {
   constructor(build: WasmBuild, maximumBytes = ADDRESS_LIMIT) {
     const limit = Math.min(maximumBytes, ADDRESS_LIMIT);
     super(createWasmMemory(ARENA + WASM_PAGE_BYTES, limit), build);
-    this.#maximumBytes = limit;
+    this.maximumBytes = limit;
     this.#epochs = new Epochs(this.epochWords(), MAX_READERS, 0);
   }
 
@@ -155,13 +157,14 @@ export class TableMemory extends TableViews {
 
   /** Like allocate. @throws KvError UNAVAILABLE when there is no more memory. */
   mustAllocate(bytes: number): number {
-    const address = this.allocate(bytes);
+    let address = this.allocate(bytes);
+    while (address === 0 && this.onShortage()) address = this.allocateHere(bytes);
     if (address !== 0) return address;
     throw new KvError(
       'UNAVAILABLE',
-      `no memory for ${bytes} bytes of tables: the filters and indexes of all tables and the block cache share ${this.#maximumBytes} bytes. A smaller storage.blockCacheBytes makes room; a larger storage.blockSizeBytes makes the indexes of new tables smaller`,
+      `no memory for ${bytes} bytes of tables: the filters and indexes of all tables and the block cache share ${this.maximumBytes} bytes. A smaller storage.blockCacheBytes makes room; a larger storage.blockSizeBytes makes the indexes of new tables smaller`,
       {
-        details: { limit: this.#maximumBytes, used: this.arenaBytes },
+        details: { limit: this.maximumBytes, used: this.arenaBytes },
       },
     );
   }
@@ -238,7 +241,7 @@ export class TableMemory extends TableViews {
 
   #growBy(added: number, count: number, atEnd: boolean): number {
     const pages = Math.ceil((added * UNIT_BYTES) / WASM_PAGE_BYTES);
-    if (this.u8.byteLength + pages * WASM_PAGE_BYTES > this.#maximumBytes) return 0;
+    if (this.u8.byteLength + pages * WASM_PAGE_BYTES > this.maximumBytes) return 0;
     try {
       this.memory.grow(pages);
     } catch (error) {

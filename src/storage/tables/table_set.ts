@@ -28,6 +28,7 @@ export interface TableSetOptions {
   readonly ports: Ports;
   /** Bytes of blocks that are kept in memory. 0: none. */
   readonly cacheBytes: number;
+  readonly cacheMayGrow?: (() => boolean) | undefined;
   readonly build?: WasmBuild;
 }
 
@@ -85,7 +86,7 @@ export class TableSet {
     this.memory = new TableMemory(options.build ?? 'release');
     const { scratch } = this.memory.addReader();
     this.#scratch = new LookupScratch(this.memory, scratch);
-    this.#cache = new BlockCache(this.memory, options.cacheBytes);
+    this.#cache = new BlockCache(this.memory, options.cacheBytes, options.cacheMayGrow);
     this.#budget = new ReadBudget(options.ports.clock);
     this.#source = new BlockSource(this.memory, scratch, this.#cache, this.#budget);
     this.#current = new TableVersion(this.memory, []);
@@ -116,6 +117,7 @@ export class TableSet {
       this.#tables.set(fileNumber, table);
       this.#byAddress.set(table.address, table);
       this.#metaBytes += table.bytes;
+      this.#cache.leaveRoomFor(this.#metaBytes);
       if (this.#closed) this.#closeTable(table);
     } finally {
       this.#opening.delete(fileNumber);
@@ -192,6 +194,7 @@ export class TableSet {
   bring(entry: number): void {
     const table = this.#closed || !this.#budget.warm ? undefined : this.#tableOf(entry);
     if (table === undefined || this.#cache.frameOf(entry) !== 0) return;
+    this.#cache.growIfFull();
     try {
       this.#source.readNow(table, entry);
     } catch (error) {
@@ -332,6 +335,7 @@ export class TableSet {
   }
 
   #readOn(key: Uint8Array): MaybePromise<StoredRecord | undefined> {
+    this.#cache.growIfFull();
     let status: number = NEED_BLOCK;
     while (status === NEED_BLOCK) {
       if (!this.#budget.warm) return this.#readLater(new Uint8Array(key));

@@ -37,6 +37,7 @@ export interface TableStoreOptions {
   readonly path: string;
   readonly ports: Ports;
   readonly blockCacheBytes: number;
+  readonly cacheMayGrow?: (() => boolean) | undefined;
 }
 
 /** A change of the whole. */
@@ -97,7 +98,13 @@ export class TableStore {
     await removeIfThere(disk, `${path}/${MANIFEST_TEMPORARY_NAME}`);
     const named = numbersOf(manifest.levels);
     await removeOrphans(disk, directory, (fileNumber, finished) => !finished || !named.has(fileNumber));
-    const set = TableSet.create({ disk, directory, ports, cacheBytes: options.blockCacheBytes });
+    const set = TableSet.create({
+      disk,
+      directory,
+      ports,
+      cacheBytes: options.blockCacheBytes,
+      cacheMayGrow: options.cacheMayGrow,
+    });
     try {
       await openAll(
         set,

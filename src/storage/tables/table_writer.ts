@@ -31,6 +31,8 @@ import { IndexBuilder, shortSeparator } from './index_section.ts';
 /** A compressed block is kept when it takes no more than this part of the plain one: less is not worth the reader's time. */
 const WORTHWHILE = 0.88;
 const RAW_LENGTH_BYTES = 4;
+/** A table is synced in steps. One sync of a whole table would stall the syncs of the log, and so all writes. */
+const SYNC_STEP_BYTES = 4 * 1024 * 1024;
 const NO_BYTES = new Uint8Array(0);
 
 /** A block whose index entry waits for the next block's first key. */
@@ -67,6 +69,7 @@ export class TableWriter {
   #builder: BlockBuilder | undefined;
   #pending: PendingBlock | undefined;
   #over = false;
+  #syncedBytes = 0;
   #hashes = new Uint8Array(64 * 1024);
   #hashesLength = 0;
   #smallestKey = NO_BYTES;
@@ -140,6 +143,10 @@ export class TableWriter {
     this.fileBytes += region.length;
     if (this.#sync) {
       this.#file.writeSync([region], offset);
+      if (this.fileBytes - this.#syncedBytes >= SYNC_STEP_BYTES) {
+        this.#file.syncSync();
+        this.#syncedBytes = this.fileBytes;
+      }
       builder.drained();
       return undefined;
     }

@@ -50,6 +50,8 @@ export interface TablesTreeSettings {
   readonly blockSizeBytes: number;
   readonly tableSizeBytes: number;
   readonly blockCacheBytes: number;
+  /** Asked now and then while the cache grows. While it returns false, the cache keeps its size. */
+  readonly cacheMayGrow?: (() => boolean) | undefined;
   readonly compression: 'none' | 'lz4';
   /** Bytes a second of compaction while nothing presses. */
   readonly compactionRateBytes: number;
@@ -136,8 +138,8 @@ export class TablesTree implements Tree {
     const settings: TablesTreeSettings = { ...DEFAULT_SETTINGS, ...options.settings };
     const { disk, path, ports } = options;
     try {
-      const { blockCacheBytes } = settings;
-      const store = await TableStore.open({ disk, path, ports, blockCacheBytes });
+      const { blockCacheBytes, cacheMayGrow } = settings;
+      const store = await TableStore.open({ disk, path, ports, blockCacheBytes, cacheMayGrow });
       const tree = new TablesTree(options, settings, store);
       tree.#compactor.wake();
       return tree;

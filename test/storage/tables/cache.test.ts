@@ -1,6 +1,7 @@
 /** The block cache: its bound, its door, what it keeps under a scan, and what it does while readers of other threads hold on to frames. */
 
 import * as assert from 'uvu/assert';
+import { automaticCache, processMemory } from '../../../src/storage/process_memory.ts';
 import { BlockCache, ENTRY_BYTES } from '../../../src/storage/tables/block_cache.ts';
 import { ReadBudget } from '../../../src/storage/tables/read_budget.ts';
 import { TableMemory, UNIT_BYTES } from '../../../src/storage/tables/table_memory.ts';
@@ -8,17 +9,24 @@ import { test } from '../../suite.ts';
 import { seededRandom } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 
+const MIB = 1024 * 1024;
 const FRAME = 32;
 const RECENCY = 36;
 
 /** Entries of blocks in memory, without a table around them. */
 class Entries {
-  readonly memory = new TableMemory('debug');
+  readonly memory: TableMemory;
   readonly cache: BlockCache;
   readonly base: number;
 
-  constructor(count: number, limitBytes: number, rawLength: (i: number) => number) {
-    this.cache = new BlockCache(this.memory, limitBytes);
+  constructor(
+    count: number,
+    limitBytes: number,
+    rawLength: (i: number) => number,
+    more: { mayGrow?: () => boolean; maximumBytes?: number } = {},
+  ) {
+    this.memory = new TableMemory('debug', more.maximumBytes);
+    this.cache = new BlockCache(this.memory, limitBytes, more.mayGrow);
     this.base = this.memory.mustAllocate(count * ENTRY_BYTES);
     this.memory.u8.fill(0, this.base, this.base + count * ENTRY_BYTES);
     for (let i = 0; i < count; i++) this.memory.u32[(this.at(i) + 28) >>> 2] = rawLength(i);
@@ -39,6 +47,7 @@ class Entries {
       this.memory.u32[word] = Math.min(3, this.memory.u32[word]! + 1);
       return true;
     }
+    this.cache.growIfFull();
     const frame = this.cache.admit(this.at(i));
     if (frame !== 0) {
       this.memory.u32[frame >>> 2] = i;
@@ -200,6 +209,33 @@ test('while files are cold, reads hold the thread up for a few percent of the ti
   }
   assert.ok(slowMs / 100_000 < 0.04, `${slowMs / 1000} %`);
   assert.ok(slowMs / 100_000 > 0.01, `${slowMs / 1000} %`);
+});
+
+test('the automatic cache takes a quarter of the memory, and stops growing while memory is short', () => {
+  let availableBytes = 50 * MIB;
+  const { blockCacheBytes, cacheMayGrow } = automaticCache({
+    limitBytes: 400 * MIB,
+    availableBytes: () => availableBytes,
+  });
+  const entries = new Entries(20_000, blockCacheBytes, () => 65_536, { mayGrow: cacheMayGrow });
+  for (let i = 0; i < 20_000; i++) entries.touch(i);
+  assert.is(entries.cache.usedBytes, 64 * MIB);
+  availableBytes = 300 * MIB;
+  for (let i = 0; i < 20_000; i++) entries.touch(i);
+  assert.is(entries.cache.usedBytes, 100 * MIB);
+  const real = processMemory();
+  assert.ok(real.availableBytes() > 0 && real.availableBytes() < real.limitBytes);
+  assert.is(automaticCache({ ...real, limitBytes: 2 ** 40 }).blockCacheBytes, 1536 * MIB);
+});
+
+test('cached blocks make way for filters and indexes', () => {
+  const entries = new Entries(5_000, 16 * MIB, () => 4096, { maximumBytes: 16 * MIB });
+  for (let i = 0; i < 5_000; i++) entries.touch(i);
+  assert.is(entries.memory.allocate(2 * MIB), 0);
+  assert.ok(entries.memory.mustAllocate(2 * MIB) > 0);
+  entries.cache.leaveRoomFor(6 * MIB);
+  assert.is(entries.cache.usedBytes, 4 * MIB);
+  assert.throws(() => entries.memory.mustAllocate(20 * MIB), /no memory for/);
 });
 
 test.run();

@@ -7,7 +7,9 @@
  * Invariants: requests are begun in the order of their streams; a mistake that concerns one stream costs that stream, any other the connection, with GOAWAY and a reason;
  * everything written in one turn of the event loop leaves in one write.
  */
+
 import type { ByteStream } from '../../../byte_stream.ts';
+import { PendingMap } from '../../../pending_map.ts';
 import type { Ports } from '../../../ports.ts';
 import type { RemoteEnd } from '../../../service/caller.ts';
 import type { ConnectionAnswers } from '../../answer_budget.ts';
@@ -64,7 +66,7 @@ const PING_BYTES = Buffer.from('kvorum?!', 'latin1');
 export class Http2Connection implements FrameHost {
   readonly options: Http2Options;
   readonly sender: Sender;
-  readonly streams = new Map<number, Http2Stream>();
+  readonly streams = new PendingMap<number, Http2Stream>();
   /** The client's newest stream. */
   lastStreamId = 0;
   /** No new streams: we are closing. */

@@ -4,6 +4,7 @@
  * Invariants: a header block is decoded even where its stream is of no use, as the compression's state is shared; flow control is given back as data arrives, because what is kept
  * of it is bounded by those who keep it; frames for a stream that we have reset are passed over, as the client may not know it yet.
  */
+import type { PendingMap } from '../../../pending_map.ts';
 import {
   FLAG,
   FRAME,
@@ -46,7 +47,7 @@ interface OpenBlock {
 
 /** The connection that the frames belong to. */
 export interface FrameHost extends StreamHost {
-  readonly streams: Map<number, Http2Stream>;
+  readonly streams: PendingMap<number, Http2Stream>;
   readonly maxStreams: number;
   /** The client's newest stream. */
   lastStreamId: number;

@@ -1,0 +1,51 @@
+/** Builds the `kvorum` program with its global options, runs it, and reports its errors. */
+import { Command } from 'commander';
+import { VERSION } from '../version.ts';
+import { exitOnBrokenPipe, fail } from './output.ts';
+
+const NODES: readonly string[] = ['serve', 'local'];
+
+export async function runProgram(addCommands: (program: Command) => void): Promise<void> {
+  const program = new Command('kvorum')
+    .description('A replicated, ordered, transactional key-value store.')
+    .version(VERSION)
+    .option(
+      '--endpoints <list>',
+      'HOST:PORT,... of nodes (else KVORUM_ENDPOINTS, else the nodes of kvorum local)',
+    )
+    .option(
+      '--user <name>',
+      'who to be, where rights are enforced (else KVORUM_USER); the password comes from --password-file, KVORUM_PASSWORD, KVORUM_PASSWORD_FILE or the prompt',
+    )
+    .option(
+      '--cacert <file>',
+      "connect over TLS: the authority of the nodes' certificates (else KVORUM_CACERT)",
+    )
+    .option('--cert <file>', 'certificate to show to the nodes: it names the user (else KVORUM_CERT)')
+    .option('--key <file>', 'private key of --cert (else KVORUM_KEY)')
+    .option('--password-file <file>', 'file with the password of --user')
+    .option('--json', 'machine-readable output')
+    .option('--timeout <time>', 'how long a call may take (default 5s; a bare number is milliseconds)')
+    .showHelpAfterError('(kvorum --help shows all commands)')
+    .addHelpText(
+      'after',
+      `
+Examples:
+  kvorum local                     three nodes on this machine
+  kvorum put colour blue           write
+  kvorum get colour                read
+  kvorum watch colour              see changes
+  kvorum status                    who leads, who follows
+  kvorum top                       the same live, with rates and latencies
+  kvorum COMMAND --help            more about one command`,
+    );
+
+  addCommands(program);
+  program.hook('preAction', (_program, command) => exitOnBrokenPipe(NODES.includes(command.name())));
+
+  try {
+    await program.parseAsync();
+  } catch (error) {
+    fail(error, program.opts<{ json?: boolean }>().json === true);
+  }
+}

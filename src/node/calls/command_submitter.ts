@@ -1,0 +1,180 @@
+/**
+ * Takes a command into the log: checks its limits, adds the caller's identity, proposes it and returns its result.
+ *
+ * A follower forwards the command to the leader. The leader never forwards it again.
+ *
+ * Invariant: when a call returns a promise, the caller leaves the command's bytes unchanged.
+ */
+import type { Config } from '../../config.ts';
+import type { Command, CommandResult, PlainCommand } from '../../kv/command.ts';
+import type { StateMachine } from '../../kv/state_machine.ts';
+import type { RaftCore } from '../../raft/types.ts';
+import type { MaybePromise } from '../../record.ts';
+import { type Identity, THE_CLUSTER } from '../../security/identity.ts';
+import type { CallOptions } from '../../service/service.ts';
+import type { Engine } from '../../storage/engine_port.ts';
+import { checkForwardedCommand, encodeAsUser } from '../../wire/as_user.ts';
+import { checkClientCommand, decodeCommand } from '../../wire/command_codec.ts';
+import { assertMakesRoom } from '../directory/ballast.ts';
+import type { LoneWriter } from '../replication/lone_writer.ts';
+import { checkReadable } from '../replication/readable.ts';
+import type { Replica } from '../replication/replica.ts';
+import type { AuthGate } from './auth_gate.ts';
+import { authorizeWrite } from './auth_writes.ts';
+import type { Forwarding } from './forwarding.ts';
+
+export interface CommandSubmitterOptions {
+  readonly config: Config;
+  readonly raft: RaftCore;
+  readonly replica: Replica;
+  readonly loneWriter: LoneWriter;
+  readonly forwarding: Forwarding;
+  readonly engine: Engine;
+  readonly stateMachine: StateMachine;
+  readonly gate: AuthGate;
+  /** Resolves when this node has applied everything that the cluster had committed. */
+  readonly barrier: () => Promise<void>;
+  readonly servesAlone: () => boolean;
+  readonly deadline: (call: CallOptions | undefined) => number;
+  /** Throws if the node accepts no calls. */
+  readonly checkOpen: () => void;
+  /** True while the disk is full. */
+  readonly onlyMakesRoom: () => boolean;
+}
+
+/** A command in both forms, so that the leader decodes it once. */
+interface Submission {
+  readonly bytes: Uint8Array;
+  readonly decoded: Command;
+  /** `decoded` refers to the caller's own buffers, which may change as soon as the call returns. */
+  readonly borrowed: boolean;
+  readonly call: CallOptions | undefined;
+  readonly deadlineMs: number;
+}
+
+export class CommandSubmitter {
+  readonly #options: CommandSubmitterOptions;
+  /** Settles when the last write that waits for its preflight reads may be proposed. */
+  #lastPreflight: Promise<unknown> | undefined;
+
+  constructor(options: CommandSubmitterOptions) {
+    this.#options = options;
+  }
+
+  /** Submits a client's command. `decoded`, if given, is the result of `decodeCommand(bytes)`. */
+  submit(bytes: Uint8Array, call?: CallOptions, decoded?: Command): Promise<CommandResult> {
+    try {
+      const submission = this.#submission(bytes, decoded, false, call);
+      checkClientCommand(submission.decoded, this.#options.config.limits, bytes.length);
+      return Promise.resolve(this.#authorize(submission, call?.identity));
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  /** Submits a command of the embedding program, synchronously if possible. `source` is what it has encoded. */
+  submitEmbedded(bytes: Uint8Array, call?: CallOptions, source?: Command): MaybePromise<CommandResult> {
+    const submission = this.#submission(bytes, source, source !== undefined, call);
+    checkClientCommand(submission.decoded, this.#options.config.limits, bytes.length);
+    return this.#authorize(submission, call?.identity ?? THE_CLUSTER);
+  }
+
+  /** Submits a command that clients may not send themselves: this node has built it for the caller. */
+  async submitInternal(bytes: Uint8Array, call: CallOptions): Promise<CommandResult> {
+    return this.#authorize(this.#submission(bytes, undefined, false, call), call.identity);
+  }
+
+  /** Submits a command that another node has authorized. REQUIRES: this node leads. */
+  submitForwarded(bytes: Uint8Array, call: CallOptions): Promise<CommandResult> {
+    try {
+      const submission = this.#submission(bytes, undefined, false, call);
+      checkForwardedCommand(submission.decoded, this.#options.config.limits, bytes.length);
+      return Promise.resolve(this.#propose(submission));
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  /** The fast path for a put on a single node. Returns undefined if the put must be submitted as a command. */
+  tryPut(
+    key: Uint8Array | string,
+    value: Uint8Array | string,
+    ttlMs: number,
+    call?: CallOptions,
+  ): MaybePromise<CommandResult> | undefined {
+    const { checkOpen, onlyMakesRoom, gate, loneWriter } = this.#options;
+    checkOpen();
+    if (onlyMakesRoom() || gate.auth.enabled || this.#lastPreflight !== undefined) return undefined;
+    return loneWriter.put(key, value, ttlMs, this.#timeoutMs(call));
+  }
+
+  #submission(
+    bytes: Uint8Array,
+    decoded: Command | undefined,
+    borrowed: boolean,
+    call: CallOptions | undefined,
+  ): Submission {
+    return {
+      bytes,
+      decoded: decoded ?? decodeCommand(bytes),
+      borrowed,
+      call,
+      deadlineMs: this.#options.deadline(call),
+    };
+  }
+
+  #authorize(submission: Submission, identity: Identity | undefined): MaybePromise<CommandResult> {
+    const { gate, barrier, checkOpen } = this.#options;
+    const { decoded } = submission;
+    if (!gate.auth.enabled || decoded.type === 'asUser') return this.#propose(submission);
+    checkOpen();
+    const author = authorizeWrite(gate, barrier, decoded, identity);
+    if (author instanceof Promise)
+      return author.then((late) => this.#propose(asUser(submission, decoded, late)));
+    return this.#propose(asUser(submission, decoded, author));
+  }
+
+  #propose(submission: Submission): MaybePromise<CommandResult> {
+    const { raft, replica, forwarding, loneWriter, engine, stateMachine, checkOpen } = this.#options;
+    const { bytes, decoded, borrowed, call, deadlineMs } = submission;
+    checkOpen();
+    if (raft.role !== 'leader') return forwarding.write(bytes, deadlineMs, call);
+    if (this.#options.onlyMakesRoom()) assertMakesRoom(decoded);
+    const preflight = this.#options.servesAlone()
+      ? checkReadable(engine, stateMachine.reads(decoded), stateMachine.revision)
+      : undefined;
+    if (preflight !== undefined || this.#lastPreflight !== undefined)
+      return this.#proposeAfter(preflight, submission);
+    const result =
+      call?.moreFollow === true ? undefined : loneWriter.write(bytes, decoded, this.#timeoutMs(call));
+    return result ?? replica.propose(bytes, deadlineMs, call, borrowed ? undefined : decoded);
+  }
+
+  /** Waits for this write's preflight reads and those of earlier writes, which keeps the order of the calls. */
+  #proposeAfter(
+    preflight: Promise<void> | undefined,
+    { bytes, call, deadlineMs }: Submission,
+  ): Promise<CommandResult> {
+    const kept = new Uint8Array(bytes);
+    const turn = Promise.allSettled([preflight, this.#lastPreflight]);
+    this.#lastPreflight = turn;
+    return turn.then(([own]) => {
+      if (this.#lastPreflight === turn) this.#lastPreflight = undefined;
+      if (own.status === 'rejected') throw own.reason;
+      return this.#options.replica.propose(kept, deadlineMs, call);
+    });
+  }
+
+  #timeoutMs(call: CallOptions | undefined): number {
+    return call?.timeoutMs ?? this.#options.config.node.requestTimeoutMs;
+  }
+}
+
+/** Wraps a command in its author's name, so that the state machine can check the permissions again. */
+function asUser(submission: Submission, command: PlainCommand, author: Identity | undefined): Submission {
+  if (author === undefined) return submission;
+  const { user, generation } = author;
+  const { bytes, borrowed, call, deadlineMs } = submission;
+  const decoded: Command = { type: 'asUser', user, generation, command };
+  return { bytes: encodeAsUser(user, generation, bytes), decoded, borrowed, call, deadlineMs };
+}

@@ -1,0 +1,23 @@
+/** The command of a `write` call, for middleware. */
+import { KvError } from '../errors.ts';
+import type { Command } from '../kv/command.ts';
+import { decodeCommand } from '../wire/command_codec.ts';
+
+/** Returns undefined for malformed bytes: the service rejects those with the reason. */
+export function tryDecodeCommand(request: unknown): Command | undefined {
+  if (!(request instanceof Uint8Array)) return undefined;
+  try {
+    return decodeCommand(request);
+  } catch (error) {
+    if (error instanceof KvError) return undefined;
+    throw error;
+  }
+}
+
+/** Decodes only if the pipeline has not done so. */
+export function writtenCommand(call: {
+  readonly request: unknown;
+  readonly command?: Command | undefined;
+}): Command | undefined {
+  return call.command ?? tryDecodeCommand(call.request);
+}

@@ -1,0 +1,40 @@
+/**
+ * Allocates small byte arrays from larger blocks, because an ArrayBuffer costs more than copying a kilobyte.
+ *
+ * Invariants: every array starts at a multiple of eight; memory is never handed out twice. An array that stays
+ * referenced keeps its whole block alive.
+ */
+
+/** For values that callers may keep for long. */
+export const VALUE_SLAB_BYTES = 32 * 1024;
+/** For bytes that live as long as one request. */
+export const REQUEST_SLAB_BYTES = 128 * 1024;
+
+export class Slab {
+  readonly #blockBytes: number;
+  #block = new ArrayBuffer(0);
+  #usedBytes: number;
+
+  constructor(blockBytes: number) {
+    this.#blockBytes = blockBytes;
+    this.#usedBytes = blockBytes;
+  }
+
+  /** Returns uninitialized bytes. More than a sixteenth of a block gets its own ArrayBuffer. */
+  allocate(length: number): Uint8Array {
+    if (length > this.#blockBytes >>> 4) return new Uint8Array(Buffer.allocUnsafeSlow(length).buffer);
+    if (this.#usedBytes + length >= this.#blockBytes) {
+      this.#block = Buffer.allocUnsafeSlow(this.#blockBytes).buffer;
+      this.#usedBytes = 0;
+    }
+    const at = this.#usedBytes;
+    this.#usedBytes = (at + length + 7) & ~7;
+    return new Uint8Array(this.#block, at, length);
+  }
+
+  copy(bytes: Uint8Array): Uint8Array {
+    const copy = this.allocate(bytes.length);
+    copy.set(bytes);
+    return copy;
+  }
+}

@@ -1,0 +1,33 @@
+/** How much memory the block cache may take when the settings name no size. */
+import { freemem, totalmem } from 'node:os';
+
+const MIB = 1024 * 1024;
+/** Leaves a quarter of the 2 GiB of table memory to filters and indexes. */
+const MAX_CACHE_BYTES = 1536 * MIB;
+
+export interface ProcessMemory {
+  /** The machine's memory, or the control group's limit if that is lower. */
+  readonly limitBytes: number;
+  availableBytes(): number;
+}
+
+export function processMemory(): ProcessMemory {
+  return {
+    // Without a limit, Node reports 0, undefined or a huge number.
+    limitBytes: Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY),
+    // Not process.availableMemory(): in a control group it counts the page cache as used.
+    // The peak RSS, because reading the current one fails when no file descriptor is free.
+    availableBytes() {
+      return Math.min(freemem(), this.limitBytes - process.resourceUsage().maxRSS * 1024);
+    },
+  };
+}
+
+export function automaticCache(memory: ProcessMemory): {
+  blockCacheBytes: number;
+  cacheMayGrow: () => boolean;
+} {
+  const quarter = Math.floor(memory.limitBytes / 4);
+  const blockCacheBytes = Math.min(quarter, MAX_CACHE_BYTES);
+  return { blockCacheBytes, cacheMayGrow: () => memory.availableBytes() > blockCacheBytes };
+}

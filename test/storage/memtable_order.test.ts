@@ -1,0 +1,78 @@
+/** A memtable that sorts its keys in batches answers like one that sorts at every put. */
+import * as fc from 'fast-check';
+import * as assert from 'uvu/assert';
+import { Memtable } from '../../src/storage/memtable.ts';
+import { test } from '../suite.ts';
+
+const memtable = (defersOrder: boolean) => new Memtable({ sizeBytes: 1 << 20, build: 'debug', defersOrder });
+const put = (to: Memtable, key: Uint8Array, revision: number, value = key) =>
+  to.put(key, value, revision, 1, 1, 0, 0, 0n, 0);
+
+test('every ordered read sees all earlier puts', () => {
+  const [deferred, eager] = [memtable(true), memtable(false)];
+  const key = fc.uint8Array({ minLength: 1, maxLength: 3, max: 7 });
+  const page = {
+    revision: 1e9,
+    limit: 1e6,
+    maxBytes: 1e9,
+    keysOnly: false,
+    start: new Uint8Array(0),
+    end: undefined,
+  };
+  const reads = [
+    (from: Memtable, start: Uint8Array) => from.scan({ ...page, start, reverse: false }),
+    (from: Memtable, start: Uint8Array) => from.scan({ ...page, start, reverse: true }),
+    (from: Memtable, end: Uint8Array) => from.scan({ ...page, end, reverse: true }),
+    (from: Memtable, key: Uint8Array) =>
+      from.versions({ ...page, after: { key, modRevision: 1e9 }, minRevision: 0, maxRevision: 1e9 }),
+    (from: Memtable) => [...from.records()],
+  ];
+  const step = fc.tuple(
+    fc.array(key, { minLength: 1, maxLength: 40, size: 'max' }),
+    fc.constantFrom(...reads),
+  );
+  fc.assert(
+    fc.property(fc.array(step), (steps) => {
+      let revision = 0;
+      for (const [keys, read] of steps) {
+        for (const one of keys) {
+          put(deferred, one, ++revision);
+          put(eager, one, revision);
+        }
+        assert.equal(read(deferred, keys[0]!), read(eager, keys[0]!));
+      }
+      // The reset must forget a key that is not linked yet.
+      put(deferred, Uint8Array.of(0, 9), ++revision);
+      deferred.reset();
+      eager.reset();
+    }),
+  );
+});
+
+test('more keys than one batch holds come out in order', () => {
+  const table = memtable(true);
+  const keys = Array.from({ length: 30_000 }, (_, i) => `k${(i * 7919) % 30_000}`);
+  for (const [i, key] of keys.entries()) put(table, Buffer.from(key), i + 1);
+  assert.equal(
+    [...table.records()].map(({ key }) => Buffer.from(key).toString()),
+    keys.toSorted(),
+  );
+});
+
+test('copies of values of any length and alignment are aligned, and outlive the memtable', () => {
+  const table = memtable(true);
+  const source = Uint8Array.from({ length: 100_000 }, (_, i) => i % 251);
+  const values = [0, 1, 100, 2048, 2049, 32_768, 32_769, 99_000].map((length, i) =>
+    source.subarray(i, i + length),
+  );
+  const copies = values.map((value, i) => {
+    put(table, Uint8Array.of(i), i + 1, value);
+    return table.getCopy(Uint8Array.of(i))!;
+  });
+  table.reset();
+  put(table, Uint8Array.of(1), 1, new Uint8Array(300_000));
+  assert.equal(copies, values);
+  for (const copy of copies) assert.is(copy.byteOffset % 8, 0);
+});
+
+test.run();
