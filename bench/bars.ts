@@ -109,7 +109,7 @@ export const BARS: readonly Bar[] = [
   atMost('memtable overhead', 'bytesPerKey', 100),
   overEtcd('cluster put 1', 2.5),
   overEtcd('cluster put 256', 8),
-  over('cluster put 256', 'floor', 0.6),
+  over('cluster put 256', 'ceiling', 0.6),
   overEtcd('cluster get linearizable 1', 1),
   overEtcd('cluster get linearizable 256', 14.6),
   noMoreThan('cluster get linearizable 256', 'etcd', 'rssMb'),
@@ -145,6 +145,7 @@ export const BARS: readonly Bar[] = [
   over('secure put 256', 'kvorum plain', 0.75),
   over('secure get linearizable 256', 'kvorum plain', 0.75),
   atMost('secure connection', 'cpuMs', 5),
+  atMost('secure connection, server', 'cpuMs', 5),
   {
     of: kvorum('secure connection'),
     over: { peer: 'node:tls', case: 'secure connection' },

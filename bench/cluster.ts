@@ -32,7 +32,7 @@ async function startPeers(options: BenchOptions): Promise<Peer[]> {
   ];
   if (!options.etcd) return peers;
   try {
-    peers.push(await startBareLog(options.directory));
+    for (const kind of ['ceiling', 'floor'] as const) peers.push(await startBareLog(kind, options.directory));
     const etcd = await startEtcd(options);
     if (etcd === undefined) return peers;
     const { client } = etcd;

@@ -6,6 +6,7 @@
  *
  * Limits: a request fits into one frame; responses use neither padding nor CONTINUATION frames.
  */
+
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { ByteOutput } from '../src/api/grpc/byte_output.ts';
@@ -25,6 +26,7 @@ import {
   writeWindowUpdate,
 } from '../src/api/grpc/http2/frames.ts';
 import { HeaderDecoder } from '../src/api/grpc/http2/hpack/decoder.ts';
+import { PendingMap } from '../src/pending_map.ts';
 
 const WINDOW_BYTES = 16 * 1024 * 1024;
 const HPACK = { indexed: 0x80, addToTable: 0x40, firstDynamicIndex: 62, post: 3, http: 6 } as const;
@@ -45,7 +47,7 @@ export class GrpcConnection {
   readonly #headers = new HeaderDecoder({ maxTableBytes: 4096, maxListBytes: 16_384 });
   /** Header values in the server's HPACK table, newest first. */
   readonly #indexed: string[] = [];
-  readonly #open = new Map<number, Call>();
+  readonly #open = new PendingMap<number, Call>();
   readonly #queued: Call[] = [];
   #nextStreamId = 1;
   #sendWindowBytes = DEFAULT_WINDOW;

@@ -11,7 +11,7 @@ import type { BenchOptions } from './result.ts';
 
 const NODES = 3;
 const START_LIMIT_MS = 30_000;
-const COMMAND = fileURLToPath(new URL('../src/cli/main.js', import.meta.url));
+const COMMAND = fileURLToPath(new URL('../esm/cli/main.js', import.meta.url));
 
 export interface KvorumCluster {
   readonly store: Store;

@@ -103,15 +103,20 @@ async function measureConnections(emit: Emit, secure: KvorumCluster, secrets: Se
     for (const [, to] of ends)
       await eventually(START_LIMIT_MS, () => connectTimes(CONNECTIONS / 10, to, secureContext));
     const spent = ends.map((): number[] => []);
+    const spentByServer = ends.map((): number[] => []);
     for (let round = 0; round < CONNECTION_ROUNDS; round++) {
       for (const [i, [, to, pid]] of ends.entries()) {
-        const before = processorMs(pid) + processorMs(process.pid);
+        const serverBefore = processorMs(pid);
+        const before = serverBefore + processorMs(process.pid);
         await connectTimes(CONNECTIONS, to, secureContext);
         spent[i]!.push(processorMs(pid) + processorMs(process.pid) - before);
+        spentByServer[i]!.push(processorMs(pid) - serverBefore);
       }
     }
     for (const [i, [peer]] of ends.entries())
       emit({ peer, case: 'secure connection', cpuMs: median(spent[i]!) / CONNECTIONS, note });
+    for (const [i, [peer]] of ends.entries())
+      emit({ peer, case: 'secure connection, server', cpuMs: median(spentByServer[i]!) / CONNECTIONS });
   } finally {
     await stopChild(bare);
   }

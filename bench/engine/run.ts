@@ -37,7 +37,7 @@ const PEERS: Readonly<Record<SectionName, readonly PeerName[]>> = {
   small: PEER_NAMES,
   fsync: ['kvorum', 'lmdb'],
   large: PEER_NAMES,
-  threads: ['kvorum', 'lmdb', 'classic-level'],
+  threads: ['kvorum', 'lmdb', 'classic-level', 'floor'],
 };
 
 interface Child {

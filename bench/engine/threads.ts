@@ -1,7 +1,11 @@
 /**
  * The section with worker threads, on the small set of keys: gets from one and from two threads, and reads and writes (80/20) from eight. Only peers of
  * `THREADED_PEERS` have a plan. The rate is that of all threads together; latency is what one thread waits.
+ *
+ * The workers live through all rounds. Each thread compiles its own code, so new workers would measure the compiler.
  */
+
+import { once } from 'node:events';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -13,7 +17,8 @@ import { Data, KeySet } from './data.ts';
 import type { Task } from './protocol.ts';
 import { Cases, repeated, type Section } from './section.ts';
 import { type Stretch, toStretch } from './stretch.ts';
-import { THREADED_PEERS, type ThreadOwner } from './threads/threaded_peer.ts';
+import { MAX_THREADS, type ThreadOwner } from './threads/threaded_peer.ts';
+import { THREADED_PEERS } from './threads/threaded_peers.ts';
 
 const PROGRAM = fileURLToPath(new URL('./threads/worker.js', import.meta.url));
 const CASES: Readonly<Record<string, { readonly threads: number; readonly readShare: number }>> = {
@@ -29,12 +34,17 @@ const answerSchema = z.object({
 });
 
 /** The next message of a worker; its error, or its end, fails. */
-function nextMessage(worker: Worker): Promise<unknown> {
-  return new Promise((resolve, reject) => {
-    worker.once('message', resolve);
-    worker.once('error', reject);
-    worker.once('exit', (code) => reject(new Error(`a worker ended with ${code}`)));
-  });
+async function nextMessage(worker: Worker): Promise<unknown> {
+  const settled = new AbortController();
+  const { signal } = settled;
+  const ended = once(worker, 'exit', { signal }).then(([code]) =>
+    Promise.reject(new Error(`a worker ended with ${code}`)),
+  );
+  try {
+    return (await Promise.race([once(worker, 'message', { signal }), ended]))[0];
+  } finally {
+    settled.abort();
+  }
 }
 
 export class ThreadsSection implements Section {
@@ -42,6 +52,7 @@ export class ThreadsSection implements Section {
   readonly #task: Task;
   readonly #cases: Cases;
   #owner: ThreadOwner | undefined;
+  readonly #workers: Worker[] = [];
   readonly #warm = new Set<string>();
 
   constructor(task: Task) {
@@ -60,6 +71,7 @@ export class ThreadsSection implements Section {
         new Data(new KeySet(keys, 'shuffled')),
       );
       for (let n = 0; n < keys; n++) await this.#owner.put(n);
+      for (let i = 0; i < MAX_THREADS; i++) await this.#startWorker(this.#owner, i);
       return;
     }
     const { threads, readShare } = CASES[name]!;
@@ -68,31 +80,29 @@ export class ThreadsSection implements Section {
     this.#warm.add(name);
   }
 
-  /** Starts workers, has all of them work at the same time, and ends them. */
-  async #run(threads: number, readShare: number): Promise<Stretch> {
+  async #startWorker(owner: ThreadOwner, index: number): Promise<void> {
     const { peer, keys, seconds } = this.#task;
-    const handles = await Promise.all(Array.from({ length: threads }, (_, i) => this.#owner!.handle(i)));
-    const workers = handles.map(({ message, transfer }, i) => {
-      const workerData = { peer, message, keys, seconds: seconds / 2, seed: i * 7_919 + 1 };
-      return new Worker(PROGRAM, { workerData, transferList: [...(transfer ?? [])] });
-    });
-    try {
-      await Promise.all(workers.map(nextMessage));
-      const startedMs = performance.now();
-      const answers = workers.map(nextMessage);
-      for (const worker of workers) worker.postMessage({ go: readShare });
-      const measured = (await Promise.all(answers)).map((answer) => answerSchema.parse(answer));
-      const latency = new LatencyHistogram();
-      for (const { counts } of measured) latency.add(LatencyHistogram.fromCounts(counts));
-      const operations = measured.reduce((sum, answer) => sum + answer.operations, 0);
-      const opsPerSecond = measured.reduce(
-        (sum, answer) => sum + (answer.operations * 1_000) / answer.elapsedMs,
-        0,
-      );
-      return { ...toStretch(operations, startedMs, performance.now(), latency), opsPerSecond };
-    } finally {
-      await Promise.all(workers.map(endWorker));
-    }
+    const { message, transfer = [] } = await owner.handle(index);
+    const workerData = { peer, message, keys, seconds: seconds / 2, seed: index * 7_919 + 1 };
+    const worker = new Worker(PROGRAM, { workerData, transferList: [...transfer] });
+    this.#workers.push(worker);
+    await nextMessage(worker);
+  }
+
+  async #run(threads: number, readShare: number): Promise<Stretch> {
+    const workers = this.#workers.slice(0, threads);
+    const startedMs = performance.now();
+    const answers = workers.map(nextMessage);
+    for (const worker of workers) worker.postMessage({ go: readShare });
+    const measured = (await Promise.all(answers)).map((answer) => answerSchema.parse(answer));
+    const latency = new LatencyHistogram();
+    for (const { counts } of measured) latency.add(LatencyHistogram.fromCounts(counts));
+    const operations = measured.reduce((sum, answer) => sum + answer.operations, 0);
+    const opsPerSecond = measured.reduce(
+      (sum, answer) => sum + (answer.operations * 1_000) / answer.elapsedMs,
+      0,
+    );
+    return { ...toStretch(operations, startedMs, performance.now(), latency), opsPerSecond };
   }
 
   results(): readonly BenchResult[] {
@@ -101,6 +111,7 @@ export class ThreadsSection implements Section {
 
   async close(): Promise<void> {
     this.#cases.close();
+    await Promise.all(this.#workers.map(endWorker));
     await this.#owner?.close();
     await rm(this.#task.directory, { recursive: true, force: true });
   }

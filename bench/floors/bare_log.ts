@@ -1,6 +1,8 @@
 /**
- * The ceiling for replicated puts in Node: three processes, TCP, group commit and a majority of fdatasyncs.
- * It has no elections, checksums, sessions, history or tables, and only its leader indexes the values.
+ * Replicated puts without Raft: three processes, TCP, group commit and a majority of fdatasyncs.
+ *
+ * - `ceiling` overwrites one preallocated file, and only its leader keeps the values, in a Map.
+ * - `floor` stores the data on every node: checksum, growing log, memtable and flush (bare_writer.ts).
  */
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
@@ -12,11 +14,11 @@ import { batchPerTurn, dial } from './bare_log_stream.ts';
 
 const PROGRAM = fileURLToPath(new URL('./bare_log_node.js', import.meta.url));
 
-export async function startBareLog(directory: string): Promise<Peer> {
+export async function startBareLog(kind: 'ceiling' | 'floor', directory: string): Promise<Peer> {
   const [leaderPort = 0, ...followerPorts] = await freePorts(3);
   const children: ChildProcess[] = [];
   for (const ports of [...followerPorts.map((port) => [port]), [leaderPort, ...followerPorts]]) {
-    const child = forkChild(PROGRAM, [join(directory, `bare-log-${ports[0]}`), ...ports.map(String)]);
+    const child = forkChild(PROGRAM, [kind, join(directory, `bare-log-${ports[0]}`), ...ports.map(String)]);
     children.push(child);
     await Promise.race([once(child, 'message'), anyEnds([child])]);
   }
@@ -27,7 +29,7 @@ export async function startBareLog(directory: string): Promise<Peer> {
     for (const resolve of waiting.splice(0, acks.length)) resolve();
   });
   return {
-    name: 'floor',
+    name: kind,
     put: (key, value) =>
       new Promise<void>((resolve) => {
         waiting.push(resolve);

@@ -1,21 +1,37 @@
 /**
- * One process of the bare replicated log: `node bare_log_node.js FILE PORT [FOLLOWER_PORT...]`.
+ * One process of the bare replicated log: `node bare_log_node.js KIND PATH PORT [FOLLOWER_PORT...]`.
  *
  * It appends what it receives with group commit. A leader also sends it to its followers, and acknowledges a
- * record once a majority has synced it. The file is preallocated and written as a ring.
+ * record once a majority has synced it.
  */
+
 import { fdatasync, fsyncSync, openSync, writeSync } from 'node:fs';
 import { createServer, type Socket } from 'node:net';
 import { KEY_BYTES } from '../engine/data.ts';
-import { batchPerTurn, dial, HOST, RECORD_BYTES } from './bare_log_stream.ts';
+import { batchPerTurn, dial, HOST } from './bare_log_stream.ts';
+import { BareWriter, ENTRY_BYTES } from './bare_writer.ts';
 
 const FILE_BYTES = 256 * 1024 * 1024;
 
-const [, , path = '', port, ...followerPorts] = process.argv;
-const file = openSync(path, 'w');
+const [, , kind, path = '', port, ...followerPorts] = process.argv;
 const zeros = Buffer.alloc(1024 * 1024);
-for (let at = 0; at < FILE_BYTES; at += zeros.length) writeSync(file, zeros);
-fsyncSync(file);
+
+/** A preallocated file that is overwritten in a circle. */
+function openRing(): Pick<BareWriter, 'log' | 'append'> {
+  const log = openSync(path, 'w');
+  for (let at = 0; at < FILE_BYTES; at += zeros.length) writeSync(log, zeros);
+  fsyncSync(log);
+  let position = 0;
+  return {
+    log,
+    append(records): undefined {
+      if (position + records.length > FILE_BYTES) position = 0;
+      position += writeSync(log, records, 0, records.length, position);
+    },
+  };
+}
+
+const storage = kind === 'ceiling' ? openRing() : await BareWriter.open(path);
 const followers = await Promise.all(followerPorts.map((text) => dial(Number(text))));
 
 function serve(sender: Socket): void {
@@ -25,7 +41,6 @@ function serve(sender: Socket): void {
   let partial: Buffer = Buffer.alloc(0);
   let acknowledged = 0;
   let written = 0;
-  let position = 0;
   let syncing = false;
 
   const advance = (node: number, records: number): void => {
@@ -38,7 +53,7 @@ function serve(sender: Socket): void {
     if (syncing || durable[0] === written) return;
     syncing = true;
     const records = written;
-    fdatasync(file, (error) => {
+    fdatasync(storage.log, (error) => {
       if (error) throw error;
       syncing = false;
       advance(0, records);
@@ -47,18 +62,18 @@ function serve(sender: Socket): void {
   };
   const append = (received: Buffer): void => {
     const bytes = partial.length === 0 ? received : Buffer.concat([partial, received]);
-    const whole = bytes.subarray(0, bytes.length - (bytes.length % RECORD_BYTES));
+    const whole = bytes.subarray(0, bytes.length - (bytes.length % ENTRY_BYTES));
     partial = bytes.subarray(whole.length);
     for (const follower of followers) follower.write(whole);
-    if (position + whole.length > FILE_BYTES) position = 0;
-    position += writeSync(file, whole, 0, whole.length, position);
-    written += whole.length / RECORD_BYTES;
+    // The flushes share the disk with the syncs of the log, which slows the sender down enough.
+    void storage.append(whole);
+    written += whole.length / ENTRY_BYTES;
     sync();
-    if (followers.length === 0) return;
-    for (let at = 0; at < whole.length; at += RECORD_BYTES)
+    if (kind === 'floor' || followers.length === 0) return;
+    for (let at = 0; at < whole.length; at += ENTRY_BYTES)
       values.set(
         whole.toString('latin1', at, at + KEY_BYTES),
-        whole.subarray(at + KEY_BYTES, at + RECORD_BYTES),
+        whole.subarray(at + KEY_BYTES, at + ENTRY_BYTES),
       );
   };
 

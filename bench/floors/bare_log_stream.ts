@@ -4,10 +4,7 @@
  */
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
-import { KEY_BYTES } from '../engine/data.ts';
-import { VALUE_BYTES } from '../load.ts';
 
-export const RECORD_BYTES = KEY_BYTES + VALUE_BYTES;
 export const HOST = '127.0.0.1';
 
 export async function dial(port: number): Promise<Socket> {

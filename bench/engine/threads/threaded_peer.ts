@@ -5,8 +5,9 @@
  */
 import type { Transferable } from 'node:worker_threads';
 import type { Data } from '../data.ts';
-import type { PeerName } from '../peer.ts';
 import type { Answer } from '../stretch.ts';
+
+export const MAX_THREADS = 8;
 
 export interface ThreadHandle {
   readonly message: unknown;
@@ -18,7 +19,7 @@ export interface ThreadOwner {
   readonly note: string;
   /** Writes the key at a position. */
   put(n: number): unknown;
-  /** For the worker of that number, counted from 0: what it opens its end with. A worker that ended may be followed by another with its number. */
+  /** For the worker of that number, counted from 0: what it opens its end with. */
   handle(index: number): Promise<ThreadHandle>;
   close(): Promise<void>;
 }
@@ -37,10 +38,3 @@ export interface ThreadedPeer {
   openOwner(directory: string, data: Data): Promise<ThreadOwner>;
   openEnd(message: unknown): Promise<ThreadEnd>;
 }
-
-/** Peers that can be used from several threads. */
-export const THREADED_PEERS: Readonly<Partial<Record<PeerName, () => Promise<ThreadedPeer>>>> = {
-  kvorum: async () => (await import('./kvorum.ts')).kvorumThreads,
-  lmdb: async () => (await import('./lmdb.ts')).lmdbThreads,
-  'classic-level': async () => (await import('./classic_level.ts')).classicLevelThreads,
-};

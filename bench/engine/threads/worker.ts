@@ -3,12 +3,14 @@
  *
  * Protocol: workerData is a ThreadTask; it posts {ready}; each {go: share of reads} is answered by {operations, elapsedMs, counts}; {stop} closes its end and ends it.
  */
+
 import { parentPort, workerData } from 'node:worker_threads';
 import { z } from 'zod';
 import { LatencyHistogram } from '../../latency.ts';
 import { Data, KeySet } from '../data.ts';
 import { PEER_NAMES } from '../peer.ts';
-import { THREADED_PEERS, type ThreadEnd } from './threaded_peer.ts';
+import type { ThreadEnd } from './threaded_peer.ts';
+import { THREADED_PEERS } from './threaded_peers.ts';
 
 const taskSchema = z.object({
   peer: z.enum(PEER_NAMES),
