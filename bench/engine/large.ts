@@ -5,7 +5,7 @@
  * counting, to come to a steady state with compaction, then all of them again. Time bounds each half, for Kvorum less tightly: its whole data shall be written twice.
  * Before the overwrites Kvorum's engine is measured without what lies above it (engine_level.ts).
  */
-import { rm } from 'node:fs/promises';
+import { open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { VALUE_BYTES } from '../load.ts';
 import { Data, KEY_BYTES, KeySet } from './data.ts';
@@ -25,6 +25,26 @@ const STRIDE = 7_919;
 /** Rows of the engine alone say something only when most reads find something. */
 const MIN_FLUSHED_SHARE = 0.5;
 const SPOT_CHECKS = 1_000;
+
+const READING_STEPS = ['get', 'scan', 'engine', 'overwrite'];
+
+/** Reads all files once. The system may have dropped them from its cache during the turns of other stores. */
+async function warmPageCache(directory: string): Promise<void> {
+  const chunk = Buffer.allocUnsafeSlow(1024 * 1024);
+  for (const entry of (await readdir(directory, { recursive: true, withFileTypes: true }).catch(ifMissing)) ??
+    []) {
+    // Closing a lock file would release the store's lock on it.
+    if (!entry.isFile() || /lock/i.test(entry.name)) continue;
+    await using file = await open(join(entry.parentPath, entry.name)).catch(ifMissing);
+    while (file !== undefined && (await file.read(chunk)).bytesRead > 0);
+  }
+}
+
+/** A compaction removes files at any time, and a store in memory has no directory. */
+function ifMissing(error: NodeJS.ErrnoException): undefined {
+  if (error.code !== 'ENOENT') throw error;
+  return undefined;
+}
 
 export class LargeSection implements Section {
   readonly plan: readonly string[];
@@ -60,6 +80,7 @@ export class LargeSection implements Section {
 
   async step(name: string): Promise<void> {
     const { seconds } = this.#task;
+    if (READING_STEPS.includes(name)) await warmPageCache(this.#task.directory);
     if (name === 'load') await this.#load();
     else if (name === 'reopen') this.#store = await this.#openStore();
     else if (name === 'get')
@@ -100,7 +121,7 @@ export class LargeSection implements Section {
     await this.#closeStore();
   }
 
-  /** The first round warms up: the program, and the page cache, with at most one pass over the keys. */
+  /** The first round warms up: the program and its caches, with at most one pass over the keys. */
   async #timed(name: string, operation: Operation, seconds: number, note: string): Promise<void> {
     const round = this.#rounds.get(name) ?? 0;
     this.#rounds.set(name, round + 1);
