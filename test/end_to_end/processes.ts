@@ -180,6 +180,8 @@ export class Command {
       ...process.env,
       KVORUM_ENDPOINTS: undefined,
       KVORUM_DOOR_ETCD_LISTEN: 'none',
+      // Node parses this whole file at each start, and tests bring their own CA.
+      NODE_EXTRA_CA_CERTS: undefined,
       ...(!isMeasured && { NODE_V8_COVERAGE: undefined }),
       ...options.env,
     };
