@@ -97,9 +97,10 @@ test('a wrong setting is named with what was given and what is allowed', async (
     refused(anywhere(`${data}/node`, '--durability', 'maybe'), /"maybe", allowed: fsync, os, relaxed/),
     refused(anywhere(`${data}/node`, '--log-level', 'loud'), /node\.logLevel is "loud"/),
     refused(anywhere(`${data}/node`, '--id', '1'), /--id goes with --cluster/),
-    refused(anywhere(`${data}/node`, '--cluster', '1=a:1/a:2'), /--cluster needs --id/),
+    refused(anywhere(`${data}/no-id`, '--cluster', '1=a:1/a:2'), /--cluster needs --id/),
     refused(anywhere(`${data}/node`, '--cluster', '1=a:1', '--id', '1'), /ID=PEERHOST:PORT\/CLIENTHOST:PORT/),
-    refused(anywhere(`${data}/node`, '--cluster', '1=a:1/a:2', '--id', '2'), /node 2 is not in the list/),
+    // Founders are checked with the directory locked, so these commands cannot share one.
+    refused(anywhere(`${data}/other`, '--cluster', '1=a:1/a:2', '--id', '2'), /node 2 is not in the list/),
     refused(anywhere(`${data}/node`, '--cluster', '1=a:1/a:2', '--join', 'a:2'), /exclude each other/),
     refused(['serve'], /required option '--data <directory>' not specified/),
     refused(
