@@ -5,6 +5,7 @@
 // Checks on trusted addresses exist in the debug build only.
 
 export * from './block_abi';
+export { foldCrc } from './crc_fold';
 export * from './flush_abi';
 export * from './lookup_abi';
 export * from './merge_abi';

@@ -143,6 +143,7 @@ export interface WasmExports extends FlushExports, LookupExports, MergeExports {
   reset(slotsLog2: number, seed: bigint, threads: number): number;
   setSlot(index: number): void;
   copyBytes(target: number, source: number, length: number): void;
+  foldCrc(source: number, length: number, scratch: number): void;
   deferLinks(maxUnlinked: number): void;
   linkAll(): void;
   reserve(keyLength: number, valueLength: number): number;
@@ -214,6 +215,7 @@ const EXPORT_NAMES: readonly (keyof WasmExports)[] = [
   'reset',
   'setSlot',
   'copyBytes',
+  'foldCrc',
   'deferLinks',
   'linkAll',
   'reserve',

@@ -1,17 +1,19 @@
 /**
  * Packs records into blocks in a WebAssembly memory (assembly/block_builder.ts), and shows the finished ones.
  *
- *     at                                                                                        end
- *     | builder struct | block list | hashes | last keys | descriptor | lz4 table | blocks (`out`) | slack |
+ *     at                                                                                                   end
+ *     | builder struct | block list | hashes | last keys | descriptor | lz4 table | checksum | blocks (`out`) | slack |
  *
  * Regions that must grow (blocks larger than `out`, a place to compress to, staged records) are taken from the end of the memory.
  *
  * Invariants: one thread grows the memory while a builder works in it; views are made anew after growth, by this file for its own users; what is shown of
  * finished blocks is valid until `drained` or until something grows.
  */
+
 import { KvError } from '../../errors.ts';
 import type { StoredRecord } from '../../record.ts';
 import { WASM_PAGE_BYTES, type WasmExports, type WasmMemory } from '../wasm_module.ts';
+import { BlockChecksum, CHECKSUM_SCRATCH_BYTES } from './block_checksum.ts';
 import {
   BLOCK,
   BLOCK_LIST_BYTES,
@@ -63,6 +65,7 @@ export class BlockBuilder {
   readonly wasm: WasmExports;
   /** The struct, for addEntry and those who call it. */
   readonly address: number;
+  readonly checksum: BlockChecksum;
   readonly #list: number;
   readonly #hashes: number;
   readonly #descriptor: number;
@@ -108,6 +111,7 @@ export class BlockBuilder {
     this.#u32 = new Uint32Array(this.#buffer);
     this.#f64 = new Float64Array(this.#buffer);
     this.#i64 = new BigInt64Array(this.#buffer);
+    this.checksum = new BlockChecksum(wasm, this.#buffer, layout.checksum);
     wasm.initBuilder(
       this.address,
       options.blockSizeBytes,
@@ -316,7 +320,8 @@ function layOut(at: number, options: BlockBuilderOptions) {
   const keys = hashes + HASH_CAPACITY * HASH_BYTES;
   const descriptor = keys + KEYS_BYTES;
   const lz4Table = descriptor + DESCRIPTOR_BYTES;
-  const out = lz4Table + LZ4_TABLE_BYTES;
+  const checksum = lz4Table + LZ4_TABLE_BYTES;
+  const out = checksum + align(CHECKSUM_SCRATCH_BYTES, 64);
   const outBytes = align(Math.max(options.outBytes ?? OUT_BYTES, 2 * options.blockSizeBytes), 64);
   return {
     builder,
@@ -325,6 +330,7 @@ function layOut(at: number, options: BlockBuilderOptions) {
     keys,
     descriptor,
     lz4Table,
+    checksum,
     out,
     outBytes,
     end: out + outBytes + SLACK_BYTES,

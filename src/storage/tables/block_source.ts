@@ -4,8 +4,10 @@
  * Invariants: the payload of a block that is handed out has the checksum that both its trailer and the index name (so that a misdirected or stale block shows),
  * and the length that the index names. A frame outside of the cache is valid until the next block is brought, or `release`.
  */
+
 import { crc32 } from '../crc32.ts';
 import type { BlockCache } from './block_cache.ts';
+import { BlockChecksum } from './block_checksum.ts';
 import { TRAILER_BYTES } from './block_layout.ts';
 import { STORED_LZ4, STORED_PLAIN } from './format.ts';
 import { INDEX_ENTRY } from './index_section.ts';
@@ -22,6 +24,7 @@ export class BlockSource {
   readonly #memory: TableMemory;
   readonly #scratch: number;
   readonly #cache: BlockCache;
+  readonly #checksum: BlockChecksum;
   readonly #budget: ReadBudget;
   /** Memory of blocks that are too large for the scratch: address, bytes. */
   #borrowed: number[] = [];
@@ -32,6 +35,7 @@ export class BlockSource {
     this.#memory = memory;
     this.#scratch = scratch;
     this.#cache = cache;
+    this.#checksum = new BlockChecksum(memory.wasm, memory.u8.buffer, scratch + SCRATCH_FRAME);
     this.#budget = budget;
   }
 
@@ -45,7 +49,7 @@ export class BlockSource {
     const startMs = this.#budget.startMs();
     const got = table.file.readSync(stored, this.#field(entry, INDEX_ENTRY.offset));
     this.#budget.ended(startMs, length);
-    this.#check(table, entry, stored, got);
+    this.#check(table, entry, stored, got, this.#checksum.of(place, length - 4));
     return this.#unpack(table, entry, place, length);
   }
 
@@ -65,7 +69,7 @@ export class BlockSource {
   async #read(table: OpenTable, entry: number): Promise<Uint8Array> {
     const stored = Buffer.allocUnsafeSlow(this.#field(entry, INDEX_ENTRY.length));
     const got = await table.file.read(stored, this.#field(entry, INDEX_ENTRY.offset));
-    this.#check(table, entry, stored, got);
+    this.#check(table, entry, stored, got, crc32(stored.subarray(0, -4)));
     return stored;
   }
 
@@ -100,14 +104,13 @@ export class BlockSource {
     return address;
   }
 
-  #check(table: OpenTable, entry: number, stored: Uint8Array, got: number): void {
+  #check(table: OpenTable, entry: number, stored: Uint8Array, got: number, crc: number): void {
     const { length } = stored;
     if (got !== length) throw this.#damage(table, entry, 'the file ends within a block');
     const at = length - 4;
     const named =
       (stored[at]! | (stored[at + 1]! << 8) | (stored[at + 2]! << 16) | (stored[at + 3]! << 24)) >>> 0;
-    if (crc32(stored.subarray(0, at)) !== named)
-      throw this.#damage(table, entry, 'the checksum of a block is wrong');
+    if (crc !== named) throw this.#damage(table, entry, 'the checksum of a block is wrong');
     if (named !== this.#field(entry, INDEX_ENTRY.blockCrc))
       throw this.#damage(table, entry, 'a block is not the one that the index names');
   }

@@ -9,7 +9,6 @@
  */
 
 import { compareKeys, type MaybePromise } from '../../record.ts';
-import { crc32 } from '../crc32.ts';
 import { MAX_PAYLOAD_BYTES, TRAILER_BYTES } from './block_layout.ts';
 import { STORED_LZ4, STORED_PLAIN } from './format.ts';
 import type { MergeMemory } from './merge_memory.ts';
@@ -307,7 +306,7 @@ export class MergeInput {
   /** Checks the blocks that were read and hands them to WebAssembly. */
   #deliver(readBytes: number): void {
     const index = this.#read!.index;
-    const { bytes, words } = this.#memory;
+    const { bytes, words, checksum } = this.#memory;
     const { reverse } = this.#bounds;
     const origin = index.offset(this.#from);
     const count = this.#to - this.#from + 1;
@@ -322,7 +321,7 @@ export class MergeInput {
       const at = start + length - 4;
       const crc =
         (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0;
-      if (crc32(bytes.subarray(start, at)) !== crc)
+      if (checksum.of(start, length - 4) !== crc)
         throw this.#corrupt(block, 'the checksum of a block is wrong');
       if (crc !== index.blockCrc(block))
         throw this.#corrupt(block, 'a block is not the one that the index names');

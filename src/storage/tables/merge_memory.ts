@@ -17,6 +17,7 @@ import {
   type WasmExports,
   type WasmMemory,
 } from '../wasm_module.ts';
+import { BlockChecksum, CHECKSUM_SCRATCH_BYTES } from './block_checksum.ts';
 
 const FIRST_ADDRESS = WASM_PAGE_BYTES;
 const INITIAL_BYTES = 2 * 1024 * 1024;
@@ -30,6 +31,7 @@ const LARGE_BYTES = 16 * 1024 * 1024;
 export class MergeMemory {
   readonly memory: WasmMemory;
   readonly exports: WasmExports;
+  readonly checksum: BlockChecksum;
   bytes: Uint8Array = new Uint8Array(0);
   words: Uint32Array = new Uint32Array(0);
   floats: Float64Array = new Float64Array(0);
@@ -41,6 +43,11 @@ export class MergeMemory {
   constructor(build: WasmBuild = 'release') {
     this.memory = createWasmMemory(INITIAL_BYTES, MAX_BYTES);
     this.exports = instantiateWasm(this.memory, build);
+    this.checksum = new BlockChecksum(
+      this.exports,
+      this.memory.buffer,
+      FIRST_ADDRESS - CHECKSUM_SCRATCH_BYTES,
+    );
     this.#look();
   }
 

@@ -11,9 +11,9 @@
  */
 import { closeSync, openSync, readSync } from 'node:fs';
 import type { StoredRecord } from '../../record.ts';
-import { crc32 } from '../crc32.ts';
 import type { EpochReader } from '../shared/epochs.ts';
 import type { SharedTreePlace } from '../tree.ts';
+import { BlockChecksum } from './block_checksum.ts';
 import { TRAILER_BYTES } from './block_layout.ts';
 import { STORED_LZ4, STORED_PLAIN, tablePath } from './format.ts';
 import { INDEX_ENTRY } from './index_section.ts';
@@ -45,6 +45,7 @@ export class TableReader {
   readonly #views: TableViews;
   readonly #place: SharedTreePlace;
   readonly #scratch: LookupScratch;
+  readonly #checksum: BlockChecksum;
   readonly #epoch: EpochReader;
   /** Descriptors by file number. */
   readonly #files = new Map<number, number>();
@@ -54,6 +55,11 @@ export class TableReader {
     this.#place = place;
     this.#views = new TableViews(place.memory, 'release');
     this.#scratch = new LookupScratch(this.#views, place.scratch);
+    this.#checksum = new BlockChecksum(
+      this.#views.wasm,
+      this.#views.u8.buffer,
+      place.scratch + SCRATCH_FRAME,
+    );
     this.#epoch = this.#views.epochOf(place.reader);
   }
 
@@ -155,7 +161,7 @@ export class TableReader {
     const named = u32At(stored, length - 4);
     if (
       named !== views.u32[(entry + INDEX_ENTRY.blockCrc) >>> 2] ||
-      crc32(stored.subarray(0, length - 4)) !== named
+      this.#checksum.of(place, length - 4) !== named
     )
       return 0;
     this.#wish(entry);

@@ -6,7 +6,6 @@
  */
 import { KvError } from '../../errors.ts';
 import type { MaybePromise } from '../../record.ts';
-import { crc32 } from '../crc32.ts';
 import type { Disk, DiskFile } from '../disk.ts';
 import type { BlockBuilder } from './block_builder.ts';
 import { BLOCK, TRAILER_BYTES } from './block_layout.ts';
@@ -162,7 +161,7 @@ export class TableWriter {
     for (let block = 0; block < count; block++) {
       const start = builder.blockWord(block, BLOCK.start) - first;
       const length = builder.blockWord(block, BLOCK.payloadLength);
-      const crc = sealBlock(region, start, length, STORED_PLAIN);
+      const crc = sealBlock(builder, region, start, length, STORED_PLAIN);
       this.#note(builder, block, this.fileBytes + start, length + TRAILER_BYTES, crc);
     }
     return region;
@@ -190,7 +189,7 @@ export class TableWriter {
       } else {
         region.set(builder.view(start, rawLength), at);
       }
-      const crc = sealBlock(region, at, length, compressed > 0 ? STORED_LZ4 : STORED_PLAIN);
+      const crc = sealBlock(builder, region, at, length, compressed > 0 ? STORED_LZ4 : STORED_PLAIN);
       this.#note(builder, block, this.fileBytes + at, length + TRAILER_BYTES, crc);
       at += length + TRAILER_BYTES;
     }
@@ -328,10 +327,16 @@ export class TableWriter {
 }
 
 /** Writes compression byte and crc behind the `length` bytes at `start`. Gives the crc. */
-function sealBlock(region: Uint8Array, start: number, length: number, compression: number): number {
+function sealBlock(
+  builder: BlockBuilder,
+  region: Uint8Array,
+  start: number,
+  length: number,
+  compression: number,
+): number {
   const end = start + length;
   region[end] = compression;
-  const crc = crc32(region.subarray(start, end + 1));
+  const crc = builder.checksum.of(region.byteOffset + start, length + 1);
   region[end + 1] = crc;
   region[end + 2] = crc >>> 8;
   region[end + 3] = crc >>> 16;

@@ -1,0 +1,37 @@
+/** Checksums in WebAssembly memory against zlib's. */
+import { createHash } from 'node:crypto';
+import { crc32 } from 'node:zlib';
+import * as assert from 'uvu/assert';
+import { BlockChecksum, CHECKSUM_SCRATCH_BYTES } from '../../../src/storage/tables/block_checksum.ts';
+import { MergeMemory } from '../../../src/storage/tables/merge_memory.ts';
+import { test } from '../../suite.ts';
+
+const data = createHash('shake128', { outputLength: 3_000_000 }).update('seed').digest();
+
+test('every length up to three chunks, at changing alignments, has the checksum that zlib computes', () => {
+  const memory = new MergeMemory();
+  const address = memory.put(data);
+  for (let length = 0; length < 13_000; length++) {
+    const from = length % 17;
+    assert.is(
+      memory.checksum.of(address + from, length),
+      crc32(data.subarray(from, from + length)),
+      `${length} bytes`,
+    );
+  }
+  assert.is(memory.checksum.of(address, data.length), crc32(data));
+});
+
+test('it writes only to its scratch, and reads nothing behind the message', () => {
+  const { exports, bytes } = new MergeMemory();
+  const scratchAt = 100_000;
+  const checksum = new BlockChecksum(exports, bytes.buffer, scratchAt);
+  const expected = data.subarray(0, bytes.length);
+  bytes.set(expected);
+  for (const length of [1, 303, 304, 305, 4_399, 4_400, 4_401, 50_000])
+    assert.is(checksum.of(bytes.length - length, length), crc32(expected.subarray(-length)));
+  bytes.set(expected.subarray(scratchAt, scratchAt + CHECKSUM_SCRATCH_BYTES), scratchAt);
+  assert.ok(expected.equals(bytes));
+});
+
+test.run();
