@@ -18,7 +18,7 @@ import type { StoreSnapshot } from './client/snapshot_types.ts';
 import { KvError } from './errors.ts';
 import type { Command, CommandResult } from './kv/command.ts';
 import type { Timers } from './ports.ts';
-import { copyRecord, isLent, type MaybePromise, type StoredRecord } from './record.ts';
+import { copyRecord, copyWith, isLent, type MaybePromise, type StoredRecord } from './record.ts';
 import { THE_CLUSTER } from './security/identity.ts';
 import type {
   GetRequest,
@@ -31,6 +31,7 @@ import type {
   WatchRequest,
 } from './service/messages.ts';
 import type { CallOptions, LocalService } from './service/service.ts';
+import { Slab, VALUE_SLAB_BYTES } from './slab.ts';
 
 export class EmbeddedChannel implements Channel {
   readonly needsSession = false;
@@ -181,13 +182,18 @@ function ownedGet({ revision, record }: GetResponse): GetResponse {
   return { revision, record: record === undefined ? undefined : ownedAnswer(record) };
 }
 
+/** Shorter pages would leave most of a slab unused. */
+const MIN_RECORDS_FOR_SLAB = 32;
+
 function ownedScan({ revision, records, more }: ScanPageResponse): ScanPageResponse {
-  return { revision, records: records.map(ownedScanned), more };
+  const slab = records.length < MIN_RECORDS_FOR_SLAB ? undefined : new Slab(VALUE_SLAB_BYTES);
+  return { revision, records: records.map((record) => ownedScanned(record, slab)), more };
 }
 
 /** A scanned record's key and value come from the same source, so the key tells for both. */
-function ownedScanned(record: StoredRecord): StoredRecord {
-  return isLent(record.key) ? copyRecord(record) : record;
+function ownedScanned(record: StoredRecord, slab: Slab | undefined): StoredRecord {
+  if (!isLent(record.key)) return record;
+  return slab === undefined ? copyRecord(record) : copyWith(record, slab.copyShared(record.value));
 }
 
 /** The key of an answer is the caller's, who may use its bytes again. */

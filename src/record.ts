@@ -122,7 +122,8 @@ export function copyWithoutValue(record: StoredRecord): StoredRecord {
   return copyWith(record, NO_BYTES);
 }
 
-function copyWith(record: StoredRecord, value: Uint8Array): StoredRecord {
+/** A copy of a record around a value that the caller has copied. */
+export function copyWith(record: StoredRecord, value: Uint8Array): StoredRecord {
   return {
     // Not slice(): of a Buffer that is a view.
     key: new Uint8Array(record.key),

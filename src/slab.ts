@@ -32,6 +32,14 @@ export class Slab {
     return new Uint8Array(this.#block, at, length);
   }
 
+  /** V8 copies shared memory byte by byte unless both ends have the same alignment, so this copies twice. */
+  copyShared(bytes: Uint8Array): Uint8Array {
+    const shift = bytes.byteOffset & 7;
+    const copy = this.allocate(shift + bytes.length);
+    copy.set(bytes, shift);
+    return copy.copyWithin(0, shift).subarray(0, bytes.length);
+  }
+
   copy(bytes: Uint8Array): Uint8Array {
     const copy = this.allocate(bytes.length);
     copy.set(bytes);

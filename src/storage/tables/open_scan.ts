@@ -58,6 +58,8 @@ export class OpenScan {
   atOnce = false;
   /** The last page given, or its last batch, which ends where the merge stands. */
   #kept: StoredRecord[] = [];
+  /** The record that precedes the current page. */
+  #beforePage: StoredRecord | undefined;
   readonly #pinned: PinnedRuns;
   readonly #consume: () => number;
   #records: StoredRecord[] = [];
@@ -128,8 +130,10 @@ export class OpenScan {
     this.#limitLeft = Math.min(limit, MAX_LIMIT);
     this.#maxBytes = maxBytes;
     this.#bytesLeft = maxBytes;
-    for (const record of this.#kept) {
-      if (from !== undefined && !this.#isFrom(record, from)) continue;
+    const skipped =
+      from === undefined ? -1 : this.#kept.findLastIndex((record) => !this.#isFrom(record, from));
+    this.#beforePage = this.#kept[skipped];
+    for (const record of this.#kept.slice(skipped + 1)) {
       if (this.#limitLeft <= 0 || this.#bytesLeft <= 0) return this.#end(true);
       this.#records.push(record);
       this.#limitLeft--;
@@ -182,7 +186,11 @@ export class OpenScan {
     if (more && this.#isFresh) {
       const isSmall =
         this.#maxBytes - this.#bytesLeft <= MAX_KEPT_BYTES && records.length <= MAX_KEPT_RECORDS;
-      this.#kept = records.slice(isSmall ? 0 : this.#batchStart);
+      const start = isSmall ? 0 : this.#batchStart;
+      // The engine reads one record ahead, so its next page may start between this record and the kept ones.
+      const before = records[start - 1] ?? this.#beforePage;
+      this.#kept = records.slice(start);
+      if (before !== undefined) this.#kept.unshift(before);
     }
     return { records, more };
   }

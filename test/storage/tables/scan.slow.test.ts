@@ -151,6 +151,26 @@ test('pages of any size, one after the other, give the whole, reading each block
   scanner.close();
 });
 
+test('a look at the next record between two pages does not make the scan start anew', async () => {
+  const lab = new MergeLab({ blockSizeBytes: 512 });
+  const { model, scanner } = await historyScanner(lab, 9, { runs: 3, writesPerRun: 1_500 });
+  for (const reverse of [false, true]) {
+    const shown: StoredRecord[] = [];
+    const before = lab.read.bytes;
+    for (let at: ScanRequest = { ...ALL, reverse, limit: 5 }; ; ) {
+      const page = await scanner.scan(at);
+      shown.push(...page.records);
+      if (!page.more) break;
+      at = behindLast(page, at);
+      await scanner.scan({ ...at, maxBytes: 1 });
+      assert.ok(scanner.stats().idle <= 1);
+    }
+    assert.equal(showAll(shown), showAll(model.scan({ ...ALL, reverse }).records));
+    assert.ok(lab.read.bytes - before < 1.5 * lab.fileBytes);
+  }
+  scanner.close();
+});
+
 test('pages that begin within the one before, as the engine asks for them, go on all the same', async () => {
   const lab = new MergeLab({ blockSizeBytes: 512 });
   const { model, scanner } = await historyScanner(lab, 9, { runs: 3, writesPerRun: 1_500 });
