@@ -15,7 +15,8 @@ import type { HeadSigner } from './head_keys.ts';
 import { LogWriter, MAX_UNSIGNED_MS } from './log_writer.ts';
 import { RecordQueue } from './record_queue.ts';
 
-const WRITE_INTERVAL_MS = 200;
+/** Short, so that waiting records are still young garbage when they are written. */
+const WRITE_INTERVAL_MS = 20;
 const SYNC_INTERVAL_MS = 1_000;
 const RETRY_MS = 1_000;
 const CLOSE_LIMIT_MS = 5_000;

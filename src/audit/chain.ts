@@ -27,9 +27,10 @@ export function chainedLine(
   fields: string,
   previousHash: string,
 ): { readonly line: string; readonly hash: string } {
-  const start = `{"sequence":${sequence},${fields}`;
-  const own = hash('sha256', previousHash + start);
-  return { line: `${start},"hash":"${own}"}\n`, hash: own };
+  // Hashing flattens this string, so the line is cut from it instead of being joined again.
+  const hashed = `${previousHash}{"sequence":${sequence},${fields}`;
+  const own = hash('sha256', hashed);
+  return { line: `${hashed.slice(previousHash.length)},"hash":"${own}"}\n`, hash: own };
 }
 
 /** What a line (without its LF) says of itself; undefined: it is none of an audit log. */

@@ -4,7 +4,7 @@
  * Invariants: values are never looked at; at most MAX_LISTED are listed, the rest is counted (`more`).
  */
 import { USER_SPACE_END, userKey } from '../kv/keyspace.ts';
-import { jsonText, shownBytes } from './shown_text.ts';
+import { jsonBytes } from './shown_text.ts';
 
 const MAX_LISTED = 16;
 
@@ -33,7 +33,7 @@ export class ConcernedKeys {
   }
 }
 
-const shownKey = (key: Uint8Array): string => jsonText(shownBytes(userKey(key)));
+const shownKey = (key: Uint8Array): string => jsonBytes(userKey(key));
 
 /** A range to the end of all keys has no `to`. */
 function endField(end: Uint8Array): string {

@@ -30,6 +30,15 @@ export function jsonText(text: string): string {
   );
 }
 
+/** `jsonText(shownBytes(bytes))`, with a fast path for plain ASCII. */
+export function jsonBytes(bytes: Uint8Array): string {
+  if (bytes.length <= MAX_TEXT_BYTES) {
+    const latin: string = Reflect.apply(String.fromCharCode, undefined, bytes);
+    if (PLAIN.test(latin) && !MARKED.test(latin)) return `"${latin}"`;
+  }
+  return jsonText(shownBytes(bytes));
+}
+
 export function shownText(text: string): string {
   return text.length <= MAX_TEXT_BYTES && PLAIN.test(text) && !MARKED.test(text)
     ? text

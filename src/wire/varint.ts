@@ -212,6 +212,7 @@ declare global {
 
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
+const MAX_GUESSED_CAPACITY = 320 * 1024;
 const MIN_CAPACITY = 256;
 const NO_BUFFER = Buffer.alloc(0);
 
@@ -219,6 +220,8 @@ const NO_BUFFER = Buffer.alloc(0);
 export class ByteWriter {
   private buffer: Buffer;
   private length = 0;
+  /** The smallest size of the next buffer. */
+  private nextCapacity = MIN_CAPACITY;
 
   constructor(capacity = MIN_CAPACITY) {
     this.buffer = Buffer.allocUnsafe(Math.max(16, capacity));
@@ -339,6 +342,15 @@ export class ByteWriter {
     return bytes;
   }
 
+  /**
+   * Leaves the buffer to a socket that still holds it, as a TLS socket always does.
+   * The next buffer starts at a size that fits as much, instead of doubling its way there.
+   */
+  abandonBuffer(): void {
+    this.nextCapacity = Math.min(this.length + (this.length >>> 2) + MIN_CAPACITY, MAX_GUESSED_CAPACITY);
+    this.finish();
+  }
+
   /** Forgets what was written and keeps the buffer. */
   reset(): this {
     this.length = 0;
@@ -350,7 +362,7 @@ export class ByteWriter {
     const at = this.length;
     const needed = at + size;
     if (needed > this.buffer.length) {
-      const larger = Buffer.allocUnsafe(Math.max(needed, this.buffer.length * 2, MIN_CAPACITY));
+      const larger = Buffer.allocUnsafe(Math.max(needed, this.buffer.length * 2, this.nextCapacity));
       this.buffer.copy(larger, 0, 0, at);
       this.buffer = larger;
     }

@@ -64,7 +64,7 @@ export class ConnectionOutput {
     const unreadBytes = this.#waitingBytes + this.#socket.writableLength;
     // Once the operating system has taken everything the buffer is ours again; otherwise it belongs to the socket.
     if (unreadBytes === 0 && frames.capacityBytes <= KEPT_BUFFER_BYTES) frames.reset();
-    else frames.finish();
+    else frames.abandonBuffer();
     this.#answers.writtenBytes += sizeBytes;
     this.#answers.setOutput(unreadBytes);
   }

@@ -92,7 +92,7 @@ export class TcpConnection {
   private readonly frames = new FrameReader(CLIENT_MAX_FRAME_BYTES);
   private readonly reader = new ByteReader(new Uint8Array(0));
   private readonly flushNow = () => this.flush();
-  private out = new ByteWriter(16 * 1024);
+  private readonly out = new ByteWriter(16 * 1024);
   private flushScheduled = false;
   private greeting: Welcome | undefined;
   private greeted: ((connection: TcpConnection) => void) | undefined;
@@ -291,7 +291,7 @@ export class TcpConnection {
     this.socket.write(this.out.view());
     // Once the operating system has taken everything the buffer is ours again; otherwise it belongs to the socket.
     if (this.socket.writableLength === 0 && sizeBytes <= KEPT_BUFFER_BYTES) this.out.reset();
-    else this.out = new ByteWriter(16 * 1024);
+    else this.out.abandonBuffer();
   }
 
   private received(chunk: Uint8Array): void {
