@@ -88,7 +88,7 @@ export class TableReader {
         status = scratch.resume(frame);
       }
       if (status === MISSING) return undefined;
-      return status === FOUND ? scratch.record(key) : ASK;
+      return status === FOUND && this.#covers(scratch.recordEnd) ? scratch.record(key) : ASK;
     } finally {
       this.#epoch.leave();
     }
