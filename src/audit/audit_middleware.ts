@@ -95,7 +95,7 @@ export class AuditMiddleware implements Middleware {
     );
   }
 
-  /** Calls of one connection end in runs, so the last result usually fits. */
+  /** Caches the last result, because consecutive calls usually come from one connection. */
   #whoFields({ identity, caller }: Who): string {
     if (identity !== this.#last.identity || caller !== this.#last.caller)
       this.#last = { identity, caller, fields: whoFields({ identity, caller }) };

@@ -185,7 +185,7 @@ export class KvorumNode {
       pins,
       replaced,
       checkOpen: () => this.#checkOpen(),
-      write: (command, callOptions) => this.service.submitter.submit(command, callOptions),
+      write: (command, callOptions) => this.service.write(command, callOptions),
       isShortOfRoom: () => this.#ballast.released,
     });
     this.#upkeepDuties = upkeepDuties;

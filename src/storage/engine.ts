@@ -211,7 +211,7 @@ export class StorageEngine implements Engine {
   load(request: LoadRequest): MaybePromise<void> {
     if (this.synchronous) return undefined;
     this.#loading = true;
-    const isHere = (key: Uint8Array): boolean => this.#layers.find(key, NEWEST) !== undefined;
+    const isHere = (key: Uint8Array): boolean => this.#layers.has(key);
     const first = this.#loaded.load(this.#tree, request, isHere);
     const { naming } = request;
     if (naming === undefined || naming.length === 0) return first;

@@ -16,7 +16,7 @@ export function processMemory(): ProcessMemory {
     // Without a limit, Node reports 0, undefined or a huge number.
     limitBytes: Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY),
     // Not process.availableMemory(): in a control group it counts the page cache as used.
-    // The peak RSS, because reading the current one fails when no file descriptor is free.
+    // Uses the peak RSS, because reading the current one fails when no file descriptor is free.
     availableBytes() {
       return Math.min(freemem(), this.limitBytes - process.resourceUsage().maxRSS * 1024);
     },

@@ -42,7 +42,7 @@ export interface CommandSubmitterOptions {
   readonly onlyMakesRoom: () => boolean;
 }
 
-/** A command in both forms, so that the leader decodes it once. */
+/** A command's bytes and its decoded form, so that the leader decodes it once. */
 interface Submission {
   readonly bytes: Uint8Array;
   readonly decoded: Command;

@@ -108,7 +108,7 @@ export class KvService implements LocalService {
   readonly auth: AuthService;
   readonly leases: LeaseDesk;
   readonly #gate: AuthGate;
-  readonly submitter: CommandSubmitter;
+  readonly #submitter: CommandSubmitter;
   readonly #authWatches: AuthWatches;
   readonly #members: MembershipCalls;
   readonly range: Service['range'];
@@ -148,7 +148,7 @@ export class KvService implements LocalService {
     this.rangePage = (request, call) => readRangePage(reads, request, call);
     this.#authWatches = new AuthWatches(gate, barrier);
     const submitter = new CommandSubmitter({ ...desk, servesAlone: () => reads.servesAlone() });
-    this.submitter = submitter;
+    this.#submitter = submitter;
     this.leases = new LeaseDesk(desk);
     this.quotas = new QuotaDesk({
       ...options,
@@ -179,11 +179,11 @@ export class KvService implements LocalService {
   }
 
   write(command: Uint8Array, options?: CallOptions, decoded?: Command): Promise<CommandResult> {
-    return this.submitter.submit(command, options, decoded);
+    return this.#submitter.submit(command, options, decoded);
   }
 
   writeAtOnce(command: Uint8Array, options?: CallOptions, source?: Command): MaybePromise<CommandResult> {
-    return this.submitter.submitEmbedded(command, options, source);
+    return this.#submitter.submitEmbedded(command, options, source);
   }
 
   putAtOnce(
@@ -192,7 +192,7 @@ export class KvService implements LocalService {
     ttlMs: number,
     options?: CallOptions,
   ): MaybePromise<CommandResult> | undefined {
-    return this.submitter.tryPut(key, value, ttlMs, options);
+    return this.#submitter.tryPut(key, value, ttlMs, options);
   }
 
   /** A write that another node has forwarded: not passed on again. */
@@ -205,7 +205,7 @@ export class KvService implements LocalService {
 
   #writeHere(command: Uint8Array, options: CallOptions): Promise<CommandResult> {
     if (this.#options.raft.role !== 'leader') return Promise.reject(this.notLeader());
-    return this.submitter.submitForwarded(command, options);
+    return this.#submitter.submitForwarded(command, options);
   }
 
   get(request: GetRequest, options?: CallOptions): MaybePromise<GetResponse> {

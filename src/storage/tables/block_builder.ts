@@ -126,7 +126,7 @@ export class BlockBuilder {
     );
   }
 
-  /** Makes the views reach all of the memory. Every method below does so by itself. */
+  /** Makes the views reach all of the memory. */
   #refresh(): void {
     const { buffer } = this.memory;
     if (buffer === this.#buffer) return;
