@@ -4,6 +4,7 @@
  * Invariants: every array starts at a multiple of eight; memory is never handed out twice. An array that stays
  * referenced keeps its whole block alive.
  */
+import { copyBytes } from './copy_bytes.ts';
 
 /** For values that callers may keep for long. */
 export const VALUE_SLAB_BYTES = 32 * 1024;
@@ -32,12 +33,10 @@ export class Slab {
     return new Uint8Array(this.#block, at, length);
   }
 
-  /** V8 copies shared memory byte by byte unless both ends have the same alignment, so this copies twice. */
   copyShared(bytes: Uint8Array): Uint8Array {
-    const shift = bytes.byteOffset & 7;
-    const copy = this.allocate(shift + bytes.length);
-    copy.set(bytes, shift);
-    return copy.copyWithin(0, shift).subarray(0, bytes.length);
+    const copy = this.allocate(bytes.length);
+    copyBytes(bytes, copy, 0);
+    return copy;
   }
 
   copy(bytes: Uint8Array): Uint8Array {

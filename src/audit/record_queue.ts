@@ -103,6 +103,7 @@ export class RecordQueue {
 
   /** Two records at most, whatever there is room for. */
   #sayGaps(nowMs: number): void {
+    if (this.#omitted === undefined && this.#refused === undefined) return;
     const gaps = [this.#omitted?.fields('omitted'), this.#refused?.fields('refused')];
     this.#omitted = undefined;
     this.#refused = undefined;

@@ -3,8 +3,10 @@
  *
  * Invariant: clients send neither these nor changes of users and rights; nodes make both.
  */
+
 import { type AuthChange, MAX_NAME_BYTES } from '../kv/auth_types.ts';
 import type { Command, PlainCommand } from '../kv/command.ts';
+import { REQUEST_SLAB_BYTES, Slab } from '../slab.ts';
 import { actionOf } from './actions.ts';
 import {
   type ClientCommandLimits,
@@ -19,6 +21,10 @@ import { ByteWriter } from './varint.ts';
 /** What wrapping a command with a user adds besides the user's name, at most. */
 const AS_USER_BYTES = 24;
 
+const slab = new Slab(REQUEST_SLAB_BYTES);
+/** The last header encoded: consecutive commands usually come from one user. */
+let header: { readonly user: string; readonly generation: number; readonly bytes: Uint8Array } | undefined;
+
 /** A command that clients may send, too, as the cluster's own. */
 export function asCluster(command: PlainCommand): Command {
   return { type: 'asUser', user: '', generation: 0, command };
@@ -26,9 +32,14 @@ export function asCluster(command: PlainCommand): Command {
 
 /** The bytes of a command with who asks for it, around the bytes of the command itself: nothing of it is encoded again. */
 export function encodeAsUser(user: string, generation: number, command: Uint8Array): Uint8Array {
-  const writer = new ByteWriter(command.length + AS_USER_BYTES + user.length);
-  writer.u8(COMMAND_VERSION).u8(KIND_AS_USER).string(user).varint(generation).raw(command);
-  return writer.finish();
+  if (header?.user !== user || header.generation !== generation) {
+    const writer = new ByteWriter().u8(COMMAND_VERSION).u8(KIND_AS_USER).string(user).varint(generation);
+    header = { user, generation, bytes: writer.copy() };
+  }
+  const bytes = slab.allocate(header.bytes.length + command.length);
+  bytes.set(header.bytes);
+  bytes.set(command, header.bytes.length);
+  return bytes;
 }
 
 /** As checkClientCommand, of what another node passes on: its client's command, with who asks for it. */

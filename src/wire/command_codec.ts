@@ -146,8 +146,12 @@ export function decodeCommand(bytes: Uint8Array, offset = 0, end: number = bytes
   return command;
 }
 
+/** Consecutive commands usually come from one user. */
+let lastUser = '';
+
 function readAsUser(reader: ByteReader): Command {
-  const user = reader.string();
+  const user = reader.repeatedString(lastUser);
+  lastUser = user;
   const generation = reader.varint();
   const { bytes, offset, end } = reader;
   // Looked at before decoding, so that nobody nests them by the million.

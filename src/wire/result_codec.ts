@@ -186,7 +186,7 @@ export const MIN_EVENT_BYTES = 1 + MIN_RECORD_BYTES;
 export function encodeRecord(record: StoredRecord, writer: ByteWriter): void {
   const { lease, expiresAtMs } = record;
   writer.u8((lease !== 0n ? HAS_LEASE : 0) | (expiresAtMs !== 0 ? HAS_EXPIRY : 0));
-  writer.u8(record.flags).byteString(record.key).byteString(record.value);
+  writer.u8(record.flags).byteString(record.key).sharedByteString(record.value);
   writer.varint(record.modRevision).varint(record.createRevision);
   writer.varint(record.version).varint(record.subRevision);
   // Leases are signed numbers of 64 bits.

@@ -8,6 +8,7 @@
  * Number.MAX_SAFE_INTEGER and varints in a longer form than needed are refused (one value has one encoding); nothing is allocated before the
  * length that asks for it was checked against the bytes that are left.
  */
+import { copyBytes } from '../copy_bytes.ts';
 import { KvError } from '../errors.ts';
 
 const TWO_32 = 0x1_0000_0000;
@@ -167,6 +168,19 @@ export class ByteReader {
     }
   }
 
+  /** Like `string`, but skips the decoding if the text is `likely`, short and ASCII. */
+  repeatedString(likely: string): string {
+    const { bytes, offset } = this;
+    const { length } = likely;
+    if (length >= 0x80 || length >= this.remaining || bytes[offset] !== length) return this.string();
+    for (let i = 0; i < length; i++) {
+      const code = likely.charCodeAt(i);
+      if (code >= 0x80 || bytes[offset + 1 + i] !== code) return this.string();
+    }
+    this.offset += 1 + length;
+    return likely;
+  }
+
   /** A view of all that is left. */
   rest(): Uint8Array {
     return this.view(this.end - this.offset);
@@ -301,6 +315,13 @@ export class ByteWriter {
     return this.varint(bytes.length).raw(bytes);
   }
 
+  /** `byteString` for bytes that may lie in shared memory. */
+  sharedByteString(bytes: Uint8Array): this {
+    const at = this.varint(bytes.length).grow(bytes.length);
+    copyBytes(bytes, this.buffer, at);
+    return this;
+  }
+
   /** UTF-8 after its length in bytes. */
   string(text: string): this {
     const size = Buffer.byteLength(text, 'utf8');
@@ -343,12 +364,15 @@ export class ByteWriter {
   }
 
   /**
-   * Leaves the buffer to a socket that still holds it, as a TLS socket always does.
-   * The next buffer starts at a size that fits as much, instead of doubling its way there.
+   * Starts over in `next` and returns the previous buffer.
+   * A buffer that has to be allocated starts at a size that fits as much, instead of doubling its way there.
    */
-  abandonBuffer(): void {
+  replaceBuffer(next: Buffer = NO_BUFFER): Buffer {
+    const previous = this.buffer;
     this.nextCapacity = Math.min(this.length + (this.length >>> 2) + MIN_CAPACITY, MAX_GUESSED_CAPACITY);
-    this.finish();
+    this.buffer = next;
+    this.length = 0;
+    return previous;
   }
 
   /** Forgets what was written and keeps the buffer. */

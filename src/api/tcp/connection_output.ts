@@ -4,8 +4,9 @@
  * Invariants: bytes leave in the order written; at most two pieces wait in the socket; what the operating system has not taken counts in the budget of all answers until it has, or the connection is
  * closed.
  */
+
 import type { ByteStream } from '../../byte_stream.ts';
-import { ByteWriter } from '../../wire/varint.ts';
+import { SocketWriter } from '../../wire/socket_writer.ts';
 import type { ConnectionAnswers } from '../answer_budget.ts';
 
 /** More than any socket takes without saying when it has room again. */
@@ -13,12 +14,10 @@ const MIN_PIECE_BYTES = 256 * 1024;
 /** For clients that take each piece in less than FAST_MS. */
 const MAX_PIECE_BYTES = 1024 * 1024;
 const FAST_MS = 100;
-/** An output buffer that a burst made larger than this is not kept. */
-const KEPT_BUFFER_BYTES = 1024 * 1024;
 
 export class ConnectionOutput {
   /** Frames of this turn. */
-  readonly frames = new ByteWriter(16 * 1024);
+  readonly frames = new SocketWriter();
   readonly #socket: ByteStream;
   readonly #answers: ConnectionAnswers;
   readonly #maxQueuedBytes: number;
@@ -55,18 +54,15 @@ export class ConnectionOutput {
     const { frames } = this;
     const sizeBytes = frames.sizeBytes;
     if (sizeBytes === 0 || this.#socket.destroyed) return;
-    if (sizeBytes <= this.#pieceBytes && this.#waitingBytes === 0) this.#socket.write(frames.view());
+    if (sizeBytes <= this.#pieceBytes && this.#waitingBytes === 0) frames.sendTo(this.#socket);
     else {
       this.#waiting.push(frames.view());
+      frames.replaceBuffer();
       this.#waitingBytes += sizeBytes;
       this.#handOn();
     }
-    const unreadBytes = this.#waitingBytes + this.#socket.writableLength;
-    // Once the operating system has taken everything the buffer is ours again; otherwise it belongs to the socket.
-    if (unreadBytes === 0 && frames.capacityBytes <= KEPT_BUFFER_BYTES) frames.reset();
-    else frames.abandonBuffer();
     this.#answers.writtenBytes += sizeBytes;
-    this.#answers.setOutput(unreadBytes);
+    this.report();
   }
 
   /** To be called now and then: over TLS a little output is passed on later, and the socket does not say when. */

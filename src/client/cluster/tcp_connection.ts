@@ -14,7 +14,8 @@ import type { Ports } from '../../ports.ts';
 import { PROTOCOL_VERSION, readWelcome, type Welcome, writeHello } from '../../wire/client_codec.ts';
 import { beginFrame, endFrame, FrameReader, OPCODE } from '../../wire/client_frames.ts';
 import { asKvError, decodeError } from '../../wire/error_codec.ts';
-import { ByteReader, ByteWriter } from '../../wire/varint.ts';
+import { SocketWriter } from '../../wire/socket_writer.ts';
+import { ByteReader } from '../../wire/varint.ts';
 import { type WrittenRequest, writeRequest } from './request_frames.ts';
 
 /** Silence, while an answer is due, after which the node is asked whether it lives. */
@@ -25,11 +26,10 @@ const PING_IDLE_AFTER_MS = 10_000;
 const PING_TIMEOUT_MS = 1_500;
 /** After a sign that a large frame moves, calls wait this long for the next one, or for their answer. */
 const MOVING_MS = 2_000;
-/** Below the 64 KiB that a node reads at once: it starts on these requests while the client encodes more. */
-const EAGER_FLUSH_BYTES = 60 * 1024;
-/** The same for small requests. One large batch would make client and node take turns being idle. */
-const EAGER_FLUSH_REQUESTS = 64;
-const KEPT_BUFFER_BYTES = 1024 * 1024;
+/** Unsent requests of this size leave before the end of the turn. */
+const EAGER_FLUSH_BYTES = 256 * 1024;
+/** Fewer requests are not worth a write of their own. */
+const MIN_EAGER_FLUSH_REQUESTS = 32;
 /** So much of one frame without its end: it is large, or the link is slow. */
 const LARGE_FRAME_BYTES = 4 * 1024;
 /** A node that takes less is of no use. */
@@ -92,13 +92,15 @@ export class TcpConnection {
   private readonly frames = new FrameReader(CLIENT_MAX_FRAME_BYTES);
   private readonly reader = new ByteReader(new Uint8Array(0));
   private readonly flushNow = () => this.flush();
-  private readonly out = new ByteWriter(16 * 1024);
+  private readonly out = new SocketWriter();
   private flushScheduled = false;
   private greeting: Welcome | undefined;
   private greeted: ((connection: TcpConnection) => void) | undefined;
   private refused: ((error: KvError) => void) | undefined;
   private lastId = 0;
   private unsentRequests = 0;
+  /** The most calls in flight since the last sweep. */
+  private peakCalls = 0;
   private gone = false;
   private leavingBecause: KvError | undefined;
   private lastReceivedMs: number;
@@ -181,6 +183,7 @@ export class TcpConnection {
     const requestId = this.nextId();
     this.writeRequest(call, requestId);
     this.calls.set(requestId, call);
+    this.peakCalls = Math.max(this.peakCalls, this.calls.size);
     return requestId;
   }
 
@@ -219,6 +222,7 @@ export class TcpConnection {
     // After a pause of this very process the node's answers may wait unread: give them a turn first.
     const overslept = nowMs - this.lastSweepMs > PING_AFTER_MS;
     this.lastSweepMs = nowMs;
+    this.peakCalls = this.calls.size;
     if (overslept) {
       this.lastReceivedMs = nowMs;
       if (this.pingSentMs !== undefined) this.pingSentMs = nowMs;
@@ -266,8 +270,10 @@ export class TcpConnection {
 
   private writeRequest(request: WrittenRequest, requestId: number): void {
     writeRequest(this.out, request, requestId, this.welcome);
-    if (++this.unsentRequests >= EAGER_FLUSH_REQUESTS || this.out.sizeBytes >= EAGER_FLUSH_BYTES)
-      this.flush();
+    // The node works on one half of the calls while the client works on the other. Smaller batches would
+    // merge again over TLS, where Node.js completes only one write per turn.
+    const batchRequests = Math.max(MIN_EAGER_FLUSH_REQUESTS, this.peakCalls / 2);
+    if (++this.unsentRequests >= batchRequests || this.out.sizeBytes >= EAGER_FLUSH_BYTES) this.flush();
     else this.flushLater();
   }
 
@@ -285,13 +291,9 @@ export class TcpConnection {
   private flush(): void {
     this.flushScheduled = false;
     this.unsentRequests = 0;
-    const sizeBytes = this.out.sizeBytes;
-    if (sizeBytes === 0 || this.gone) return;
+    if (this.out.sizeBytes === 0 || this.gone) return;
     this.lastSentMs = this.options.ports.clock.monotonicMs();
-    this.socket.write(this.out.view());
-    // Once the operating system has taken everything the buffer is ours again; otherwise it belongs to the socket.
-    if (this.socket.writableLength === 0 && sizeBytes <= KEPT_BUFFER_BYTES) this.out.reset();
-    else this.out.abandonBuffer();
+    this.out.sendTo(this.socket);
   }
 
   private received(chunk: Uint8Array): void {

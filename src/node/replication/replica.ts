@@ -234,6 +234,8 @@ export class Replica {
   #process(ready: Ready): void {
     const { snapshots, applier, reads, proposals } = this.#options;
     for (const message of ready.messages) this.#send(message);
+    // Peers work on the messages while this node appends and applies.
+    if (ready.entries.length > 0 || ready.committed.length > 0) this.#options.transport.flush();
     this.#append(ready);
     if (ready.snapshotWanted > 0) snapshots.want(applier);
     if (ready.snapshotChunks.length > 0) {
