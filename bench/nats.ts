@@ -53,7 +53,7 @@ async function measureGets(server: NatsServers, emit: Emit, options: BenchOption
       await Promise.all(keys.slice(from, from + 1_000).map((key, i) => kvorum.store.put(key, valueAt(i))));
     const name = `nats request ${MANY_CALLERS}`;
     const note = 'one node, 1 KiB values, the client of NATS alone';
-    await compareInTurns(emit, options, name, note, [
+    await compareInTurns(emit, options, 'reads', name, note, [
       ['kvorum', (n) => getByRequest(connection, keyAt(n))],
       ['nats echo', async (n) => void (await connection.request(ECHO_SUBJECT, valueAt(n)))],
     ]);
@@ -94,6 +94,7 @@ async function measurePuts(server: NatsServers, emit: Emit, options: BenchOption
     await compareInTurns(
       emit,
       options,
+      'writes',
       name,
       '1 KiB values; Kvorum with fsync, its nodes over NATS unless it says TCP',
       [

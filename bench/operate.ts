@@ -33,7 +33,7 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
       ({ store }: KvorumCluster): Operation =>
       (n) =>
         store.put(keys[n % KEYS]!, values[n % values.length]!);
-    await compareInTurns(emit, options, `operate put ${MANY_CALLERS}`, note, [
+    await compareInTurns(emit, options, 'writes', `operate put ${MANY_CALLERS}`, note, [
       ['kvorum', put(watched)],
       ['kvorum plain', put(plain)],
     ]);
@@ -41,7 +41,7 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
       ({ store }: KvorumCluster): Operation =>
       (n) =>
         store.get(keys[n % KEYS]!);
-    await compareInTurns(emit, options, `operate get linearizable ${MANY_CALLERS}`, note, [
+    await compareInTurns(emit, options, 'reads', `operate get linearizable ${MANY_CALLERS}`, note, [
       ['kvorum', get(watched)],
       ['kvorum plain', get(plain)],
     ]);

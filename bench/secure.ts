@@ -65,7 +65,7 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
         (to: KvorumCluster['store']): Operation =>
         (n) =>
           to.put(keys[n % KEYS]!, values[n % values.length]!);
-      await compareInTurns(emit, options, `secure put ${MANY_CALLERS}`, note, [
+      await compareInTurns(emit, options, 'writes', `secure put ${MANY_CALLERS}`, note, [
         ['kvorum', put(store)],
         ['kvorum plain', put(plain.store)],
       ]);
@@ -73,7 +73,7 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
         (from: KvorumCluster['store']): Operation =>
         (n) =>
           from.get(keys[n % KEYS]!);
-      await compareInTurns(emit, options, `secure get linearizable ${MANY_CALLERS}`, note, [
+      await compareInTurns(emit, options, 'reads', `secure get linearizable ${MANY_CALLERS}`, note, [
         ['kvorum', get(store)],
         ['kvorum plain', get(plain.store)],
       ]);

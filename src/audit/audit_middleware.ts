@@ -31,6 +31,14 @@ export interface AuditMiddlewareOptions {
   readonly reads: boolean;
   /** Whether calls that can't be recorded are rejected. */
   readonly required: boolean;
+  /** Runs work after this turn's answers have left. Without it, writes are recorded at once. */
+  readonly afterAnswers?: (run: () => void) => void;
+}
+
+interface FinishedWrite {
+  readonly call: ServiceCall;
+  readonly tookMs: number;
+  readonly answer: unknown;
 }
 
 export class AuditMiddleware implements Middleware {
@@ -38,10 +46,13 @@ export class AuditMiddleware implements Middleware {
   readonly #clock: Clock;
   readonly #reads: boolean;
   readonly #required: boolean;
+  readonly #afterAnswers: AuditMiddlewareOptions['afterAnswers'];
+  #finishedWrites: FinishedWrite[] = [];
   #last: Who & { readonly fields: string } = { fields: '' };
   #keepAlives = { calls: 0, sinceMs: 0 };
 
-  constructor({ log, clock, reads, required }: AuditMiddlewareOptions) {
+  constructor({ log, clock, reads, required, afterAnswers }: AuditMiddlewareOptions) {
+    this.#afterAnswers = afterAnswers;
     this.#log = log;
     this.#clock = clock;
     this.#reads = reads;
@@ -60,6 +71,10 @@ export class AuditMiddleware implements Middleware {
 
   end(call: ServiceCall, tookMs: number, error: unknown, answer: unknown): void {
     const { operation } = call;
+    if (operation === 'write' && error === undefined && this.#afterAnswers !== undefined) {
+      if (this.#finishedWrites.push({ call, tookMs, answer }) === 1) this.#afterAnswers(this.#recordWrites);
+      return;
+    }
     const importance = importanceOf(operation);
     const isWanted = this.#records(importance);
     if (error === undefined && !isWanted) {
@@ -70,6 +85,20 @@ export class AuditMiddleware implements Middleware {
     if (!isWanted && !isDenial(result)) return;
     // The door's own reads: health checks, and the look at what a long delete removes.
     if (importance === 'read' && call.identity?.user === '') return;
+    this.#recordWrites();
+    this.#record(call, tookMs, result, answer);
+  }
+
+  /** Also runs before any other call is recorded, which keeps the records in order. */
+  readonly #recordWrites = (): void => {
+    const writes = this.#finishedWrites;
+    this.#finishedWrites = [];
+    for (const { call, tookMs, answer } of writes)
+      this.#record(call, tookMs, resultOf(undefined, answer), answer);
+  };
+
+  #record(call: ServiceCall, tookMs: number, result: string, answer: unknown): void {
+    const { operation } = call;
     const described = describedCall(call, answer);
     const who = operation === 'auth.authenticate' ? whoFields(call, call.request) : this.#whoFields(call);
     const revision = revisionOf(operation, answer);
@@ -83,8 +112,9 @@ export class AuditMiddleware implements Middleware {
     this.#log.add(described.operation, `"event":"call"${who}${request}${what}${outcome}`);
   }
 
-  /** Records what was only counted so far. */
+  /** Records the finished writes and the count of keep-alives. */
   flush(): void {
+    this.#recordWrites();
     const { calls, sinceMs } = this.#keepAlives;
     if (calls === 0) return;
     this.#keepAlives = { calls: 0, sinceMs: 0 };

@@ -72,7 +72,7 @@ export async function openAuditTrail(
     signed: signer !== undefined,
   };
   log.add('start', `"event":"start",${JSON.stringify(about).slice(1, -1)}`);
-  const middleware = new AuditMiddleware(options);
+  const middleware = new AuditMiddleware({ ...options, afterAnswers: (run) => ports.timers.afterIo(run) });
   return {
     middleware: [middleware],
     around: (service) => withRecordedWatches(service, options),

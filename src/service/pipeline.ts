@@ -29,7 +29,7 @@ export interface ServiceCall {
   span?: Span | undefined;
   /** At its end: where the time of a write went, if that was slow or traced, and this node led. */
   readonly stages?: WriteStages | undefined;
-  /** Its first argument: a request, or the bytes of a command. Good until the call returns. */
+  /** Its first argument: a request, or the bytes of a command. Doors never reuse the bytes of a command. */
   readonly request: unknown;
   /** The decoded request of a `write`. Middleware must not change it. */
   readonly command?: Command | undefined;

@@ -70,16 +70,17 @@ export type PeerAnswer =
   | { readonly id: number; readonly ok: true; readonly body: Uint8Array }
   | { readonly id: number; readonly ok: false; readonly error: KvError };
 
+/** Reused for the head of every request and answer. */
+const head = new ByteWriter();
+
 export function encodeRequest(request: PeerRequest): Uint8Array[] {
-  const head = new ByteWriter(32);
-  head.u8(FRAME_REQUEST).varint(request.id).u8(request.operation).varint(request.timeoutMs);
-  return [head.finish(), request.body];
+  head.reset().u8(FRAME_REQUEST).varint(request.id).u8(request.operation).varint(request.timeoutMs);
+  return [head.copy(), request.body];
 }
 
 export function encodeAnswer(answer: PeerAnswer): Uint8Array[] {
-  const head = new ByteWriter(32);
-  head.u8(FRAME_ANSWER).varint(answer.id).bool(answer.ok);
-  if (answer.ok) return [head.finish(), answer.body];
+  head.reset().u8(FRAME_ANSWER).varint(answer.id).bool(answer.ok);
+  if (answer.ok) return [head.copy(), answer.body];
   encodeError(head, answer.error);
   return [head.finish()];
 }

@@ -226,6 +226,8 @@ declare global {
 
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
+/** Up to this length a loop is cheaper than making a view. */
+const MAX_LOOP_COPY_BYTES = 64;
 const MAX_GUESSED_CAPACITY = 320 * 1024;
 const MIN_CAPACITY = 256;
 const NO_BUFFER = Buffer.alloc(0);
@@ -351,7 +353,8 @@ export class ByteWriter {
   /** What was written, as a copy of its own. */
   copy(): Uint8Array {
     const bytes = new Uint8Array(this.length);
-    bytes.set(this.buffer.subarray(0, this.length));
+    if (this.length > MAX_LOOP_COPY_BYTES) bytes.set(this.view());
+    else for (let i = 0; i < bytes.length; i++) bytes[i] = this.buffer[i]!;
     return bytes;
   }
 

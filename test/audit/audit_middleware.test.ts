@@ -223,4 +223,25 @@ test('different keys are told apart, however long or strange they are', () => {
   for (const text of shown) assert.ok(text.length < 450);
 });
 
+test('writes are recorded after their answers, but before any later call and at a flush', () => {
+  const { log, clock } = lab();
+  const later: (() => void)[] = [];
+  const afterAnswers = (run: () => void) => later.push(run);
+  const middleware = new AuditMiddleware({ log, clock, reads: false, required: false, afterAnswers });
+  const bytes = encodeCommand({ type: 'write', id: ID, operation: put('a') });
+  const write = (revision: number) => middleware.end(call('write', bytes), 1, undefined, { revision });
+  const revisions = () => log.texts.map((text) => JSON.parse(text).revision);
+  write(1);
+  assert.equal(revisions(), []);
+  later[0]!();
+  assert.equal(revisions(), [1]);
+  write(2);
+  middleware.end(call('compact', {}), 1, undefined, 3);
+  write(4);
+  middleware.flush();
+  assert.equal(revisions(), [1, 2, 3, 4]);
+  for (const run of later) run();
+  assert.is(log.texts.length, 4);
+});
+
 test.run();

@@ -114,7 +114,7 @@ export const LAYERS: readonly Layer[] = [
     name: 'wire',
     paths: ['src/wire/'],
     mayImport: [...FOUNDATION, ...MESSAGES, 'src/raft/', 'src/kv/'],
-    mayImportTypes: ['src/observability/tracing/'],
+    mayImportTypes: ['src/observability/tracing/', 'src/byte_stream.ts'],
   },
   {
     name: 'storage',

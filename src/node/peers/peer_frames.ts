@@ -50,6 +50,7 @@ export class PeerFrames {
         case FRAME_RAFT:
           return replica.onMessage(from, payload.subarray(1));
         case FRAME_REQUEST:
+          replica.outbox.noteRequest(from);
           return rpc.onRequest(from, payload);
         case FRAME_ANSWER:
           return rpc.onAnswer(from, payload);

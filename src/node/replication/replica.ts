@@ -8,6 +8,7 @@
  * durable; committed entries go to the applier in order. Any failure of the log or of apply ends the replica: `onFailure` is called once
  * and nothing is sent, appended or applied any more.
  */
+
 import type { Transport } from '../../../transports/transport.ts';
 import { KvError, messageOf } from '../../errors.ts';
 import type { Command, CommandResult } from '../../kv/command.ts';
@@ -30,6 +31,7 @@ import { withFile } from '../ending.ts';
 import type { NodeState } from '../node_state.ts';
 import type { Applier } from './applier.ts';
 import type { Proposals } from './proposals.ts';
+import { RaftOutbox } from './raft_outbox.ts';
 import type { ReadBarrier } from './read_barrier.ts';
 import type { Snapshots } from './snapshots.ts';
 import type { StoreClock } from './store_clock.ts';
@@ -66,6 +68,7 @@ export interface ReplicaOptions {
 }
 
 export class Replica {
+  readonly outbox: RaftOutbox;
   readonly #options: ReplicaOptions;
   readonly #raft: RaftCore;
   #scheduled = false;
@@ -89,6 +92,7 @@ export class Replica {
   constructor(options: ReplicaOptions) {
     this.#options = options;
     this.#raft = options.raft;
+    this.outbox = new RaftOutbox((message) => this.#transmit(message), options.clock, options.timers);
     this.#lastTickMs = options.clock.monotonicMs();
     this.usePeersOf(this.#raft.status().configuration);
   }
@@ -233,9 +237,9 @@ export class Replica {
 
   #process(ready: Ready): void {
     const { snapshots, applier, reads, proposals } = this.#options;
-    for (const message of ready.messages) this.#send(message);
-    // Peers work on the messages while this node appends and applies.
-    if (ready.entries.length > 0 || ready.committed.length > 0) this.#options.transport.flush();
+    this.outbox.sendReady(ready);
+    // Followers write the entries while the leader does.
+    if (ready.entries.length > 0) this.#options.transport.flush();
     this.#append(ready);
     if (ready.snapshotWanted > 0) snapshots.want(applier);
     if (ready.snapshotChunks.length > 0) {
@@ -287,10 +291,10 @@ export class Replica {
   }
 
   #sendAll(messages: readonly Message[]): void {
-    for (const message of messages) this.#send(message);
+    for (const message of messages) this.outbox.send(message);
   }
 
-  #send(message: Message): void {
+  #transmit(message: Message): void {
     this.#options.transport.send(message.to, [RAFT_PREFIX, ...encodeMessage(message)]);
   }
 
@@ -379,6 +383,7 @@ export class Replica {
   fail(error: unknown): void {
     if (this.#failed) return;
     this.#failed = true;
+    this.outbox.close();
     const known = asStorageError(error);
     const failure =
       known instanceof KvError
@@ -389,6 +394,7 @@ export class Replica {
 
   /** Nothing is started or reported any more. */
   halt(): void {
+    this.outbox.close();
     this.#stopped = true;
     this.#failed = true;
   }
@@ -396,6 +402,7 @@ export class Replica {
   /** Nothing is started any more; resolves when appends under way have ended. */
   async stop(): Promise<void> {
     this.#stopped = true;
+    this.outbox.close();
     await this.#lastAppend;
   }
 }

@@ -1,0 +1,68 @@
+/** When the leader delays a commit notice, and what releases it. */
+import * as assert from 'uvu/assert';
+import { RaftOutbox } from '../../src/node/replication/raft_outbox.ts';
+import { ENTRY_COMMAND, type Entry, type Message } from '../../src/raft/types.ts';
+import { test } from '../suite.ts';
+import { TestTime } from '../test_time.ts';
+
+const entry = (bytes: number): Entry => ({
+  index: 1,
+  term: 1,
+  kind: ENTRY_COMMAND,
+  data: new Uint8Array(bytes),
+});
+const append = (to: number, commit: number, entries: Entry[] = []) =>
+  ({
+    type: 'appendRequest',
+    from: 1,
+    to,
+    term: 1,
+    prevIndex: commit,
+    prevTerm: 1,
+    commit,
+    entries,
+  }) as Message;
+
+function setUp() {
+  const time = new TestTime();
+  const { clock, timers } = time.ports();
+  const sent: Message[] = [];
+  const outbox = new RaftOutbox((message) => sent.push(message), clock, timers);
+  const commit = (bytes: number, ...messages: Message[]) =>
+    outbox.sendReady({ messages, committed: [entry(bytes)] });
+  return { time, sent, outbox, commit };
+}
+
+test('a small commit is announced at once, a large one within 5 ms of the first', async () => {
+  const { time, sent, commit } = setUp();
+  commit(1_000, append(2, 1));
+  commit(100_000, append(2, 2));
+  await time.pass(4);
+  commit(100_000, append(2, 3));
+  assert.equal(sent, [append(2, 1)]);
+  await time.pass(1);
+  assert.equal(sent, [append(2, 1), append(2, 3)]);
+});
+
+test('the next append replaces a notice, and any other message follows it', () => {
+  const { time, sent, outbox, commit } = setUp();
+  commit(100_000, append(2, 1), append(3, 1));
+  const next = append(2, 1, [entry(1)]);
+  const other = { type: 'timeoutNowRequest', from: 1, to: 3, term: 1 } as Message;
+  commit(100_000, next);
+  outbox.send(other);
+  assert.equal(sent, [next, append(3, 1), other]);
+  assert.is(time.timers, 0);
+});
+
+test('a peer that forwards calls does not wait, and a closed outbox sends nothing', async () => {
+  const { time, sent, outbox, commit } = setUp();
+  outbox.noteRequest(2);
+  commit(100_000, append(2, 1), append(3, 1));
+  outbox.close();
+  await time.pass(1_000);
+  commit(100_000, append(2, 2));
+  assert.equal(sent, [append(2, 1)]);
+});
+
+test.run();
