@@ -20,6 +20,8 @@ const ENTRY_BYTES = KEY_BYTES + VALUE_BYTES;
 const MAX_LOADS = 2;
 /** How long half of the overwrites may take, as a multiple of a round's seconds. */
 const OVERWRITE_ROUNDS = { kvorum: 10, peer: 6 } as const;
+/** How long the first pass over all keys may take, in the same unit. */
+const FIRST_PASS_ROUNDS = 4;
 /** A prime: another order than the one that the keys were read in. */
 const STRIDE = 7_919;
 /** Rows of the engine alone say something only when most reads find something. */
@@ -121,13 +123,16 @@ export class LargeSection implements Section {
     await this.#closeStore();
   }
 
-  /** The first round warms up: the program and its caches, with at most one pass over the keys. */
+  /** The first round is one pass over the keys. It fills the caches, so it has a row of its own. */
   async #timed(name: string, operation: Operation, seconds: number, note: string): Promise<void> {
     const round = this.#rounds.get(name) ?? 0;
     this.#rounds.set(name, round + 1);
     const { keys } = this.#task;
-    if (round === 0) await timeStretch(operation, 0, { operations: keys, seconds: this.#task.seconds });
-    else {
+    if (round === 0) {
+      const limit = { operations: keys, seconds: FIRST_PASS_ROUNDS * this.#task.seconds };
+      const firstPass = await timeStretch(operation, 0, limit);
+      if (name === 'embedded get 1m') await this.#cases.add(`${name} first pass`, firstPass, note);
+    } else {
       const limit = { operations: Number.POSITIVE_INFINITY, seconds };
       const first = Math.floor((keys / (this.#task.rounds + 1)) * round);
       await this.#cases.add(name, await timeStretch(operation, first, limit), note);

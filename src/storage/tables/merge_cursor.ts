@@ -5,6 +5,7 @@
  * Invariants: records own their bytes: those of one batch share one allocation; whatever is damaged is thrown as KvError CORRUPT that names file and
  * offset; after `close` the memory belongs to whoever gave it.
  */
+import { copyBytes } from '../../copy_bytes.ts';
 import { KvError } from '../../errors.ts';
 import type { MaybePromise, StoredRecord } from '../../record.ts';
 import { DESCRIPTOR_BYTES, MAX_ENTRY_KEY_BYTES } from './block_layout.ts';
@@ -123,7 +124,7 @@ export class MergeCursor {
     const length = exports.collectedEnd() - this.#region;
     // Not from a pool, and not zeroed first: filled at once.
     const slab = Buffer.allocUnsafeSlow(length);
-    slab.set(this.memory.bytes.subarray(this.#region, this.#region + length));
+    copyBytes(this.memory.bytes.subarray(this.#region, this.#region + length), slab, 0);
     const { buffer } = slab;
     for (let i = 0; i < count; i++) records.push(this.#record(this.#list + i * DESCRIPTOR_BYTES, buffer));
     exports.collectedTaken();
