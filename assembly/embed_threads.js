@@ -7,7 +7,7 @@ import { build } from 'esbuild';
 
 const root = join(dirname(fileURLToPath(import.meta.url)), '..');
 
-for (const thread of ['storage/tables/job_worker', 'threads/reader_worker']) {
+for (const thread of ['storage/tables/jobs/job_worker', 'threads/reader_worker']) {
   const { outputFiles } = await build({
     absWorkingDir: root,
     entryPoints: [`build/src/${thread}.js`],

@@ -1,4 +1,4 @@
-// The whole ABI between the WebAssembly build and its JavaScript wrappers (src/storage/memtable.ts, src/storage/bloom.ts).
+// The whole ABI between the WebAssembly build and its JavaScript wrappers (src/storage/memtable/memtable.ts, src/storage/bloom.ts).
 //
 
 // header words of arena.ts and the version fields of memtable.ts through views; docs/formats/memtable.md is their contract.

@@ -14,7 +14,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { type AdminClient, connectAdmin } from '../src/client/cluster/admin.ts';
-import type { Store } from '../src/client/store_types.ts';
+import type { Store } from '../src/client/types/store_types.ts';
 import { connect } from '../src/index.ts';
 import { realPorts } from '../src/real_ports.ts';
 import type { NodeStatus } from '../src/service/messages.ts';

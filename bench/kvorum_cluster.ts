@@ -4,7 +4,7 @@ import { mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { ConnectOptions } from '../src/client/connect.ts';
-import type { Store } from '../src/client/store_types.ts';
+import type { Store } from '../src/client/types/store_types.ts';
 import { connect } from '../src/index.ts';
 import { anyEnds, eventually, freePorts, residentMb, startChild, stopChild } from './processes.ts';
 import type { BenchOptions } from './result.ts';

@@ -4,10 +4,10 @@
  * Invariants: an unknown setting is refused; an error names the setting, the value given (secrets are hidden) and what is allowed.
  */
 import type { z } from 'zod';
-import { addressSchema, configSchema, SECTIONS } from './config_schema.ts';
 import { KvError } from './errors.ts';
-import { nearestOf } from './near_words.ts';
-import { clip, describeIssue } from './schema_issues.ts';
+import { nearestOf } from './foundation/did_you_mean.ts';
+import { clip, describeIssue } from './foundation/schema_issues.ts';
+import { addressSchema, configSchema, SECTIONS } from './settings/config_schema.ts';
 import { shownConfig } from './settings/shown_config.ts';
 
 const KIB = 1024;

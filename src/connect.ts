@@ -1,15 +1,16 @@
 /** Opens a store over a cluster, with this process's clock, timers and randomness. */
-import { isNatsName, parseEndpoints } from './address.ts';
-import type { Dial } from './byte_stream.ts';
+
 import { type ConnectOptions, connectWith, type NatsConnectOptions } from './client/connect.ts';
-import { NATS_OPTIONS, TLS_OPTIONS } from './client/option_names.ts';
-import type { Codec, Store, Value } from './client/store_types.ts';
-import { type KeyForm, wantsTextKeys } from './client/text_keys.ts';
-import { closeOnExit } from './close_on_exit.ts';
+import { NATS_OPTIONS, TLS_OPTIONS } from './client/requests/option_names.ts';
+import { type KeyForm, wantsTextKeys } from './client/requests/text_keys.ts';
+import type { Codec, Store, Value } from './client/types/store_types.ts';
+import { closeOnExit } from './embedded/close_on_exit.ts';
 import { KvError } from './errors.ts';
+import { isNatsName, parseEndpoints } from './foundation/address.ts';
 import { ANY_NODE, addressOfNode, natsDialer } from './nats/client_dial.ts';
-import { dialTcpUnref } from './net_streams.ts';
 import { realPorts, unrefPorts } from './real_ports.ts';
+import type { Dial } from './streams/byte_stream.ts';
+import { dialTcpUnref } from './streams/net_streams.ts';
 
 /** What a store is to read: values with a codec, keys as text. */
 type Form<V> = KeyForm & { readonly codec?: Codec<V> | undefined };

@@ -5,29 +5,29 @@
  */
 import { resolve } from 'node:path';
 import { MemoryNetwork } from '../transports/memory.ts';
-import { withinOptions } from './client/call_options.ts';
-import { OPEN_OPTIONS } from './client/option_names.ts';
+import { withinOptions } from './client/requests/call_options.ts';
+import { OPEN_OPTIONS } from './client/requests/option_names.ts';
+import { type KeyForm, wantsTextKeys } from './client/requests/text_keys.ts';
 import { createStore } from './client/store.ts';
-import type { CallOptions, Key, Store, Value } from './client/store_types.ts';
-import { type KeyForm, wantsTextKeys } from './client/text_keys.ts';
 import { tracedChannel } from './client/traced_channel.ts';
-import { closeOnExit, keepProcessAlive } from './close_on_exit.ts';
+import type { CallOptions, Key, Store, Value } from './client/types/store_types.ts';
 import { type Config, type ConfigInput, parseConfig } from './config.ts';
-import { EmbeddedChannel } from './embedded_channel.ts';
+import { closeOnExit, keepProcessAlive } from './embedded/close_on_exit.ts';
+import { EmbeddedChannel } from './embedded/embedded_channel.ts';
 import { isError, KvError } from './errors.ts';
+import { VERSION } from './foundation/version.ts';
 import { foundAlone } from './node/directory/founding.ts';
 import { KvorumNode } from './node/node.ts';
 import { type Logger, silentLogger } from './observability/logger.ts';
 import type { Tracer } from './observability/tracing/tracer.ts';
 import type { Ports, Timers } from './ports.ts';
 import { realPorts, unrefPorts } from './real_ports.ts';
-import { MemoryDisk } from './storage/memory_disk.ts';
-import { NodeDisk } from './storage/node_disk.ts';
+import { MemoryDisk } from './storage/disk/memory_disk.ts';
+import { NodeDisk } from './storage/disk/node_disk.ts';
 import { SharedReads } from './storage/shared/shared_reads.ts';
 import { getMany } from './threads/get_many.ts';
 import { ReaderHub } from './threads/reader_hub.ts';
 import { ReaderThread } from './threads/reader_thread.ts';
-import { VERSION } from './version.ts';
 
 const OPEN_TIMEOUT_MS = 60_000;
 

@@ -1,13 +1,13 @@
 /** Kvorum's public surface. */
 
-export type { GrantKeys, RoleGrant, RoleInfo, StoreAuth } from './client/auth_types.ts';
 export { jsonCodec, stringCodec } from './client/codecs.ts';
 export type { ConnectOptions, NatsConnectOptions } from './client/connect.ts';
-export type * from './client/lease_types.ts';
-export type * from './client/lock_types.ts';
-export type * from './client/snapshot_types.ts';
-export type * from './client/store_types.ts';
-export type * from './client/upkeep_types.ts';
+export type { GrantKeys, RoleGrant, RoleInfo, StoreAuth } from './client/types/auth_types.ts';
+export type * from './client/types/lease_types.ts';
+export type * from './client/types/lock_types.ts';
+export type * from './client/types/maintenance_types.ts';
+export type * from './client/types/snapshot_types.ts';
+export type * from './client/types/store_types.ts';
 export type { ConfigInput } from './config.ts';
 export { connect } from './connect.ts';
 export type { EmbeddedStore, OpenOptions } from './embedded.ts';
@@ -23,4 +23,4 @@ export type { Reader, ReaderPutOptions, ReaderSnapshot } from './threads/reader.
 export type { ReaderScanOptions } from './threads/reader_scan.ts';
 export type { ReaderFunction, ReaderThread } from './threads/reader_thread.ts';
 export type { TlsOptions } from './tls/tls_options.ts';
-export type { AdminAction } from './wire/actions.ts';
+export type { AdminAction } from './wire/commands/actions.ts';

@@ -2,7 +2,7 @@
  * What the engine stores: one record per version of a key, and the order in which records lie everywhere
  * (key ascending as unsigned bytes, modRevision descending).
  *
- * Keys at this level are *stored keys*: one space byte (kv/keyspace.ts) followed by the key itself.
+ * Keys at this level are *stored keys*: one space byte (kv/model/keyspace.ts) followed by the key itself.
  */
 
 export const FLAG_TOMBSTONE = 1;

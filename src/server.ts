@@ -11,6 +11,7 @@ import { resolveHost, resolveListenAddresses, type ServerAddresses } from '../tr
 import { StreamTransport } from '../transports/stream_transport.ts';
 import { type Config, type ConfigInput, parseConfig } from './config.ts';
 import { KvError } from './errors.ts';
+import { VERSION } from './foundation/version.ts';
 import type { KvService } from './node/calls/kv_service.ts';
 import { foundAlone, foundTogether } from './node/directory/founding.ts';
 import type { Identity } from './node/directory/identity.ts';
@@ -20,12 +21,9 @@ import { KvorumNode } from './node/node.ts';
 import type { Logger } from './observability/logger.ts';
 import type { Tracer } from './observability/tracing/tracer.ts';
 import { realPorts } from './real_ports.ts';
-import { type AuditTrail, openAuditTrail } from './server/audit_trail.ts';
 import { callObservers } from './server/call_observers.ts';
 import { openDoors } from './server/doors.ts';
 import { checkFounders, type Founders, ownIdIn, withOwnId } from './server/founders.ts';
-import { type Guards, openGuards } from './server/guards.ts';
-import { warnOfInsecurePorts } from './server/insecure_ports.ts';
 import { type JoinOptions, joinCluster } from './server/join.ts';
 import { serverMetrics } from './server/metrics/server_metrics.ts';
 import { PeerReports } from './server/peer_reports.ts';
@@ -38,15 +36,17 @@ import {
   type WaysOptions,
 } from './server/peer_ways.ts';
 import { openProbes, type Probes } from './server/probes.ts';
-import { warnIfReadable } from './server/readable_directory.ts';
+import { type AuditTrail, openAuditTrail } from './server/security/audit_trail.ts';
+import { type Guards, openGuards } from './server/security/guards.ts';
+import { warnOfInsecurePorts } from './server/security/insecure_ports.ts';
+import { warnIfReadable } from './server/security/readable_directory.ts';
 import { CallActivity } from './service/call_activity.ts';
-import { CallerRates } from './service/caller_rates.ts';
-import { FailedLogins } from './service/failed_logins.ts';
+import { CallerRates } from './service/limits/caller_rates.ts';
+import { FailedLogins } from './service/limits/failed_logins.ts';
+import { RequestRates } from './service/limits/request_rates.ts';
 import type { MemberAddRequest } from './service/messages.ts';
 import { type Middleware, throughPipeline } from './service/pipeline.ts';
-import { RequestRates } from './service/request_rates.ts';
-import { NodeDisk } from './storage/node_disk.ts';
-import { VERSION } from './version.ts';
+import { NodeDisk } from './storage/disk/node_disk.ts';
 
 export interface ServerOptions {
   readonly path: string;

@@ -4,15 +4,15 @@
 export type { ConfigInput } from './config.ts';
 export { KvError } from './errors.ts';
 export type { CheckResult, Undecided, Verdict } from './history/check_result.ts';
+export { type CheckOptions, checkHistory } from './history/linearizability.ts';
 export {
   type EventType,
   type HistoryEvent,
   type Operation,
   operationsOf,
   parseHistory,
-} from './history/history.ts';
-export { type CheckOptions, checkHistory } from './history/linearizability.ts';
-export { MODEL_NAMES, MODELS, type Model } from './history/models.ts';
+} from './history/model/history.ts';
+export { MODEL_NAMES, MODELS, type Model } from './history/model/models.ts';
 export { pictureHtml } from './history/picture.ts';
 export { resultText, sceneOfResult } from './history/report.ts';
 export type { Scene } from './history/scene.ts';
@@ -41,4 +41,4 @@ export { type FailingRun, type ShrinkOptions, type ShrinkResult, shrink } from '
 export { type HtmlTimelineOptions, htmlTimeline } from './sim/timeline/timeline_html.ts';
 export { type TextTimelineOptions, textTimeline } from './sim/timeline/timeline_text.ts';
 export { type ClientOptions, type SimClient, World, type WorldOptions } from './sim/world.ts';
-export type { LossRule } from './storage/memory_disk.ts';
+export type { LossRule } from './storage/disk/memory_disk.ts';

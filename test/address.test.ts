@@ -8,7 +8,7 @@ import {
   parseAddress,
   parseEndpoints,
   reachedBy,
-} from '../src/address.ts';
+} from '../src/foundation/address.ts';
 import { connect } from '../src/index.ts';
 import { codeOf, failureOf } from './outcomes.ts';
 import { test } from './suite.ts';

@@ -1,7 +1,7 @@
 /** Times as people type them. */
 import * as assert from 'uvu/assert';
-import { millisecondsOf, shownTime } from '../src/durations.ts';
 import { KvError } from '../src/errors.ts';
+import { millisecondsOf, shownTime } from '../src/foundation/durations.ts';
 import { test } from './suite.ts';
 
 test('with a unit, in any case and with a space; without one they are milliseconds', () => {

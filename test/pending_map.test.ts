@@ -1,6 +1,6 @@
 /** A PendingMap keeps its entries and their order when it moves to a new Map. */
 import * as assert from 'uvu/assert';
-import { PendingMap } from '../src/pending_map.ts';
+import { PendingMap } from '../src/foundation/pending_map.ts';
 import { test } from './suite.ts';
 
 test('a move in the middle of an iteration loses nothing and brings no deleted entry back', () => {

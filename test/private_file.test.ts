@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import type { KvError } from '../src/errors.ts';
-import { checkPrivateFile, privateFileProblem } from '../src/private_file.ts';
+import { checkPrivateFile, privateFileProblem } from '../src/foundation/private_file.ts';
 import { failureOf } from './outcomes.ts';
 import { test } from './suite.ts';
 

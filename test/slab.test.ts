@@ -1,6 +1,6 @@
 /** Copies from shared memory into slabs. */
 import * as assert from 'uvu/assert';
-import { Slab } from '../src/slab.ts';
+import { Slab } from '../src/foundation/slab.ts';
 import { test } from './suite.ts';
 
 test('copies of shared bytes are aligned and independent, wherever their source starts', () => {

@@ -3,8 +3,9 @@
  *
  * A packet from node A to node B goes to `kvorum.CLUSTER.raft.B.A`. Whoever may publish there is A: that is for the server's permissions to see to, and why the name in the subject is trusted.
  */
-import { isNatsName, natsAddress, natsNameOf } from '../src/address.ts';
+
 import { KvError } from '../src/errors.ts';
+import { isNatsName, natsAddress, natsNameOf } from '../src/foundation/address.ts';
 import { type Bus, type BusSubscription, cutOff } from '../src/nats/bus.ts';
 import { BusStreams } from '../src/nats/bus_streams.ts';
 import { subjectsOf } from '../src/nats/subjects.ts';

@@ -7,8 +7,9 @@
  * Invariants: while there is no established connection frames are refused, never queued (Raft sends them again, and stale ones help nobody); after all places have failed comes a growing,
  * jittered pause, after a refusal a long one; after `close` nothing happens.
  */
-import { peerPlaces } from '../src/address.ts';
+
 import { KvError } from '../src/errors.ts';
+import { peerPlaces } from '../src/foundation/address.ts';
 import type { TimerHandle } from '../src/ports.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import { Backoff } from './backoff.ts';

@@ -7,9 +7,9 @@
  */
 import type { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
-import { natsNameOf, parseAddress } from '../src/address.ts';
 import { type CertificateNames, namesOf } from '../src/certificates/names.ts';
 import { OID } from '../src/certificates/object_ids.ts';
+import { natsNameOf, parseAddress } from '../src/foundation/address.ts';
 import type { Refusal } from './peer_handshake.ts';
 import { FIRST_PROBE_ID } from './probe.ts';
 import type { PeerClaim } from './way.ts';

@@ -7,7 +7,7 @@
  */
 import { KvError } from '../src/errors.ts';
 import type { Ports, TimerHandle } from '../src/ports.ts';
-import { FrameDecoder, FrameWriter } from '../src/wire/frame.ts';
+import { FrameDecoder, FrameWriter } from '../src/wire/bytes/frame.ts';
 import { KIND_DATA, KIND_PING, KIND_PONG, KIND_RENEW, MAX_HANDSHAKE_BYTES } from './peer_handshake.ts';
 import { PART_SIGN_MS } from './transport.ts';
 import type { PeerSocket } from './way.ts';

@@ -14,7 +14,7 @@
  */
 import { type ErrorCode, errorCodeOf, errorNumber, KvError } from '../src/errors.ts';
 import type { NodeId } from '../src/raft/types.ts';
-import { ByteReader, ByteWriter } from '../src/wire/varint.ts';
+import { ByteReader, ByteWriter } from '../src/wire/bytes/varint.ts';
 
 export const PEER_PROTOCOL_VERSION = 1;
 /** Largest frame before the handshake is over. */

@@ -3,8 +3,8 @@
  */
 import { lookup } from 'node:dns/promises';
 import { createServer } from 'node:net';
-import { formatAddress, parseAddress } from '../src/address.ts';
 import type { DoorConfig } from '../src/config.ts';
+import { formatAddress, parseAddress } from '../src/foundation/address.ts';
 
 export interface ServerAddresses {
   readonly clientListen: string;

@@ -1,7 +1,7 @@
 /** The way to peers over TCP. */
 import { createServer, connect as netConnect, type Server, type Socket } from 'node:net';
-import { formatAddress, type HostPort, isPeerAddress, parseAddress } from '../src/address.ts';
 import { KvError } from '../src/errors.ts';
+import { formatAddress, type HostPort, isPeerAddress, parseAddress } from '../src/foundation/address.ts';
 import {
   isPlainPlace,
   type PeerSocket,

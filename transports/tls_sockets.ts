@@ -9,7 +9,7 @@
  */
 import { createServer, isIP, type Server, type Socket } from 'node:net';
 import { connect, TLSSocket } from 'node:tls';
-import { formatAddress, type HostPort } from '../src/address.ts';
+import { formatAddress, type HostPort } from '../src/foundation/address.ts';
 import type { Ports } from '../src/ports.ts';
 import { TlsAcceptor } from '../src/tls/tls_acceptor.ts';
 import type { TlsCredentials } from '../src/tls/tls_credentials.ts';

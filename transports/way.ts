@@ -1,7 +1,8 @@
 /** A way on which nodes reach each other: what makes and takes connections for the stream transport. */
-import type { ByteStream } from '../src/byte_stream.ts';
+
 import type { NodeId } from '../src/raft/types.ts';
-import type { WritableSocket } from '../src/wire/frame.ts';
+import type { ByteStream } from '../src/streams/byte_stream.ts';
+import type { WritableSocket } from '../src/wire/bytes/frame.ts';
 import type { Refusal } from './peer_handshake.ts';
 
 /** One end of a connection. A `net.Socket` is one. */

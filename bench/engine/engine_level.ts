@@ -4,11 +4,11 @@
  */
 
 import { parseConfig } from '../../src/config.ts';
-import { storedKey, USER_SPACE_END, USER_SPACE_START } from '../../src/kv/keyspace.ts';
-import { openStorage, type ReplicaStorage } from '../../src/node/directory/replica_storage.ts';
+import { storedKey, USER_SPACE_END, USER_SPACE_START } from '../../src/kv/model/keyspace.ts';
+import { openStorage, type ReplicaStorage } from '../../src/node/directory/node_storage.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { keyAfter } from '../../src/record.ts';
-import { NodeDisk } from '../../src/storage/node_disk.ts';
+import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import type { Data } from './data.ts';
 import type { Totals } from './peer.ts';
 import { kvorumConfig } from './peers/kvorum.ts';

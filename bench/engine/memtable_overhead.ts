@@ -1,6 +1,6 @@
 /** What a memtable takes of memory beyond key and value, for one key: index, list, version and alignment. Measured on one that was filled as far as a store fills it. */
 import { parseConfig } from '../../src/config.ts';
-import { Memtable } from '../../src/storage/memtable.ts';
+import { Memtable } from '../../src/storage/memtable/memtable.ts';
 import type { BenchResult } from '../result.ts';
 import { Data, KEY_BYTES, KeySet } from './data.ts';
 

@@ -1,5 +1,5 @@
 /** The floor of a get: all values lie in shared memory in key order, and a get copies one without a search. */
-import { Slab, VALUE_SLAB_BYTES } from '../../src/slab.ts';
+import { Slab, VALUE_SLAB_BYTES } from '../../src/foundation/slab.ts';
 import type { Data } from '../engine/data.ts';
 import { VALUE_BYTES } from '../load.ts';
 

@@ -9,9 +9,9 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { ENTRY_COMMAND, type Entry } from '../../src/raft/types.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import type { Durability } from '../../src/storage/log/batch.ts';
+import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { SegmentedLog } from '../../src/storage/log/segmented_log.ts';
-import { NodeDisk } from '../../src/storage/node_disk.ts';
+import type { Durability } from '../../src/storage/log/writer/batch.ts';
 
 export interface LogBenchResult {
   readonly peer: string;

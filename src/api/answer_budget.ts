@@ -14,7 +14,7 @@
  */
 import { KvError } from '../errors.ts';
 import type { Ports, TimerHandle } from '../ports.ts';
-import { countedAddress } from '../service/counted_address.ts';
+import { countedAddress } from '../service/limits/counted_address.ts';
 import type { AnswerHold, AnswerRoom } from '../service/service.ts';
 
 /** A connection may always hold this much. */

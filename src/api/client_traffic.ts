@@ -3,7 +3,7 @@
  *
  * Sockets count their bytes themselves: those of open ones are asked when somebody wants to know, so that nothing is done for each piece.
  */
-import type { ByteStream, Listen } from '../byte_stream.ts';
+import type { ByteStream, Listen } from '../streams/byte_stream.ts';
 
 /** kvorum: the binary protocol; http: etcd and REST; nats: the binary protocol over a NATS server. */
 export type ClientProtocol = 'kvorum' | 'http' | 'nats';

@@ -5,8 +5,9 @@
  *
  * Invariant: as many entries as there are addresses with connections.
  */
-import type { ByteStream } from '../byte_stream.ts';
-import { countedAddress } from '../service/counted_address.ts';
+
+import { countedAddress } from '../service/limits/counted_address.ts';
+import type { ByteStream } from '../streams/byte_stream.ts';
 
 export class ConnectionCounts {
   readonly #maxPerAddress: number;

@@ -1,14 +1,15 @@
 /** Locks and elections for clients that leave the waiting to the node: the store as recipes use it, leases, and waiting as long as the client does. */
-import type { KeptLease } from '../client/lease_types.ts';
+
 import { LeaseKeeper } from '../client/locks/lease_keeper.ts';
+import type { KeptLease } from '../client/types/lease_types.ts';
 import { KvError } from '../errors.ts';
 import type { Ports } from '../ports.ts';
 import { Contention } from '../recipes/contention.ts';
-import { lineOf, type Place } from '../recipes/line.ts';
-import { Patience, pauseAfter } from '../recipes/patience.ts';
+import { lineOf, type Place } from '../recipes/lock_queue.ts';
 import type { RecipeStore } from '../recipes/recipe_store.ts';
+import { Patience, pauseAfter } from '../recipes/retry_backoff.ts';
 import type { CallOptions, Service } from '../service/service.ts';
-import { NO_WRITE_ID } from '../wire/write_id.ts';
+import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import { watchBatches } from './watch_batches.ts';
 import { write } from './write.ts';
 

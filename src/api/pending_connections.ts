@@ -3,8 +3,9 @@
  *
  * Invariants: not more than `maxWaiting` are waited for, nor more of one address than `addresses` allows, and none for longer than TIMEOUT_MS.
  */
-import type { ByteStream } from '../byte_stream.ts';
+
 import type { Ports } from '../ports.ts';
+import type { ByteStream } from '../streams/byte_stream.ts';
 import type { ConnectionCounts } from './connection_counts.ts';
 import type { MetBounds } from './met_bounds.ts';
 

@@ -6,8 +6,8 @@
  *
  * Invariant: who says nothing is closed after a while, and those that are waited for are bounded (pending_connections.ts).
  */
-import type { ByteStream, Listen } from '../byte_stream.ts';
-import { listenTcp, peek } from '../net_streams.ts';
+import type { ByteStream, Listen } from '../streams/byte_stream.ts';
+import { listenTcp, peek } from '../streams/net_streams.ts';
 import { PendingConnections, type PendingOptions } from './pending_connections.ts';
 
 const HEAD_BYTES = 4;

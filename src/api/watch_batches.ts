@@ -4,7 +4,7 @@
  * Invariant: what waits here is bounded: the node is told to hold back after BatchQueue.LIMIT batches, and goes on once they have been taken.
  */
 import { KvError } from '../errors.ts';
-import type { KvEvent } from '../kv/command.ts';
+import type { KvEvent } from '../kv/model/command.ts';
 import type { WatchBatch, WatchRequest } from '../service/messages.ts';
 import type { CallOptions, Service, WatchHandle, WatchSink } from '../service/service.ts';
 

@@ -4,10 +4,10 @@
  * Invariant: a command whose id was used before is answered as the first one was; an answer that cannot be one to this command is never given out.
  */
 import { KvError } from '../errors.ts';
-import type { Command, CommandResult, FailedResult, WriteId } from '../kv/command.ts';
+import type { Command, CommandResult, FailedResult, WriteId } from '../kv/model/command.ts';
 import type { CallOptions, Service } from '../service/service.ts';
-import { encodeCommand } from '../wire/command_codec.ts';
-import { NO_WRITE_ID } from '../wire/write_id.ts';
+import { encodeCommand } from '../wire/commands/command_codec.ts';
+import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 
 type Result<T> = Extract<CommandResult, { readonly type: T }>;
 

@@ -8,7 +8,7 @@ import { KvError, messageOf } from '../errors.ts';
 import type { Logger } from '../observability/logger.ts';
 import type { Ports, TimerHandle } from '../ports.ts';
 import type { AuditSettings } from '../settings/audit_settings.ts';
-import { type Disk, DiskError } from '../storage/disk.ts';
+import { type Disk, DiskError } from '../storage/disk/disk.ts';
 import type { RecordSink } from './audit_middleware.ts';
 import { headText } from './chain.ts';
 import type { HeadSigner } from './head_keys.ts';

@@ -3,7 +3,7 @@
  *
  * Invariants: values are never looked at; at most MAX_LISTED are listed, the rest is counted (`more`).
  */
-import { USER_SPACE_END, userKey } from '../kv/keyspace.ts';
+import { USER_SPACE_END, userKey } from '../kv/model/keyspace.ts';
 import { jsonBytes } from './shown_text.ts';
 
 const MAX_LISTED = 16;

@@ -4,12 +4,12 @@
  * Invariants: fields are picked one by one, so that no value, password or token is ever among them; operations have their names from a fixed list.
  */
 
-import type { Command, Operation, TxnBody } from '../kv/command.ts';
-import { USER_SPACE_END } from '../kv/keyspace.ts';
+import type { Command, Operation, TxnBody } from '../kv/model/command.ts';
+import { USER_SPACE_END } from '../kv/model/keyspace.ts';
 import type { AuthRequest } from '../service/auth_messages.ts';
 import type { ServiceCall } from '../service/pipeline.ts';
 import { writtenCommand } from '../service/written_command.ts';
-import { actionOf } from '../wire/actions.ts';
+import { actionOf } from '../wire/commands/actions.ts';
 import { ConcernedKeys } from './concerned_keys.ts';
 import { jsonText, shownText } from './shown_text.ts';
 

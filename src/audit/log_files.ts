@@ -5,7 +5,7 @@
  */
 import { join } from 'node:path';
 import { KvError } from '../errors.ts';
-import type { Disk } from '../storage/disk.ts';
+import type { Disk } from '../storage/disk/disk.ts';
 import { type ChainedRecord, MAX_LINE_BYTES, recordOf } from './chain.ts';
 
 const NAME = /^audit-(\d{3,9})\.jsonl$/;

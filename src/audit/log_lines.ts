@@ -4,7 +4,7 @@
  * Invariant: memory for one piece and one line is all it takes, whatever the size of the log; what is longer than a line may be comes as lines that are no records.
  */
 import { join } from 'node:path';
-import type { Disk } from '../storage/disk.ts';
+import type { Disk } from '../storage/disk/disk.ts';
 import { MAX_LINE_BYTES } from './chain.ts';
 import { fileName, filesIn } from './log_files.ts';
 

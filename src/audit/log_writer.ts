@@ -11,7 +11,7 @@ import { join } from 'node:path';
 import { KvError } from '../errors.ts';
 import type { Clock } from '../ports.ts';
 import type { AuditSettings } from '../settings/audit_settings.ts';
-import type { Disk, DiskFile } from '../storage/disk.ts';
+import type { Disk, DiskFile } from '../storage/disk/disk.ts';
 import { type ChainedRecord, chainedLine, FIRST_HASH, headText } from './chain.ts';
 import type { HeadSigner } from './head_keys.ts';
 import { fileName, filesIn, type LogFile, readBeginning, readEnd } from './log_files.ts';

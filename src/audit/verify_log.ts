@@ -4,7 +4,7 @@
  * Invariants: the log is read once, piece by piece; after a problem the next record that reads as one is taken for what it says, so that one change is one problem; at most MAX_PROBLEMS are kept, and all
  * are counted.
  */
-import type { Disk } from '../storage/disk.ts';
+import type { Disk } from '../storage/disk/disk.ts';
 import { type ChainedRecord, FIRST_HASH, hashAfter, headText, recordOf } from './chain.ts';
 import type { HeadVerifier } from './head_keys.ts';
 import { type LogLine, logLines } from './log_lines.ts';

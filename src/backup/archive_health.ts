@@ -1,7 +1,7 @@
 /** Whether an archive can be relied on: how far it is behind, where it has gaps, who writes it. Pure. */
-import { shownTime } from '../durations.ts';
-import type { ArchiveStatus } from './archive_lease.ts';
-import type { Coverage } from './coverage.ts';
+import { shownTime } from '../foundation/durations.ts';
+import type { ArchiveStatus } from './archive/archive_lease.ts';
+import type { Coverage } from './archive/coverage.ts';
 
 export interface ArchiveHealth {
   /** By the store's clock: everything that was written until then is archived; 0: nothing is. */

@@ -7,7 +7,7 @@
  *
  * Invariant: both sides are read in key order and a page at a time; nothing is held but the keys compared.
  */
-import type { KeyEntry } from '../client/store_types.ts';
+import type { KeyEntry } from '../client/types/store_types.ts';
 import { compareKeys } from '../record.ts';
 
 export type PastEntry = Pick<KeyEntry, 'key' | 'value' | 'lease' | 'expiresAtMs'>;

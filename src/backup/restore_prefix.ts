@@ -4,7 +4,7 @@
  * Invariants: a key is written only while it is as it was when it was compared: what others write meanwhile stays, and is counted; keys outside the prefix are not touched; after a run that was cut off the
  * next one finds the rest.
  */
-import type { KeyEntry, Store, TxnCompare, TxnOperation } from '../client/store_types.ts';
+import type { KeyEntry, Store, TxnCompare, TxnOperation } from '../client/types/store_types.ts';
 import { KvError } from '../errors.ts';
 import type { Clock } from '../ports.ts';
 import {

@@ -1,9 +1,14 @@
 /** Opens what is in an archive again, whole: every part, every record of snapshots, every entry of the log, and that they follow each other. */
 import { KvError, messageOf } from '../errors.ts';
-import { type ArchivedSnapshot, type LogSegment, segmentName, snapshotName } from './archive_format.ts';
-import type { ArchiveReader } from './archive_reader.ts';
-import type { Stretch } from './coverage.ts';
-import { checkSnapshot } from './snapshot_check.ts';
+import {
+  type ArchivedSnapshot,
+  type LogSegment,
+  segmentName,
+  snapshotName,
+} from './archive/archive_format.ts';
+import type { ArchiveReader } from './archive/archive_reader.ts';
+import type { Stretch } from './archive/coverage.ts';
+import { checkSnapshot } from './archive/snapshot_check.ts';
 
 export interface Checked {
   readonly name: string;

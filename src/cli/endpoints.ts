@@ -2,18 +2,18 @@
  * Which nodes the command line talks to: `--endpoints`, else the environment's KVORUM_ENDPOINTS, else where `kvorum local` puts its nodes.
  */
 
-import { parseEndpoints } from '../address.ts';
 import { type AdminClient, connectAdmin } from '../client/cluster/admin.ts';
 import { DEFAULT_TIMEOUT_MS } from '../client/cluster/cluster_client.ts';
-import type { Store } from '../client/store_types.ts';
+import type { Store } from '../client/types/store_types.ts';
 import { connect, wayTo } from '../connect.ts';
-import { millisecondsOf } from '../durations.ts';
 import { KvError } from '../errors.ts';
+import { parseEndpoints } from '../foundation/address.ts';
+import { millisecondsOf } from '../foundation/durations.ts';
+import { readSecretFile } from '../foundation/secret_file.ts';
 import { realPorts } from '../real_ports.ts';
-import { readSecretFile } from '../secret_file.ts';
 import type { TlsOptions } from '../tls/tls_options.ts';
-import { askPassword, canAsk } from './ask_password.ts';
 import { CLIENT_VARIABLES } from './config/variables.ts';
+import { askPassword, canAsk } from './terminal/ask_password.ts';
 import { warnIfUnreachable } from './warn_if_unreachable.ts';
 
 /** Clients' port of the first local node; its peers' port is one higher; the next node's are PORT_STEP higher. */

@@ -1,31 +1,31 @@
 /** The program with every command, in the order of the help text. */
 
 import type { Command } from 'commander';
-import { addAuditCommands } from './audit_command.ts';
-import { addAuthCommands } from './auth_commands.ts';
+import { addAuditCommands } from './admin/audit_command.ts';
+import { addAuthCommands } from './admin/auth_commands.ts';
+import { addCheckHistory } from './admin/check_history_command.ts';
+import { addClusterCommands } from './admin/cluster_commands.ts';
+import { addUpkeepCommands } from './admin/maintenance_commands.ts';
+import { addQuotaCommands } from './admin/quota_commands.ts';
+import { addUpgradeCommands } from './admin/upgrade_commands.ts';
 import { addBackupCommands } from './backup/backup_command.ts';
-import { addBench } from './bench_command.ts';
-import { addCertsCommands } from './certs_command.ts';
-import { addCheck } from './check.ts';
-import { addCheckHistory } from './check_history_command.ts';
-import { addClusterCommands } from './cluster_commands.ts';
+import { addCertsCommands } from './certificates/certs_command.ts';
 import { addCompletion } from './completion.ts';
 import { addConfigCommands } from './config/config_command.ts';
-import { addDataCommands } from './data_commands.ts';
-import { addLeaseCommands } from './lease_commands.ts';
+import { addBench } from './data/bench_command.ts';
+import { addDataCommands } from './data/data_commands.ts';
+import { addLeaseCommands } from './data/lease_commands.ts';
+import { addLockCommands } from './data/lock_command.ts';
+import { addRangeCommands } from './data/range_commands.ts';
+import { addTxn } from './data/txn_command.ts';
 import { addLocal } from './local.ts';
-import { addLockCommands } from './lock_command.ts';
 import { runProgram } from './program.ts';
-import { addQuotaCommands } from './quota_commands.ts';
-import { addRangeCommands } from './range_commands.ts';
-import { addRecover } from './recover_command.ts';
-import { addRestore } from './restore_command.ts';
+import { addCheck } from './recovery/check.ts';
+import { addRecover } from './recovery/recover_command.ts';
+import { addRestore } from './recovery/restore_command.ts';
+import { addSnapshot } from './recovery/snapshot_command.ts';
 import { addServe } from './serve.ts';
-import { addSnapshot } from './snapshot_command.ts';
 import { addTop } from './top/top_command.ts';
-import { addTxn } from './txn_command.ts';
-import { addUpgradeCommands } from './upgrade_commands.ts';
-import { addUpkeepCommands } from './upkeep_commands.ts';
 
 export const run = (): Promise<void> => runProgram(addAllCommands);
 

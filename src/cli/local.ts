@@ -15,8 +15,8 @@ import { CLIENT_VARIABLES, NODE_VARIABLES } from './config/variables.ts';
 import { FIRST_PORT, PORT_STEP, positiveInteger } from './endpoints.ts';
 import { isFree, mustBeFree } from './free_address.ts';
 import { LocalBroker } from './local_broker.ts';
-import { note, print, table } from './output.ts';
 import { OWN_NAME } from './own_name.ts';
+import { note, print, table } from './terminal/output.ts';
 
 const RESTART_PAUSE_MS = 3_000;
 /** A node that ends sooner than this after its start did not work: it is not started a third time in a row. */

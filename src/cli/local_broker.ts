@@ -5,7 +5,7 @@ import { delimiter, join } from 'node:path';
 import { withFreePort } from '../../transports/server_addresses.ts';
 import { KvError } from '../errors.ts';
 import { isFree } from './free_address.ts';
-import { note } from './output.ts';
+import { note } from './terminal/output.ts';
 
 const NATS_ADDRESS = '127.0.0.1:4222';
 const RESTART_PAUSE_MS = 1_000;

@@ -1,7 +1,7 @@
 /** Builds the `kvorum` program with its global options, runs it, and reports its errors. */
 import { Command } from 'commander';
-import { VERSION } from '../version.ts';
-import { exitOnBrokenPipe, fail } from './output.ts';
+import { VERSION } from '../foundation/version.ts';
+import { exitOnBrokenPipe, fail } from './terminal/output.ts';
 
 const NODES: readonly string[] = ['serve', 'local'];
 

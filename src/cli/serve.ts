@@ -9,11 +9,11 @@ import { existsSync, readFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type Command, Option } from 'commander';
-import { isPeerAddress } from '../address.ts';
 import { isAddress } from '../config.ts';
 import { KvError, messageOf } from '../errors.ts';
+import { isPeerAddress } from '../foundation/address.ts';
+import { savedText } from '../foundation/text_file.ts';
 import type { Member } from '../raft/types.ts';
-import { savedText } from '../saved_text.ts';
 import type { Server, ServerOptions } from '../server.ts';
 import {
   ETCD_LISTEN,
@@ -23,8 +23,8 @@ import {
 } from './config/setting_options.ts';
 import { NODE_VARIABLES } from './config/variables.ts';
 import { type GlobalOptions, positiveInteger, tlsOf, userOf } from './endpoints.ts';
-import { EXIT_FAILED, fail, note, print } from './output.ts';
 import type { Tracing } from './start_tracing.ts';
+import { EXIT_FAILED, fail, note, print } from './terminal/output.ts';
 
 const MAX_SHOWN_LENGTH = 100;
 

@@ -1,9 +1,9 @@
 /** Says at once that nobody listens where a command looks for nodes. The command itself goes on trying: they may be starting. */
 import { createConnection } from 'node:net';
-import { parseAddress } from '../address.ts';
-import { shownTime } from '../durations.ts';
-import { note } from './output.ts';
+import { parseAddress } from '../foundation/address.ts';
+import { shownTime } from '../foundation/durations.ts';
 import { OWN_NAME } from './own_name.ts';
+import { note } from './terminal/output.ts';
 
 /** Most answers are there by then. */
 const PATIENCE_MS = 60;

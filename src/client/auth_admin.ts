@@ -1,12 +1,19 @@
 /** Users, roles and rights as callers of the public API name them: the same for the embedded store and for a cluster. */
 import { KvError } from '../errors.ts';
-import type { PermissionKind } from '../kv/auth_types.ts';
-import { userKey } from '../kv/keyspace.ts';
+import type { PermissionKind } from '../kv/model/auth_types.ts';
+import { userKey } from '../kv/model/keyspace.ts';
 import type { AuthRequest, AuthStatus, UserInfo } from '../service/auth_messages.ts';
-import { ACTIONS, type AdminAction, actionGrant, actionKey, actionOf, parseAction } from '../wire/actions.ts';
-import type { GrantKeys, RoleInfo, StoreAuth } from './auth_types.ts';
-import type { AuthCalls, ChannelOptions } from './channel.ts';
-import { rangeOf, storedKeyOf } from './key_range.ts';
+import {
+  ACTIONS,
+  type AdminAction,
+  actionGrant,
+  actionKey,
+  actionOf,
+  parseAction,
+} from '../wire/commands/actions.ts';
+import { rangeOf, storedKeyOf } from './requests/key_range.ts';
+import type { GrantKeys, RoleInfo, StoreAuth } from './types/auth_types.ts';
+import type { AuthCalls, ChannelOptions } from './types/channel.ts';
 
 const NO_OPTIONS: ChannelOptions = {};
 /** What releases without actions answer. */

@@ -1,6 +1,6 @@
 /** Codecs for values: how a store with typed values turns them into bytes and back (`store.withCodec(jsonCodec<T>())`). */
 import { KvError } from '../errors.ts';
-import type { Codec } from './store_types.ts';
+import type { Codec } from './types/store_types.ts';
 
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 

@@ -5,10 +5,10 @@ import type { Ports } from '../ports.ts';
 import type { TlsOptions } from '../tls/tls_options.ts';
 import { ClusterClient, type ClusterClientOptions, DEFAULT_TIMEOUT_MS } from './cluster/cluster_client.ts';
 import { TcpChannel } from './cluster/tcp_channel.ts';
-import { CONNECT_OPTIONS } from './option_names.ts';
+import { CONNECT_OPTIONS } from './requests/option_names.ts';
 import { createStore } from './store.ts';
-import type { Store } from './store_types.ts';
 import { tracedChannel } from './traced_channel.ts';
+import type { Store } from './types/store_types.ts';
 
 /** A cluster behind NATS servers: HOST:PORT or URL of some of them, and how to show who one is there. */
 export interface NatsConnectOptions extends NatsOptions {

@@ -4,7 +4,7 @@
  * Invariant: what is added while an addition to the same key is under way goes into the next one together: callers of one store never stand in each other's way.
  */
 import { KvError } from '../errors.ts';
-import type { Key, KeyEntry, Store } from './store_types.ts';
+import type { Key, KeyEntry, Store } from './types/store_types.ts';
 
 /** What counters need of a store. */
 export type CounterStore = Pick<Store, 'getEntry' | 'txn'>;

@@ -5,20 +5,17 @@
  */
 
 import { KvError } from '../errors.ts';
-import type { CommandResult, Operation } from '../kv/command.ts';
+import type { CommandResult, Operation } from '../kv/model/command.ts';
 import type { StoredRecord } from '../record.ts';
 import type { GetRequest, GetResponse } from '../service/messages.ts';
-import { encodePut } from '../wire/command_codec.ts';
+import { encodePut } from '../wire/commands/command_codec.ts';
 import { AuthAdmin } from './auth_admin.ts';
-import type { StoreAuth } from './auth_types.ts';
-import { withinOptions } from './call_options.ts';
-import { NOT_AT_ONCE } from './channel.ts';
 import { Counters } from './increment.ts';
-import { checkKey, storedKeyOf } from './key_range.ts';
-import type { StoreLeases } from './lease_types.ts';
-import type { ContendOptions, Election, Lock } from './lock_types.ts';
 import type { ContenderParts } from './locks/contender.ts';
 import { LineElection, lockOf } from './locks/locks.ts';
+import { UpkeepAdmin } from './maintenance_admin.ts';
+import { withinOptions } from './requests/call_options.ts';
+import { checkKey, storedKeyOf } from './requests/key_range.ts';
 import {
   BYTES,
   batchOperations,
@@ -29,7 +26,7 @@ import {
   putOperation,
   touchOperation,
   type ValueForm,
-} from './operations.ts';
+} from './requests/operations.ts';
 import {
   CALL_OPTIONS,
   DELETE_RANGE_OPTIONS,
@@ -38,12 +35,19 @@ import {
   PUT_OPTIONS,
   RANGE_OPTIONS,
   TOUCH_OPTIONS,
-} from './option_names.ts';
-import { entriesOf, rangeRequest, readOptionsOf } from './ranges.ts';
-import type { StoreSnapshot } from './snapshot_types.ts';
+} from './requests/option_names.ts';
+import { entriesOf, rangeRequest, readOptionsOf } from './requests/ranges.ts';
+import { textKey } from './requests/text_keys.ts';
+import { txnBody, txnResponse } from './requests/txn_form.ts';
 import { StoreCore, type StoreOptions, unexpected } from './store_core.ts';
 import { LeaseClient } from './store_leases.ts';
 import { scanEntries, watchEvents } from './store_streams.ts';
+import type { StoreAuth } from './types/auth_types.ts';
+import { NOT_AT_ONCE } from './types/channel.ts';
+import type { StoreLeases } from './types/lease_types.ts';
+import type { ContendOptions, Election, Lock } from './types/lock_types.ts';
+import type { StoreUpkeep } from './types/maintenance_types.ts';
+import type { StoreSnapshot } from './types/snapshot_types.ts';
 import type {
   BatchOperation,
   CallOptions,
@@ -64,11 +68,7 @@ import type {
   TxnResponse,
   WatchEvent,
   WatchOptions,
-} from './store_types.ts';
-import { textKey } from './text_keys.ts';
-import { txnBody, txnResponse } from './txn_form.ts';
-import { UpkeepAdmin } from './upkeep_admin.ts';
-import type { StoreUpkeep } from './upkeep_types.ts';
+} from './types/store_types.ts';
 
 const NO_OPTIONS: CallOptions = {};
 const NONE: readonly never[] = [];

@@ -6,18 +6,18 @@
  */
 
 import { KvError } from '../errors.ts';
-import type { Command, CommandResult, WriteId } from '../kv/command.ts';
+import type { Command, CommandResult, WriteId } from '../kv/model/command.ts';
 import type { Ports } from '../ports.ts';
 import type { MaybePromise } from '../record.ts';
-import { encodeCommand, writeCommand } from '../wire/command_codec.ts';
-import { ByteWriter } from '../wire/varint.ts';
-import { NO_WRITE_ID } from '../wire/write_id.ts';
-import type { Channel } from './channel.ts';
-import { cancelled, waitUntil } from './deadline.ts';
+import { ByteWriter } from '../wire/bytes/varint.ts';
+import { encodeCommand, writeCommand } from '../wire/commands/command_codec.ts';
+import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import type { Counters } from './increment.ts';
-import { KeyBuffer } from './key_buffer.ts';
-import type { StoreLimits } from './operations.ts';
-import type { CallOptions } from './store_types.ts';
+import { cancelled, waitUntil } from './requests/deadline.ts';
+import { KeyBuffer } from './requests/key_buffer.ts';
+import type { StoreLimits } from './requests/operations.ts';
+import type { Channel } from './types/channel.ts';
+import type { CallOptions } from './types/store_types.ts';
 import { WriteSession } from './write_session.ts';
 
 /** How long a call may take unless it says otherwise, where this layer itself waits. */

@@ -1,16 +1,16 @@
 /** Leases of the public store: the same for the embedded store and for a cluster. */
 import { KvError } from '../errors.ts';
-import type { Command, CommandResult, WriteId } from '../kv/command.ts';
-import { userKey } from '../kv/keyspace.ts';
+import type { Command, CommandResult, WriteId } from '../kv/model/command.ts';
+import { userKey } from '../kv/model/keyspace.ts';
 import type { Ports } from '../ports.ts';
 import type { MaybePromise } from '../record.ts';
-import { checkLeaseId } from '../wire/lease_codec.ts';
-import type { Channel, LeaseCalls } from './channel.ts';
-import type { GrantOptions, KeptLease, Lease, LeaseTimes, StoreLeases } from './lease_types.ts';
+import { checkLeaseId } from '../wire/commands/lease_codec.ts';
 import { LeaseKeeper } from './locks/lease_keeper.ts';
-import { checkedLease, checkTtl } from './operations.ts';
+import { checkedLease, checkTtl } from './requests/operations.ts';
 import { unexpected } from './store_core.ts';
-import type { CallOptions } from './store_types.ts';
+import type { Channel, LeaseCalls } from './types/channel.ts';
+import type { GrantOptions, KeptLease, Lease, LeaseTimes, StoreLeases } from './types/lease_types.ts';
+import type { CallOptions } from './types/store_types.ts';
 
 const NO_OPTIONS: CallOptions = {};
 

@@ -6,16 +6,16 @@
  */
 
 import { KvError } from '../errors.ts';
-import type { KvEvent } from '../kv/command.ts';
+import type { KvEvent } from '../kv/model/command.ts';
 import { keyAfter, type MaybePromise, type StoredRecord } from '../record.ts';
 import type { ScanPageRequest, ScanPageResponse } from '../service/messages.ts';
-import type { Channel } from './channel.ts';
-import { keysOf, rangeOf } from './key_range.ts';
-import { checkRevision, type StoreLimits } from './operations.ts';
-import { SCAN_OPTIONS, WATCH_OPTIONS } from './option_names.ts';
 import { PageItems } from './page_items.ts';
-import { readOptionsOf } from './ranges.ts';
-import type { ScanOptions, WatchOptions } from './store_types.ts';
+import { keysOf, rangeOf } from './requests/key_range.ts';
+import { checkRevision, type StoreLimits } from './requests/operations.ts';
+import { SCAN_OPTIONS, WATCH_OPTIONS } from './requests/option_names.ts';
+import { readOptionsOf } from './requests/ranges.ts';
+import type { Channel } from './types/channel.ts';
+import type { ScanOptions, WatchOptions } from './types/store_types.ts';
 
 const PAGE_RECORDS = 1_000;
 const PAGE_BYTES = 1024 * 1024;

@@ -4,12 +4,12 @@
  * Invariants: without a tracer the channel is handed on as it is; values stand in no span, keys only where the tracer asks for them; a span ends once, whatever becomes of its call.
  */
 import { KvError } from '../errors.ts';
-import type { Command } from '../kv/command.ts';
-import { userKey } from '../kv/keyspace.ts';
+import type { Command } from '../kv/model/command.ts';
+import { userKey } from '../kv/model/keyspace.ts';
 import type { Attributes, Span, Tracer } from '../observability/tracing/tracer.ts';
 import type { MaybePromise } from '../record.ts';
-import { decodeCommand } from '../wire/command_codec.ts';
-import type { Channel, ChannelOptions } from './channel.ts';
+import { decodeCommand } from '../wire/commands/command_codec.ts';
+import type { Channel, ChannelOptions } from './types/channel.ts';
 
 /** Longer keys are cut. */
 const MAX_KEY_BYTES = 256;

@@ -6,7 +6,7 @@
  * after it has expired.
  */
 import { KvError } from '../errors.ts';
-import type { WriteId } from '../kv/command.ts';
+import type { WriteId } from '../kv/model/command.ts';
 
 export class WriteSession {
   private readonly openOnNode: () => Promise<number>;

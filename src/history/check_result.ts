@@ -1,6 +1,7 @@
 /** What a check of a history gives. */
-import type { TxnAnomaly } from './txn_anomaly.ts';
-import type { Violation } from './violation.ts';
+
+import type { Violation } from './search/violation.ts';
+import type { TxnAnomaly } from './transactions/txn_anomaly.ts';
 
 export type Verdict = 'linearizable' | 'not linearizable' | 'undecided';
 

@@ -4,15 +4,16 @@
  * Invariants: pure (a clock only when one is given, for the time limit); `not linearizable` and `linearizable` are certain; what could not be decided within
  * the limits is `undecided`, which callers treat as a failure. Each partition is checked by itself; a violation in one decides, whatever the others would say.
  */
-import { Budget, type Limits, reasonText } from './budget.ts';
+
 import type { CheckResult, Undecided, Verdict } from './check_result.ts';
-import { compile } from './compiled.ts';
-import { checkDistinct } from './distinct_values.ts';
-import { searchFrontier } from './frontier.ts';
-import { type HistoryEvent, isOperations, type Operation, operationsOf } from './history.ts';
-import { detectModel, type Model, modelNamed, TXN } from './models.ts';
+import { Budget, type Limits, reasonText } from './model/budget.ts';
+import { compile } from './model/compiled.ts';
+import { type HistoryEvent, isOperations, type Operation, operationsOf } from './model/history.ts';
+import { detectModel, type Model, modelNamed, TXN } from './model/models.ts';
+import { checkDistinct } from './search/distinct_values.ts';
+import { searchFrontier } from './search/frontier.ts';
+import { explainViolation } from './search/violation.ts';
 import { checkTransactions } from './txn_check.ts';
-import { explainViolation } from './violation.ts';
 
 export interface CheckOptions {
   /** The name of a model (register, cas-register, kv, txn), or one of your own. Without it: the narrowest that has all operations. */

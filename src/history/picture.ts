@@ -3,7 +3,7 @@
  *
  * Invariants: no script, nothing from elsewhere; every text that comes from a history is escaped; works in light and dark.
  */
-import type { Operation } from './history.ts';
+import type { Operation } from './model/history.ts';
 import { linesText, type Scene, type SceneOperation } from './scene.ts';
 
 const LANE_HEIGHT = 64;

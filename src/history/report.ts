@@ -1,10 +1,10 @@
 /** The result of a check for people: the scene of a violation, and the lines that the command prints. */
 import type { CheckResult } from './check_result.ts';
-import type { Operation } from './history.ts';
-import { canonical, isList } from './json_value.ts';
-import { MODELS, type Model, TXN } from './models.ts';
+import type { Operation } from './model/history.ts';
+import { canonical, isList } from './model/json_value.ts';
+import { MODELS, type Model, TXN } from './model/models.ts';
 import { linesText, type Scene, sceneOf, sceneText } from './scene.ts';
-import { microText } from './txn_history.ts';
+import { microText } from './transactions/txn_history.ts';
 
 /** The scene of a violation; undefined when there is none. @param model the model that was checked, when it is one of your own */
 export function sceneOfResult(result: CheckResult, model?: Model): Scene | undefined {

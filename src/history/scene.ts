@@ -1,6 +1,6 @@
 /** What a picture of a violation shows, in text and in HTML alike: operations on an axis on which only their order counts. */
-import { isUnknown } from './compiled.ts';
-import type { Operation } from './history.ts';
+import { isUnknown } from './model/compiled.ts';
+import type { Operation } from './model/history.ts';
 
 export interface SceneOperation {
   readonly operation: Operation;

@@ -6,18 +6,19 @@
  *   state of all keys: exact, and bounded by the limits. Where every transaction that ended `ok` carries the store's `revision`, the search follows that order, and takes time in
  *   proportion to the history.
  */
-import { Budget, type Limits, reasonText } from './budget.ts';
+
 import type { CheckResult, Undecided } from './check_result.ts';
-import { compile } from './compiled.ts';
-import { searchFrontier } from './frontier.ts';
-import type { Operation } from './history.ts';
-import { canonical, isList, type JsonValue } from './json_value.ts';
-import { checkListAppend } from './list_append.ts';
-import { TXN } from './models.ts';
-import { certainAnomalies } from './register_txn.ts';
-import type { TxnAnomaly } from './txn_anomaly.ts';
-import { type Txn, transactionsOf, txnModel } from './txn_history.ts';
-import { explainViolation } from './violation.ts';
+import { Budget, type Limits, reasonText } from './model/budget.ts';
+import { compile } from './model/compiled.ts';
+import type { Operation } from './model/history.ts';
+import { canonical, isList, type JsonValue } from './model/json_value.ts';
+import { TXN } from './model/models.ts';
+import { searchFrontier } from './search/frontier.ts';
+import { explainViolation } from './search/violation.ts';
+import { checkListAppend } from './transactions/list_append.ts';
+import { certainAnomalies } from './transactions/register_txn.ts';
+import type { TxnAnomaly } from './transactions/txn_anomaly.ts';
+import { type Txn, transactionsOf, txnModel } from './transactions/txn_history.ts';
 
 /** Checks operations of the model txn. @throws KvError INVALID_ARGUMENT when they are none */
 export function checkTransactions(operations: readonly Operation[], limits: Limits): CheckResult {

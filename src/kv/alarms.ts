@@ -5,9 +5,9 @@
  *
  * Invariants: an alarm is identified by (type, member) and there once; listed by type and member; at most MAX_ALARMS.
  */
-import type { Command, Operation } from './command.ts';
-import type { Refusal } from './refusal.ts';
-import type { Alarm, AlarmType } from './upkeep_command.ts';
+import type { Command, Operation } from './model/command.ts';
+import type { Alarm, AlarmType } from './model/maintenance_command.ts';
+import type { Refusal } from './model/refusal.ts';
 
 /** Part of the state's definition: the same on every node. */
 export const MAX_ALARMS = 1_000;

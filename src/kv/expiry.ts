@@ -7,7 +7,7 @@
  * the expiry and gets a tombstone with the write that changes or removes it.
  */
 import type { KeyRange } from '../record.ts';
-import { SPACE_SYSTEM } from './keyspace.ts';
+import { SPACE_SYSTEM } from './model/keyspace.ts';
 
 const ROW_TAG = 0x74;
 const HEADER_BYTES = 10;

@@ -6,15 +6,15 @@
  */
 
 import { copyRecord, FLAG_TOMBSTONE, type StoredRecord } from '../record.ts';
-import type { KvEngine } from '../storage/engine_port.ts';
-import type { KvEvent, TouchOp } from './command.ts';
+import type { KvEngine } from '../storage/engine/engine_port.ts';
 import { expiryRowKey } from './expiry.ts';
-import { SPACE_USER } from './keyspace.ts';
 import { leaseRowKey } from './lease_rows.ts';
 import type { LeaseTable } from './lease_table.ts';
-import { MAX_SPARE_BYTES } from './limits.ts';
+import type { KvEvent, TouchOp } from './model/command.ts';
+import { SPACE_USER } from './model/keyspace.ts';
+import { MAX_SPARE_BYTES } from './model/limits.ts';
+import { EMPTY_BYTES, live } from './model/records.ts';
 import { type QuotaTable, quotaBytes } from './quotas.ts';
-import { EMPTY_BYTES, live } from './records.ts';
 
 /** The revision of a store that nothing was written to (etcd's first, too). */
 export const FIRST_REVISION = 1;

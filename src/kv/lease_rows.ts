@@ -8,8 +8,8 @@
  */
 
 import type { KeyRange } from '../record.ts';
-import type { NamingRows } from '../storage/engine_port.ts';
-import { SPACE_SYSTEM } from './keyspace.ts';
+import type { NamingRows } from '../storage/engine/engine_port.ts';
+import { SPACE_SYSTEM } from './model/keyspace.ts';
 
 const ROW_TAG = 0x6c;
 const HEADER_BYTES = 10;

@@ -12,7 +12,13 @@
  * no part of the state.
  */
 
-import { EncodedLeases, LEASE_ROW_BYTES, type LeasesState, leaseRowAt, NO_LEASES } from './lease_state.ts';
+import {
+  EncodedLeases,
+  LEASE_ROW_BYTES,
+  type LeasesState,
+  leaseRowAt,
+  NO_LEASES,
+} from './model/lease_state.ts';
 
 /** The first id given is one above. Far from what people make up, and 16 digits in hexadecimal, as ids of etcd have. */
 const FIRST_ID = 0x4b00_0000_0000_0000n;

@@ -6,7 +6,10 @@
  */
 
 import { copyRecord, copyWithoutValue, type StoredRecord } from '../record.ts';
-import type { KvEngine } from '../storage/engine_port.ts';
+import type { KvEngine } from '../storage/engine/engine_port.ts';
+import type { KeyWriter } from './key_writer.ts';
+import { keyOfLeaseRow, leaseRows } from './lease_rows.ts';
+import type { LeaseTable } from './lease_table.ts';
 import type {
   CommandResult,
   LeaseExpireCommand,
@@ -14,15 +17,12 @@ import type {
   LeaseRenewCommand,
   LeaseRevokeCommand,
   PutOp,
-} from './command.ts';
-import type { KeyWriter } from './key_writer.ts';
-import { keyOfLeaseRow, leaseRows } from './lease_rows.ts';
-import type { LeaseTable } from './lease_table.ts';
-import { MAX_SPARE_BYTES, type StateMachineLimits } from './limits.ts';
-import { live, RECORD_OVERHEAD_BYTES, tombstoneBytes } from './records.ts';
-import type { Refusal } from './refusal.ts';
+} from './model/command.ts';
+import { MAX_SPARE_BYTES, type StateMachineLimits } from './model/limits.ts';
+import { live, RECORD_OVERHEAD_BYTES, tombstoneBytes } from './model/records.ts';
+import type { Refusal } from './model/refusal.ts';
+import { walkRange } from './ranges/walk.ts';
 import { failed } from './sessions.ts';
-import { walkRange } from './walk.ts';
 
 /** The largest time to live, as in etcd: 9,000,000,000 s. */
 export const MAX_LEASE_TTL_MS = 9_000_000_000_000;

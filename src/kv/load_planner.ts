@@ -4,10 +4,10 @@
  * Invariant: names at least everything that StateMachine.apply asks the engine for, in whatever branch it takes. How far into a range it will look, and whether at values, is what
  * may be expected: earlier commands of the same entry can change it, and what was not brought is then read in apply.
  */
-import type { KeyVersion, LoadRange, LoadRequest } from '../storage/engine_port.ts';
-import type { Command, DeleteOp, Operation, PlainCommand, RangeOp, TxnBody } from './command.ts';
+import type { KeyVersion, LoadRange, LoadRequest } from '../storage/engine/engine_port.ts';
 import { leaseRows, namingRows } from './lease_rows.ts';
-import { feedsReverse, looksAtAll, needsNoValues } from './range_selection.ts';
+import type { Command, DeleteOp, Operation, PlainCommand, RangeOp, TxnBody } from './model/command.ts';
+import { feedsReverse, looksAtAll, needsNoValues } from './ranges/range_selection.ts';
 
 const NOTHING: LoadRequest = { keys: [], ranges: [] };
 const NO_RANGES: readonly LoadRange[] = [];

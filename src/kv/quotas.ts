@@ -9,9 +9,10 @@
  * Invariants: quotas lie by prefix, each prefix once; `bytes` and `keys` of a counted quota are exactly those of the live keys under its prefix; those of a quota that is being counted are the
  * differences since `countingFrom`, a revision that is not compacted; a write that makes nothing grow is never refused; all of it follows from the commands alone.
  */
+
+import type { QuotaLimits } from './model/quota_command.ts';
+import type { Refusal } from './model/refusal.ts';
 import { PrefixIndex } from './prefix_index.ts';
-import type { QuotaLimits } from './quota_command.ts';
-import type { Refusal } from './refusal.ts';
 
 /** Part of the state's definition: the same on every node. */
 export const MAX_QUOTAS = 1_000;

@@ -7,9 +7,9 @@
  * Invariants: a sequence is applied at most once; what cannot be told any more (below `acknowledgedBelow`, unknown session) is refused, never
  * applied; everything here follows from the commands alone, so it is the same on every node; sessions, results per session and bytes of results are bounded.
  */
-import type { CommandResult, FailedResult, OperationResult, TxnResult, WriteId } from './command.ts';
-import { MAX_SESSION_RESULTS, type SessionLimits } from './limits.ts';
-import { recordBytes } from './records.ts';
+import type { CommandResult, FailedResult, OperationResult, TxnResult, WriteId } from './model/command.ts';
+import { MAX_SESSION_RESULTS, type SessionLimits } from './model/limits.ts';
+import { recordBytes } from './model/records.ts';
 
 export interface SessionState {
   readonly id: number;

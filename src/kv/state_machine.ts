@@ -7,11 +7,15 @@
  */
 
 import { copyRecord, copyWithoutValue } from '../record.ts';
-import type { KvEngine, LoadRequest } from '../storage/engine_port.ts';
+import type { KvEngine, LoadRequest } from '../storage/engine/engine_port.ts';
 import { AlarmTable } from './alarms.ts';
-import { AuthTable } from './auth.ts';
-import { type LeaseKeys, refuseCommand } from './auth_check.ts';
-import type { AuthState } from './auth_types.ts';
+import { AuthTable } from './auth/auth.ts';
+import { type LeaseKeys, refuseCommand } from './auth/auth_check.ts';
+import { KeyWriter } from './key_writer.ts';
+import { LeaseTable } from './lease_table.ts';
+import { Leases } from './leases.ts';
+import { LoadPlanner } from './load_planner.ts';
+import type { AuthState } from './model/auth_types.ts';
 import type {
   ApplyContext,
   AsUserCommand,
@@ -23,21 +27,17 @@ import type {
   PlainCommand,
   TxnCommand,
   WriteCommand,
-} from './command.ts';
-import { KeyWriter } from './key_writer.ts';
-import type { LeasesState } from './lease_state.ts';
-import { LeaseTable } from './lease_table.ts';
-import { Leases } from './leases.ts';
-import { limitsOfOldEntries, MAX_SPARE_BYTES, type StateMachineLimits } from './limits.ts';
-import { LoadPlanner } from './load_planner.ts';
-import type { QuotaCommand, QuotaCountedCommand } from './quota_command.ts';
+} from './model/command.ts';
+import type { LeasesState } from './model/lease_state.ts';
+import { limitsOfOldEntries, MAX_SPARE_BYTES, type StateMachineLimits } from './model/limits.ts';
+import type { Alarm, AlarmCommand } from './model/maintenance_command.ts';
+import type { QuotaCommand, QuotaCountedCommand } from './model/quota_command.ts';
+import { live } from './model/records.ts';
+import type { Refusal } from './model/refusal.ts';
 import { type QuotaState, QuotaTable } from './quotas.ts';
-import { live } from './records.ts';
-import type { Refusal } from './refusal.ts';
 import { failed, type SessionState, SessionTable } from './sessions.ts';
 import { TimeIndex, type TimeRows } from './time_index.ts';
 import { Transactions } from './transactions.ts';
-import type { Alarm, AlarmCommand } from './upkeep_command.ts';
 
 export interface StateMachineOptions {
   readonly engine: KvEngine;

@@ -6,7 +6,10 @@
  */
 
 import { copyRecord, copyWithoutValue, type StoredRecord } from '../record.ts';
-import type { KvEngine } from '../storage/engine_port.ts';
+import type { KvEngine } from '../storage/engine/engine_port.ts';
+import type { KeyWriter } from './key_writer.ts';
+import type { LeaseTable } from './lease_table.ts';
+import { Attachments, leaseNotFound } from './leases.ts';
 import type {
   CommandResult,
   DeleteOp,
@@ -21,15 +24,12 @@ import type {
   TxnBody,
   TxnResult,
   WriteCommand,
-} from './command.ts';
-import type { KeyWriter } from './key_writer.ts';
-import type { LeaseTable } from './lease_table.ts';
-import { Attachments, leaseNotFound } from './leases.ts';
-import type { StateMachineLimits } from './limits.ts';
-import { type Meeting, txnMeeting } from './overlap.ts';
+} from './model/command.ts';
+import type { StateMachineLimits } from './model/limits.ts';
+import { live, recordBytes } from './model/records.ts';
+import type { Refusal } from './model/refusal.ts';
 import { type QuotaTable, quotaBytes } from './quotas.ts';
-import { live, recordBytes } from './records.ts';
-import type { Refusal } from './refusal.ts';
+import { readRange } from './ranges/txn_ranges.ts';
 import { failed } from './sessions.ts';
 import {
   type Decision,
@@ -41,7 +41,7 @@ import {
   type TxnPlan,
   VersionSet,
 } from './txn_plan.ts';
-import { readRange } from './txn_ranges.ts';
+import { type Meeting, txnMeeting } from './write_conflict.ts';
 
 export interface TransactionsOptions {
   readonly engine: KvEngine;

@@ -6,9 +6,17 @@
  */
 
 import { copyRecord, copyWithoutValue, type StoredRecord } from '../record.ts';
-import type { KvEngine } from '../storage/engine_port.ts';
-import type { DeleteOp, Operation, PutOp, RangeOp, RangeResult, TouchOp, TxnBody, TxnOp } from './command.ts';
-import { compareHolds, type LooksLeft } from './compare.ts';
+import type { KvEngine } from '../storage/engine/engine_port.ts';
+import type {
+  DeleteOp,
+  Operation,
+  PutOp,
+  RangeOp,
+  RangeResult,
+  TouchOp,
+  TxnBody,
+  TxnOp,
+} from './model/command.ts';
 import {
   MAX_KEY_BYTES,
   MAX_SPARE_BYTES,
@@ -16,13 +24,14 @@ import {
   MAX_TXN_OPERATIONS,
   MAX_VALUE_BYTES,
   type StateMachineLimits,
-} from './limits.ts';
+} from './model/limits.ts';
+import { live, recordBytes, tombstoneBytes } from './model/records.ts';
+import type { Refusal } from './model/refusal.ts';
 import { type Growth, type QuotaTable, quotaBytes } from './quotas.ts';
-import { RangeCollector } from './range_collector.ts';
-import { live, recordBytes, tombstoneBytes } from './records.ts';
-import type { Refusal } from './refusal.ts';
-import { lookAtRange, PutWeights } from './txn_ranges.ts';
-import { walkRange } from './walk.ts';
+import { compareHolds, type LooksLeft } from './ranges/compare.ts';
+import { RangeCollector } from './ranges/range_collector.ts';
+import { lookAtRange, PutWeights } from './ranges/txn_ranges.ts';
+import { walkRange } from './ranges/walk.ts';
 
 /** A transaction whose branch is chosen, and those of the transactions in it. */
 export interface Decision {
@@ -127,7 +136,7 @@ export function decide(txn: TxnBody, context: PlanContext): Decision | Refusal {
 
 /**
  * Looks up what the operations will remove, reads the ranges that lie before the first write, and checks revisions and sizes. A put never meets another write of its
- * transaction on a key (overlap.ts), so what it finds now is what it will find in its turn; where deletes meet, the later one finds less.
+ * transaction on a key (write_conflict.ts), so what it finds now is what it will find in its turn; where deletes meet, the later one finds less.
  */
 export function planDecision(decision: Decision, context: PlanContext): TxnPlan | Refusal {
   const planner = new Planner(decision, context);

@@ -6,7 +6,7 @@
  */
 import { KvError } from '../errors.ts';
 import type { Timers } from '../ports.ts';
-import { StreamEvents } from '../stream_events.ts';
+import { StreamEvents } from '../streams/stream_events.ts';
 import {
   beginData,
   DATA,

@@ -1,8 +1,9 @@
 /** How clients reach nodes over a NATS server: `any` node that is ready, or one by its id. */
-import { natsAddress, natsNameOf } from '../address.ts';
-import type { Dial } from '../byte_stream.ts';
+
 import { KvError } from '../errors.ts';
+import { natsAddress, natsNameOf } from '../foundation/address.ts';
 import type { Ports } from '../ports.ts';
+import type { Dial } from '../streams/byte_stream.ts';
 import type { Bus } from './bus.ts';
 import { BusStreams } from './bus_streams.ts';
 import { subjectsOf } from './subjects.ts';

@@ -2,8 +2,8 @@
 import { readFileSync } from 'node:fs';
 import type { NodeConnectionOptions, TlsOptions } from '@nats-io/transport-node';
 import { KvError } from '../errors.ts';
-import { savedText } from '../saved_text.ts';
-import { readSecretFile } from '../secret_file.ts';
+import { readSecretFile } from '../foundation/secret_file.ts';
+import { savedText } from '../foundation/text_file.ts';
 import { type ServerCredentials, splitServers } from './server_url.ts';
 
 export interface NatsOptions {

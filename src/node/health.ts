@@ -3,9 +3,9 @@ import type { KvError } from '../errors.ts';
 import type { Logger } from '../observability/logger.ts';
 import type { RaftCore } from '../raft/types.ts';
 import type { NodeStatus } from '../service/messages.ts';
-import type { EngineStats } from '../storage/engine_port.ts';
-import type { ReplicaStorage } from './directory/replica_storage.ts';
-import { type EndReason, failedFor, STOPPING } from './ending.ts';
+import type { EngineStats } from '../storage/engine/engine_port.ts';
+import type { ReplicaStorage } from './directory/node_storage.ts';
+import { type EndReason, failedFor, STOPPING } from './stop_reason.ts';
 
 export interface HealthOptions {
   readonly storage: ReplicaStorage;
@@ -61,7 +61,7 @@ export class Health {
     return room;
   }
 
-  /** The reserve for a full disk is in use, or is no longer (ballast.ts). */
+  /** The reserve for a full disk is in use, or is no longer (disk_reserve.ts). */
   reserveReleased(released: boolean): void {
     this.#onReserve = released;
     if (released) this.#notice(false);

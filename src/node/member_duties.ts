@@ -6,7 +6,7 @@ import { MemberSilence } from './background/member_silence.ts';
 import type { MemberStatuses } from './background/member_statuses.ts';
 import type { Membership } from './calls/membership.ts';
 import type { NodeOptions } from './node_options.ts';
-import type { Consensus } from './replication/consensus.ts';
+import type { Consensus } from './replication/replication_parts.ts';
 
 /** A joint change is two entries; nobody else is kept waiting by it. */
 const REPLACE_MS = 10_000;

@@ -1,5 +1,5 @@
 /**
- * One node: opens its storage, joins the replicating half (consensus.ts) and the answering half together, drives time, and takes all of it down again.
+ * One node: opens its storage, joins the replicating half (replication_parts.ts) and the answering half together, drives time, and takes all of it down again.
  *
  * Invariants: several nodes live in one process (no module state); `stop` leaves no timer, handle or lock behind; after a failure of the disk or of
  * apply the node answers nothing any more and `onEnd` is told why.
@@ -16,27 +16,33 @@ import { answerPeer, Forwarding } from './calls/forwarding.ts';
 import { handOver } from './calls/hand_over.ts';
 import { KvService } from './calls/kv_service.ts';
 import { Membership } from './calls/membership.ts';
-import { Watches } from './calls/watches.ts';
-import type { Ballast } from './directory/ballast.ts';
+import { Watches } from './calls/reads/watches.ts';
+import { KeptState, keepState } from './directory/applied_state_backup.ts';
+import type { Ballast } from './directory/disk_reserve.ts';
 import { EpochRecord } from './directory/epoch_record.ts';
 import type { Identity } from './directory/identity.ts';
-import { keepState } from './directory/keep_state.ts';
-import { KeptState } from './directory/kept_state.ts';
-import { asStorageError, openStorage, type ReplicaStorage } from './directory/replica_storage.ts';
+import { openStorage, type ReplicaStorage } from './directory/node_storage.ts';
 import { StartCheck } from './directory/start_check.ts';
-import { STOPPING } from './ending.ts';
+import { asStorageError } from './directory/storage_error.ts';
+import {
+  makeBallast,
+  makeFeatureGate,
+  makeLeaderDuties,
+  makeRepair,
+  makeUpkeep,
+} from './maintenance_parts.ts';
 import type { NodeOptions } from './node_options.ts';
 import type { NodeParts } from './node_parts.ts';
 import { PeerFrames } from './peers/peer_frames.ts';
 import { PeerRpc } from './peers/peer_rpc.ts';
 import { answerQuestion } from './peers/status_questions.ts';
-import { Consensus } from './replication/consensus.ts';
+import { TimeTelling } from './replication/clock_sync.ts';
 import { fitToDisk } from './replication/fitted_sizes.ts';
-import { LoneWriter } from './replication/lone_writer.ts';
-import { Pins } from './replication/pins.ts';
-import { TimeTelling } from './replication/time_telling.ts';
+import { Pins } from './replication/pinned_revisions.ts';
+import { Consensus } from './replication/replication_parts.ts';
+import { LoneWriter } from './replication/single_node_writer.ts';
+import { STOPPING } from './stop_reason.ts';
 import type { FeatureGate } from './upgrade/feature_gate.ts';
-import { makeBallast, makeFeatureGate, makeLeaderDuties, makeRepair, makeUpkeep } from './upkeep_parts.ts';
 
 const SWEEP_MS = 100;
 const DUTIES_MS = 200;

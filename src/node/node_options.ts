@@ -7,7 +7,7 @@ import type { Tracer } from '../observability/tracing/tracer.ts';
 import type { Ports } from '../ports.ts';
 import type { JwtTokens } from '../security/jwt/jwt_port.ts';
 import type { Passwords } from '../security/passwords.ts';
-import type { Disk } from '../storage/disk.ts';
+import type { Disk } from '../storage/disk/disk.ts';
 import type { SharedReads } from '../storage/shared/shared_reads.ts';
 import type { MemberReplaced } from './background/member_replacement.ts';
 import type { Identity } from './directory/identity.ts';

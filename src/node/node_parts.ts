@@ -1,9 +1,9 @@
 /** What a node is made of, for those who look at it from outside: the checks of the simulator, metrics. To be read only. */
 import type { Forwarding } from './calls/forwarding.ts';
-import type { Watches } from './calls/watches.ts';
-import type { Ballast } from './directory/ballast.ts';
-import type { ReplicaStorage } from './directory/replica_storage.ts';
-import type { Consensus } from './replication/consensus.ts';
+import type { Watches } from './calls/reads/watches.ts';
+import type { Ballast } from './directory/disk_reserve.ts';
+import type { ReplicaStorage } from './directory/node_storage.ts';
+import type { Consensus } from './replication/replication_parts.ts';
 
 export interface NodeParts {
   readonly storage: ReplicaStorage;

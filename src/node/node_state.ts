@@ -9,8 +9,8 @@ import { KvError } from '../errors.ts';
 import type { KvState } from '../kv/state_machine.ts';
 import { decodeConfiguration, encodeConfiguration } from '../raft/configuration.ts';
 import type { Configuration } from '../raft/types.ts';
+import { ByteReader, ByteWriter } from '../wire/bytes/varint.ts';
 import { decodeState, encodeState } from '../wire/state_codec.ts';
-import { ByteReader, ByteWriter } from '../wire/varint.ts';
 
 const VERSION = 1;
 

@@ -4,7 +4,7 @@
 import { countVote } from './election.ts';
 import { isLeaderMessage, stepFollower } from './follower.ts';
 import { becomeFollower } from './roles.ts';
-import type { RaftState } from './state.ts';
+import type { RaftState } from './state/state.ts';
 import type { Message } from './types.ts';
 
 /** A message of the candidate's own term (for a pre-candidate also a grant for the next one). */

@@ -7,7 +7,7 @@
 import { electionResult, isVoter } from './configuration.ts';
 import { becomeLeader } from './leader.ts';
 import { becomeCandidate, becomeFollower, becomePreCandidate } from './roles.ts';
-import type { RaftState } from './state.ts';
+import type { RaftState } from './state/state.ts';
 import type { NodeId, PreVoteRequest, PreVoteResponse, VoteRequest, VoteResponse } from './types.ts';
 
 /**

@@ -7,7 +7,7 @@
 import { KvError } from '../errors.ts';
 import { decodeConfiguration } from './configuration.ts';
 import { campaign, isPromotable } from './election.ts';
-import type { RaftState } from './state.ts';
+import type { RaftState } from './state/state.ts';
 import {
   type AppendRequest,
   type Configuration,

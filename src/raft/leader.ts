@@ -10,11 +10,11 @@
  */
 import { isSoleVoter, quorumValue } from './configuration.ts';
 import { afterCommit, syncProgress, tickDeparting } from './membership.ts';
-import type { Progress } from './progress.ts';
 import { appendOwn, onAppendResponse, recoverLostAppends, sendHeartbeats } from './replication.ts';
 import { answerRead, becomeFollower, enter } from './roles.ts';
 import { onSnapshotChunkResponse, tickSnapshot } from './snapshot_transfer.ts';
-import type { RaftState } from './state.ts';
+import type { Progress } from './state/progress.ts';
+import type { RaftState } from './state/state.ts';
 import { sendTimeoutNowIfReady, tickTransfer } from './transfer.ts';
 import {
   ENTRY_COMMAND,

@@ -8,10 +8,10 @@
  * configurations without a common quorum could both be in use (the single-server bug of 2015).
  */
 import { configurationProblem, encodeConfiguration, isJoint } from './configuration.ts';
-import { Progress, REPLICATE } from './progress.ts';
 import { appendOwn, replicate } from './replication.ts';
 import { becomeFollower } from './roles.ts';
-import type { RaftState } from './state.ts';
+import { Progress, REPLICATE } from './state/progress.ts';
+import type { RaftState } from './state/state.ts';
 import { sendTimeoutNow } from './transfer.ts';
 import {
   type Configuration,

@@ -25,11 +25,11 @@ import {
   tickLeader,
 } from './leader.ts';
 import { proposeConfiguration } from './membership.ts';
-import { PROGRESS_STATE_NAMES } from './progress.ts';
 import { replicate } from './replication.ts';
 import { becomeFollower, readIndexResponse } from './roles.ts';
 import { onUnreachable } from './snapshot_transfer.ts';
-import { RaftState } from './state.ts';
+import { PROGRESS_STATE_NAMES } from './state/progress.ts';
+import { RaftState } from './state/state.ts';
 import { transferLeadership } from './transfer.ts';
 import type {
   ConfigurationChange,

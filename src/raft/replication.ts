@@ -5,9 +5,10 @@
  * is sent everything there is, message after message, within maxInflightBytes; one in `probe` gets one append until it answers; one whose next entry is
  * gone from the log gets a snapshot. A lost message shows as a refusal of the next one; the last one being lost shows at a heartbeat.
  */
-import { PROBE, type Progress, REPLICATE } from './progress.ts';
+
 import { endSnapshotIfCaughtUp, onSnapshotRefused, startSnapshot } from './snapshot_transfer.ts';
-import type { RaftState } from './state.ts';
+import { PROBE, type Progress, REPLICATE } from './state/progress.ts';
+import type { RaftState } from './state/state.ts';
 import type { AppendResponse, Entry, EntryKind } from './types.ts';
 
 const NO_ENTRIES: readonly Entry[] = Object.freeze([]);

@@ -4,8 +4,8 @@
  * Invariants: whoever leaves leadership has told every waiting read to ask again; a change of leader does the same for reads that were forwarded.
  */
 
-import type { WaitingRead } from './read_index.ts';
-import type { RaftState } from './state.ts';
+import type { WaitingRead } from './state/read_index.ts';
+import type { RaftState } from './state/state.ts';
 import type { NodeId, ReadIndexResponse, Role } from './types.ts';
 
 /** Follows `leader` (0: nobody yet) in `term`, which must not be below the node's own. */

@@ -5,8 +5,8 @@
  * the last byte an append response with the snapshot's index ends the transfer. A chunk without an answer is sent again after a few
  * heartbeat intervals, then after twice as many, and so on: on a slow link it may only be on its way. When the source has no usable snapshot the shell is asked for one (Ready.snapshotWanted).
  */
-import { PROBE, type Progress, SNAPSHOT } from './progress.ts';
-import type { RaftState } from './state.ts';
+import { PROBE, type Progress, SNAPSHOT } from './state/progress.ts';
+import type { RaftState } from './state/state.ts';
 import type { SnapshotChunkResponse, SnapshotMeta } from './types.ts';
 
 /** Heartbeat intervals without an answer before a chunk is sent again. */

@@ -4,7 +4,7 @@
  * Invariants: only a voter of the configuration in force is ever told to; when the target has not taken over within an election timeout
  * the leader takes proposals again.
  */
-import type { RaftState } from './state.ts';
+import type { RaftState } from './state/state.ts';
 import type { NodeId } from './types.ts';
 
 /** False when this node does not lead or `to` is no voter. */

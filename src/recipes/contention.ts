@@ -5,7 +5,15 @@
  * then.
  */
 import { KvError } from '../errors.ts';
-import { checkSignal, type Line, type Place, placeKey, sayAnew, takePlace, waitForTurn } from './line.ts';
+import {
+  checkSignal,
+  type Line,
+  type Place,
+  placeKey,
+  sayAnew,
+  takePlace,
+  waitForTurn,
+} from './lock_queue.ts';
 import type { RecipeStore } from './recipe_store.ts';
 
 export class Contention {

@@ -5,10 +5,10 @@
  * Who led for a moment only may be left out.
  */
 import { KvError } from '../errors.ts';
-import type { KvEvent } from '../kv/command.ts';
+import type { KvEvent } from '../kv/model/command.ts';
 import { keyAfter, type StoredRecord } from '../record.ts';
 import type { WatchRequest } from '../service/messages.ts';
-import { checkSignal, firstOf, type Line } from './line.ts';
+import { checkSignal, firstOf, type Line } from './lock_queue.ts';
 import type { RecipeStore } from './recipe_store.ts';
 
 /** Gives out the leader's record, now and whenever it changes, until the signal aborts. @throws KvError */

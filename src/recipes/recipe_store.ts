@@ -1,5 +1,5 @@
 /** What the recipes need of a store: the public client has it over its channel, the gRPC door over the service. */
-import type { TxnBody, TxnResult } from '../kv/command.ts';
+import type { TxnBody, TxnResult } from '../kv/model/command.ts';
 import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../service/messages.ts';
 
 export interface RecipeStore {

@@ -15,10 +15,10 @@ import type { Logger } from '../observability/logger.ts';
 import type { MetricsRegistry } from '../observability/metrics/registry.ts';
 import { prometheusText } from '../observability/metrics/text_format.ts';
 import type { Service } from '../service/service.ts';
-import type { ClientTls } from './client_tls.ts';
 import { addClientMetrics } from './metrics/client_metrics.ts';
 import { addGrpcMetrics } from './metrics/etcd_metrics.ts';
 import type { WaysOptions } from './peer_ways.ts';
+import type { ClientTls } from './security/client_tls.ts';
 
 export interface DoorOptions {
   readonly logger: Logger;

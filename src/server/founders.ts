@@ -1,7 +1,8 @@
 /** What a list of founders may say. */
-import { isPeerAddress, isSameAddress, isWildcard, parseAddress, peerPlaces } from '../address.ts';
+
 import { isAddress } from '../config.ts';
 import { KvError } from '../errors.ts';
+import { isPeerAddress, isSameAddress, isWildcard, parseAddress, peerPlaces } from '../foundation/address.ts';
 import type { Member } from '../raft/types.ts';
 
 const ALLOWED = 'HOST:PORT, an IPv6 host in brackets';

@@ -6,11 +6,11 @@
  */
 import { type ProbedRoute, probePeer } from '../../transports/probe.ts';
 import type { PeerWay } from '../../transports/way.ts';
-import { formatAddress, isLoopback, reachedBy } from '../address.ts';
 import { type AdminClient, connectAdmin } from '../client/cluster/admin.ts';
 import type { ConnectOptions } from '../client/connect.ts';
 import { wayTo } from '../connect.ts';
 import { KvError, messageOf } from '../errors.ts';
+import { formatAddress, isLoopback, reachedBy } from '../foundation/address.ts';
 import type { Logger } from '../observability/logger.ts';
 import type { Ports } from '../ports.ts';
 import type {

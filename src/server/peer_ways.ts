@@ -4,18 +4,18 @@ import { NatsWay } from '../../transports/nats.ts';
 import type { ServerAddresses } from '../../transports/server_addresses.ts';
 import { TcpWay } from '../../transports/tcp.ts';
 import type { PeerWay } from '../../transports/way.ts';
-import { natsAddress, natsNameOf, peerPlaces } from '../address.ts';
 import type { Config } from '../config.ts';
 import { messageOf } from '../errors.ts';
+import { natsAddress, natsNameOf, peerPlaces } from '../foundation/address.ts';
+import { checkPrivateFile } from '../foundation/private_file.ts';
+import { VERSION } from '../foundation/version.ts';
 import type { Bus } from '../nats/bus.ts';
 import { NatsBus } from '../nats/nats_bus.ts';
 import type { Identity } from '../node/directory/identity.ts';
 import { BoundedWarnings } from '../observability/bounded_warnings.ts';
 import type { Logger } from '../observability/logger.ts';
 import type { Ports } from '../ports.ts';
-import { checkPrivateFile } from '../private_file.ts';
-import { VERSION } from '../version.ts';
-import type { PeerTls } from './peer_tls.ts';
+import type { PeerTls } from './security/peer_tls.ts';
 
 /** The connection to the NATS servers of the settings; undefined: they name none. */
 export function openBus({ nats }: Config, ports: Ports, logger: Logger): NatsBus | undefined {

@@ -11,15 +11,15 @@ import { NodeLife } from '../api/probes/node_life.ts';
 import { probePage } from '../api/probes/probe_pages.ts';
 import { PROBED_KEY } from '../api/probes/read_check.ts';
 import { RequestIds } from '../api/request_contexts.ts';
-import type { ByteStream } from '../byte_stream.ts';
 import { KvError } from '../errors.ts';
-import { listenTcp } from '../net_streams.ts';
 import type { KvorumNode } from '../node/node.ts';
 import type { Logger } from '../observability/logger.ts';
 import type { Ports } from '../ports.ts';
 import { THE_CLUSTER } from '../security/identity.ts';
 import type { Service } from '../service/service.ts';
 import { type ProbeSettings, probeAddress } from '../settings/probe_settings.ts';
+import type { ByteStream } from '../streams/byte_stream.ts';
+import { listenTcp } from '../streams/net_streams.ts';
 
 const MAX_CONNECTIONS = 256;
 const MAX_ANSWER_BYTES = 16 * 1024 * 1024;

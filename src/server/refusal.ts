@@ -3,9 +3,9 @@ import { ByteOutput } from '../api/grpc/byte_output.ts';
 import { writeGoAway, writeSettings } from '../api/grpc/http2/frames.ts';
 import { REASON } from '../api/grpc/http2/http2_error.ts';
 import type { KvError } from '../errors.ts';
-import { beginFrame, endFrame, OPCODE } from '../wire/client_frames.ts';
+import { ByteWriter } from '../wire/bytes/varint.ts';
+import { beginFrame, endFrame, OPCODE } from '../wire/client/client_frames.ts';
 import { encodeError } from '../wire/error_codec.ts';
-import { ByteWriter } from '../wire/varint.ts';
 
 /** Enough of a connection's first bytes to tell its protocol. */
 export const HEAD_BYTES = 4;

@@ -1,10 +1,10 @@
 /**
- * What each call of the service needs where rights are enforced: the one table, which the gate of every node reads (node/calls/auth_gate.ts).
+ * What each call of the service needs where rights are enforced: the one table, which the gate of every node reads (node/calls/auth/auth_gate.ts).
  *
  * Invariant: a call or a command without a row does not compile, so nothing new is allowed by oversight.
  */
-import type { PlainCommand } from '../kv/command.ts';
-import type { AdminAction } from '../wire/actions.ts';
+import type { PlainCommand } from '../kv/model/command.ts';
+import type { AdminAction } from '../wire/commands/actions.ts';
 import type { Service } from './service.ts';
 
 type MethodsOf<Part> = {
@@ -38,7 +38,7 @@ export const CALL_RIGHTS = {
   'auth.renew': 'nothing',
   'auth.identifyCertificate': 'nothing',
   'auth.status': 'nothing',
-  // Some changes need the role root all the same: node/calls/escalation.ts.
+  // Some changes need the role root all the same: node/calls/auth/escalation.ts.
   'auth.change': 'users',
   // Users may look at themselves and their own roles without it.
   'auth.user': 'users',
@@ -77,7 +77,7 @@ export type AdministrationCall = {
   [Call in CallName]: (typeof CALL_RIGHTS)[Call] extends AdminAction ? Call : never;
 }[CallName];
 
-/** The call that a command stands for, where it is one of administration. undefined: rights to keys decide, or only nodes may send it (kv/auth_check.ts). */
+/** The call that a command stands for, where it is one of administration. undefined: rights to keys decide, or only nodes may send it (kv/auth/auth_check.ts). */
 export const COMMAND_CALLS: Readonly<Record<PlainCommand['type'], AdministrationCall | undefined>> = {
   write: undefined,
   txn: undefined,

@@ -1,12 +1,12 @@
 /**
  * Requests and answers as clients and doors exchange them, apart from their byte form (client_codec.ts). Writes are not here: a write is an encoded
- * command (kv/command.ts, command_codec.ts) that travels as it is.
+ * command (kv/model/command.ts, command_codec.ts) that travels as it is.
  *
- * Keys are stored keys (kv/keyspace.ts) everywhere.
+ * Keys are stored keys (kv/model/keyspace.ts) everywhere.
  */
-import type { KvEvent, RangeSelection } from '../kv/command.ts';
-import type { Alarm } from '../kv/upkeep_command.ts';
-import type { WatchFilters } from '../kv/watch_hub.ts';
+import type { KvEvent, RangeSelection } from '../kv/model/command.ts';
+import type { Alarm } from '../kv/model/maintenance_command.ts';
+import type { WatchFilters } from '../kv/watch/watch_hub.ts';
 import type { Role } from '../raft/types.ts';
 import type { StoredRecord } from '../record.ts';
 

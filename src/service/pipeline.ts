@@ -6,7 +6,7 @@
  * Invariants: `end` is called exactly once for each `begin` that did not throw, in the opposite order, when the call has its outcome; a call that is refused here does not reach the service; with
  * nothing to put around it the service is handed on as it is, and costs nothing more.
  */
-import type { Command } from '../kv/command.ts';
+import type { Command } from '../kv/model/command.ts';
 import type { Span } from '../observability/tracing/tracer.ts';
 import type { Clock } from '../ports.ts';
 import type { Identity } from '../security/identity.ts';

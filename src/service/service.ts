@@ -4,13 +4,13 @@
  *
  * Every call may fail with a KvError. Promises settle within `timeoutMs` (the node's requestTimeoutMs unless given).
  */
-import type { Command, CommandResult } from '../kv/command.ts';
-import type { QuotaLimits } from '../kv/quota_command.ts';
+import type { Command, CommandResult } from '../kv/model/command.ts';
+import type { Alarm, AlarmCommand } from '../kv/model/maintenance_command.ts';
+import type { QuotaLimits } from '../kv/model/quota_command.ts';
 import type { QuotaState } from '../kv/quotas.ts';
-import type { Alarm, AlarmCommand } from '../kv/upkeep_command.ts';
 import type { MaybePromise, StoredRecord } from '../record.ts';
 import type { Identity } from '../security/identity.ts';
-import type { LogPage, LogPageRequest } from '../wire/log_page_codec.ts';
+import type { LogPage, LogPageRequest } from '../wire/client/log_page_codec.ts';
 import type {
   AlarmsResponse,
   ClusterHash,
@@ -19,7 +19,7 @@ import type {
   KeyHash,
   QuotasResponse,
   UpgradeStatus,
-} from '../wire/upkeep_messages.ts';
+} from '../wire/client/maintenance_messages.ts';
 import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from './auth_messages.ts';
 import type { Caller } from './caller.ts';
 import type { LeaseKeepAliveResponse, LeasesResponse, LeaseTimeToLiveResponse } from './lease_messages.ts';

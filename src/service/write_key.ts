@@ -4,7 +4,7 @@
  * Such a client does not say which answers it has. So the newest KEPT_ANSWERS of a session are kept: a write that is repeated later is rejected, never applied again.
  */
 import { KvError } from '../errors.ts';
-import type { WriteId } from '../kv/command.ts';
+import type { WriteId } from '../kv/model/command.ts';
 
 const KEPT_ANSWERS = 1_000;
 

@@ -1,7 +1,7 @@
 /** The command of a `write` call, for middleware. */
 import { KvError } from '../errors.ts';
-import type { Command } from '../kv/command.ts';
-import { decodeCommand } from '../wire/command_codec.ts';
+import type { Command } from '../kv/model/command.ts';
+import { decodeCommand } from '../wire/commands/command_codec.ts';
 
 /** Returns undefined for malformed bytes: the service rejects those with the reason. */
 export function tryDecodeCommand(request: unknown): Command | undefined {

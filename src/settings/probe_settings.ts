@@ -1,6 +1,6 @@
 /** Settings for those who probe a node and stop it (docs/probes.md): Kubernetes, a load balancer. */
 import * as z from 'zod';
-import { parseAddress } from '../address.ts';
+import { parseAddress } from '../foundation/address.ts';
 
 const SECOND = 1_000;
 

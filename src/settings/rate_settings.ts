@@ -1,4 +1,4 @@
-/** Settings of the limits by user and by address (service/caller_rates.ts, service/failed_logins.ts). Each node counts for itself. */
+/** Settings of the limits by user and by address (service/limits/caller_rates.ts, service/limits/failed_logins.ts). Each node counts for itself. */
 import * as z from 'zod';
 
 const limit = (usual: number, effect: string) =>

@@ -1,6 +1,6 @@
 /** Settings as they may be shown: in errors, in `kvorum config print` and in logs. The marks of the schema say which of them are secrets (secret_text.ts). */
 import type { z } from 'zod';
-import { SECTIONS } from '../config_schema.ts';
+import { SECTIONS } from './config_schema.ts';
 import { addressesWithoutCredentials, HIDDEN, withoutCredentials } from './hidden_credentials.ts';
 import { secrecyOf } from './secret_text.ts';
 

@@ -1,6 +1,6 @@
 /** Settings of TLS: for clients, and between nodes. */
 import * as z from 'zod';
-import { isNatsName } from '../address.ts';
+import { isNatsName } from '../foundation/address.ts';
 
 const file = (effect: string) => z.string().min(1).optional().describe(effect);
 

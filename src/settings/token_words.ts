@@ -6,9 +6,10 @@
  *
  * Invariant: an error says what is allowed in place of the wrong word; no file is read here.
  */
-import { millisecondsOf } from '../durations.ts';
+
 import { KvError } from '../errors.ts';
-import { nearestOf } from '../near_words.ts';
+import { nearestOf } from '../foundation/did_you_mean.ts';
+import { millisecondsOf } from '../foundation/durations.ts';
 
 /** With a pair of keys. */
 export const PUBLIC_KEY_METHODS = [

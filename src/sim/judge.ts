@@ -4,21 +4,21 @@
  * Invariants: pure but for the order of the checkers; a run that passes here, and whose invariants held all along, is right as far as this project can tell.
  */
 import { isError } from '../errors.ts';
-import { ClockBounds, type ClockSetting } from '../history/clock_bounds.ts';
-import { checkCompactions } from '../history/compaction_check.ts';
-import { checkContention } from '../history/contention_check.ts';
-import { EventHistory } from '../history/event_history.ts';
-import { checkLives, checkStoreTime, type Disturbance, ttlLives } from '../history/lease_check.ts';
-import { LeaseHistory } from '../history/lease_history.ts';
+import { ClockBounds, type ClockSetting } from '../history/events/clock_bounds.ts';
+import { EventHistory } from '../history/events/event_history.ts';
+import type { Violation } from '../history/events/observations.ts';
+import { checkCompactions } from '../history/guarantees/compaction_check.ts';
+import { checkContention } from '../history/guarantees/contention_check.ts';
+import { checkLives, checkStoreTime, type Disturbance, ttlLives } from '../history/guarantees/lease_check.ts';
+import { LeaseHistory } from '../history/guarantees/lease_history.ts';
+import { checkUpkeep, timesWithoutExpiry } from '../history/guarantees/maintenance_check.ts';
+import { checkNested } from '../history/guarantees/nested_check.ts';
+import { checkReadLevels } from '../history/guarantees/read_level_check.ts';
+import { checkRevisions } from '../history/guarantees/revision_check.ts';
+import { checkRights } from '../history/guarantees/rights_check.ts';
+import { checkSessions } from '../history/guarantees/session_check.ts';
+import { checkWatches } from '../history/guarantees/watch_check.ts';
 import { checkHistory } from '../history/linearizability.ts';
-import { checkNested } from '../history/nested_check.ts';
-import type { Violation } from '../history/observations.ts';
-import { checkReadLevels } from '../history/read_level_check.ts';
-import { checkRevisions } from '../history/revision_check.ts';
-import { checkRights } from '../history/rights_check.ts';
-import { checkSessions } from '../history/session_check.ts';
-import { checkUpkeep, timesWithoutExpiry } from '../history/upkeep_check.ts';
-import { checkWatches } from '../history/watch_check.ts';
 import { registerEvents } from './load/history_export.ts';
 import type { Recorder } from './load/recorder.ts';
 

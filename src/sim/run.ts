@@ -7,7 +7,7 @@
 
 import type { ConfigInput } from '../config.ts';
 import { asError, isError } from '../errors.ts';
-import type { Violation } from '../history/observations.ts';
+import type { Violation } from '../history/events/observations.ts';
 import { SimulationError } from './core/scheduler.ts';
 import { SeededRandom } from './core/seeded_random.ts';
 import { WORLD_BEGINS_MS } from './core/sim_process.ts';

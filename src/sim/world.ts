@@ -14,24 +14,24 @@
  * Methods that give no promise act at once.
  */
 
-import { natsAddress } from '../address.ts';
-import type { Channel } from '../client/channel.ts';
 import { type AdminClient, connectAdmin } from '../client/cluster/admin.ts';
 import { ClusterClient } from '../client/cluster/cluster_client.ts';
 import { TcpChannel } from '../client/cluster/tcp_channel.ts';
 import { createStore } from '../client/store.ts';
 import { StoreCore } from '../client/store_core.ts';
-import type { Store } from '../client/store_types.ts';
+import type { Channel } from '../client/types/channel.ts';
+import type { Store } from '../client/types/store_types.ts';
 import type { Config, ConfigInput } from '../config.ts';
-import type { ClockSetting } from '../history/clock_bounds.ts';
+import { natsAddress } from '../foundation/address.ts';
+import type { ClockSetting } from '../history/events/clock_bounds.ts';
 import { foundTogether } from '../node/directory/founding.ts';
 import type { Identity } from '../node/directory/identity.ts';
 import { joinedConfiguration } from '../node/directory/joining.ts';
 import type { KvorumNode } from '../node/node.ts';
 import type { Ports } from '../ports.ts';
 import type { Member, NodeId } from '../raft/types.ts';
-import type { Disk } from '../storage/disk.ts';
-import type { LossRule } from '../storage/memory_disk.ts';
+import type { Disk } from '../storage/disk/disk.ts';
+import type { LossRule } from '../storage/disk/memory_disk.ts';
 import { Scheduler, type SchedulerLimits, SimulationError } from './core/scheduler.ts';
 import { SeededRandom } from './core/seeded_random.ts';
 import { MachineClock, SimProcess } from './core/sim_process.ts';

@@ -5,12 +5,12 @@
 
 import type { StorageConfig } from '../config.ts';
 import type { Ports } from '../ports.ts';
-import type { Disk } from './disk.ts';
-import { NodeDisk } from './node_disk.ts';
+import type { Disk } from './disk/disk.ts';
+import { NodeDisk } from './disk/node_disk.ts';
 import { automaticCache, processMemory } from './process_memory.ts';
-import { InlineRunner } from './tables/job_runner.ts';
+import { InlineRunner } from './tables/jobs/job_runner.ts';
+import { WorkerRunner } from './tables/jobs/worker_runner.ts';
 import { DEFAULT_SETTINGS, TablesTree, type TablesTreeSettings } from './tables/tables_tree.ts';
-import { WorkerRunner } from './tables/worker_runner.ts';
 import type { Tree } from './tree.ts';
 
 /** @throws KvError TREE_UNAVAILABLE, CORRUPT, STORAGE_FAILED, UNAVAILABLE; DiskError */

@@ -3,7 +3,7 @@
  *
  * Keys and values travel packed: cloning one long array costs far less than many short ones.
  */
-import type { Key } from '../client/store_types.ts';
+import type { Key } from '../client/types/store_types.ts';
 import type { Reader } from './reader.ts';
 import type { ReaderThread } from './reader_thread.ts';
 

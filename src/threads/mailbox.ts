@@ -2,7 +2,7 @@
  * What a reader thread and the store's thread share for requests: two rings, a signal, and a doorbell that all readers of a store have in common.
  *
  *     mailbox    0 request ring's words    128 reply ring's words    256 signal    320 wish for a wake-up    1024 requests    then replies
- *     request    kind in the low byte, above it the time-out in ms (0: the store's own): WRITE an encoded command, GET writeGet, SCAN writeScan (wire/client_codec.ts), LARGE the port brings kind and payload; id: the reader's
+ *     request    kind in the low byte, above it the time-out in ms (0: the store's own): WRITE an encoded command, GET writeGet, SCAN writeScan (wire/client/client_codec.ts), LARGE the port brings kind and payload; id: the reader's
  *     reply      kind: OK the request's own result form, FAILED encodeError; id: the request's
  *
  * A reader pushes a request and rings the doorbell; only who finds it silent sends a message to wake the store's thread. That thread answers many requests

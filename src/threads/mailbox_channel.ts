@@ -1,9 +1,9 @@
 /** The channel of a store in a reader thread: point reads are done in the thread, all else goes through the mailbox. */
-import { withinOptions } from '../client/call_options.ts';
-import type { Channel, ChannelOptions } from '../client/channel.ts';
-import { cancelled } from '../client/deadline.ts';
+import { withinOptions } from '../client/requests/call_options.ts';
+import { cancelled } from '../client/requests/deadline.ts';
+import type { Channel, ChannelOptions } from '../client/types/channel.ts';
 import { KvError } from '../errors.ts';
-import type { CommandResult } from '../kv/command.ts';
+import type { CommandResult } from '../kv/model/command.ts';
 import type {
   GetRequest,
   GetResponse,
@@ -12,9 +12,9 @@ import type {
   ScanPageResponse,
   WatchBatch,
 } from '../service/messages.ts';
-import { readPage, writeScan } from '../wire/client_codec.ts';
-import { decodeResult } from '../wire/result_codec.ts';
-import { ByteWriter } from '../wire/varint.ts';
+import { ByteWriter } from '../wire/bytes/varint.ts';
+import { readPage, writeScan } from '../wire/client/client_codec.ts';
+import { decodeResult } from '../wire/commands/result_codec.ts';
 import { REQUEST } from './mailbox.ts';
 import type { MailboxClient } from './mailbox_client.ts';
 

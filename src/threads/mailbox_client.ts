@@ -7,13 +7,13 @@
 
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
 import { KvError } from '../errors.ts';
-import { PendingMap } from '../pending_map.ts';
+import { PendingMap } from '../foundation/pending_map.ts';
 import type { Clock } from '../ports.ts';
 import type { GetResponse, ScanPageRequest, ScanPageResponse } from '../service/messages.ts';
 import type { MemoryMessage } from '../storage/shared/shared_reads.ts';
-import { readGot, readPage, writeGet, writeScan } from '../wire/client_codec.ts';
+import { ByteReader, ByteWriter } from '../wire/bytes/varint.ts';
+import { readGot, readPage, writeGet, writeScan } from '../wire/client/client_codec.ts';
 import { decodeError } from '../wire/error_codec.ts';
-import { ByteReader, ByteWriter } from '../wire/varint.ts';
 import {
   Doorbell,
   isPortMessage,

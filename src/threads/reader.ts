@@ -7,21 +7,21 @@
  * Invariants: values are copies; a read looks at shared memory only between `enter` and `leave`, and never waits there.
  */
 import { threadId } from 'node:worker_threads';
-import { KeyBuffer } from '../client/key_buffer.ts';
-import { checkKey } from '../client/key_range.ts';
-import { checkRevision, checkTtl, checkValue } from '../client/operations.ts';
+import { KeyBuffer } from '../client/requests/key_buffer.ts';
+import { checkKey } from '../client/requests/key_range.ts';
+import { checkRevision, checkTtl, checkValue } from '../client/requests/operations.ts';
 import { createStore } from '../client/store.ts';
-import type { Key, KeyEntry, PutOptions, Store, Value } from '../client/store_types.ts';
+import type { Key, KeyEntry, PutOptions, Store, Value } from '../client/types/store_types.ts';
 import { KvError } from '../errors.ts';
 import type { Ports } from '../ports.ts';
 import { copyRecord, FLAG_TOMBSTONE, type StoredRecord } from '../record.ts';
 import type { GetResponse } from '../service/messages.ts';
-import type { MemtableReads } from '../storage/memtable_reads.ts';
+import type { MemtableReads } from '../storage/memtable/memtable_reads.ts';
 import { SharedView } from '../storage/shared/shared_view.ts';
-import { ASK, TableReader } from '../storage/tables/table_reader.ts';
-import { encodeCommand, encodePut } from '../wire/command_codec.ts';
-import { decodeResult } from '../wire/result_codec.ts';
-import { NO_WRITE_ID } from '../wire/write_id.ts';
+import { ASK, TableReader } from '../storage/tables/lookup/table_reader.ts';
+import { encodeCommand, encodePut } from '../wire/commands/command_codec.ts';
+import { decodeResult } from '../wire/commands/result_codec.ts';
+import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import { REQUEST, type ReaderHandle } from './mailbox.ts';
 import { MailboxChannel } from './mailbox_channel.ts';
 import { MailboxClient } from './mailbox_client.ts';

@@ -3,8 +3,8 @@
  *
  * Invariants: all pages of a scan show one revision.
  */
-import { rangeOf } from '../client/key_range.ts';
-import type { Key, KeyEntry } from '../client/store_types.ts';
+import { rangeOf } from '../client/requests/key_range.ts';
+import type { Key, KeyEntry } from '../client/types/store_types.ts';
 import { KvError } from '../errors.ts';
 import { keyAfter, type StoredRecord } from '../record.ts';
 import type { ScanPageRequest } from '../service/messages.ts';

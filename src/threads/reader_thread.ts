@@ -6,7 +6,7 @@
  */
 import { Worker } from 'node:worker_threads';
 import { KvError } from '../errors.ts';
-import { workerFile } from '../worker_file.ts';
+import { workerFile } from '../foundation/worker_file.ts';
 import type { ReaderHandle } from './mailbox.ts';
 import type { Reader } from './reader.ts';
 import type { ReaderHub } from './reader_hub.ts';

@@ -7,8 +7,8 @@
  */
 import { Socket } from 'node:net';
 import { createServer, type Server, type TLSSocket } from 'node:tls';
-import type { ByteStream } from '../byte_stream.ts';
-import { peek } from '../net_streams.ts';
+import type { ByteStream } from '../streams/byte_stream.ts';
+import { peek } from '../streams/net_streams.ts';
 import type { TlsCredentials } from './tls_credentials.ts';
 
 const HANDSHAKE = 22;

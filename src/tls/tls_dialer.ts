@@ -12,10 +12,10 @@ import {
   type SecureContext,
   type TLSSocket,
 } from 'node:tls';
-import { parseAddress } from '../address.ts';
-import type { ByteStream, Dial } from '../byte_stream.ts';
 import { KvError, messageOf } from '../errors.ts';
-import { SOCKET_OPTIONS } from '../net_streams.ts';
+import { parseAddress } from '../foundation/address.ts';
+import type { ByteStream, Dial } from '../streams/byte_stream.ts';
+import { SOCKET_OPTIONS } from '../streams/net_streams.ts';
 import { closedAfterHandshake, tlsFailure } from './tls_failure.ts';
 import { LEAST_VERSION, readTlsFiles, versionOf } from './tls_files.ts';
 import type { TlsOptions } from './tls_options.ts';

@@ -8,8 +8,8 @@ import { readFileSync, statSync } from 'node:fs';
 import { createSecureContext, type SecureContextOptions } from 'node:tls';
 import { pemBlocks } from '../certificates/pem.ts';
 import { KvError, messageOf } from '../errors.ts';
-import { checkPrivateFile } from '../private_file.ts';
-import { savedText } from '../saved_text.ts';
+import { checkPrivateFile } from '../foundation/private_file.ts';
+import { savedText } from '../foundation/text_file.ts';
 
 /** Paths. A side without a certificate of its own has neither certificate nor key. */
 export interface TlsFiles {

@@ -7,7 +7,7 @@
  * A detail's value is its JSON text, so that numbers and truth values come back as such.
  */
 import { errorCodeOf, errorNumber, KvError, messageOf } from '../errors.ts';
-import { type ByteReader, type ByteWriter, malformed } from './varint.ts';
+import { type ByteReader, type ByteWriter, malformed } from './bytes/varint.ts';
 
 const FLAG_RETRYABLE = 1;
 const FLAG_MAYBE_APPLIED = 2;

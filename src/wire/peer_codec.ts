@@ -13,8 +13,8 @@
  * all other bodies are JSON in UTF-8 (cold paths).
  */
 import type { KvError } from '../errors.ts';
+import { ByteReader, ByteWriter, malformed } from './bytes/varint.ts';
 import { decodeError, encodeError } from './error_codec.ts';
-import { ByteReader, ByteWriter, malformed } from './varint.ts';
 
 export const FRAME_RAFT = 0;
 export const FRAME_REQUEST = 1;

@@ -38,7 +38,7 @@ import {
   type NodeId,
   type SnapshotMeta,
 } from '../raft/types.ts';
-import { ByteReader, ByteWriter, malformed } from './varint.ts';
+import { ByteReader, ByteWriter, malformed } from './bytes/varint.ts';
 
 /** Version of the encoding; a node refuses others. */
 export const RAFT_MESSAGE_VERSION = 1;

@@ -11,21 +11,21 @@
  * refuses what no state machine can have captured.
  */
 import { KvError } from '../errors.ts';
-import type { CommandResult } from '../kv/command.ts';
-import { MAX_SESSION_RESULTS } from '../kv/limits.ts';
+import type { CommandResult } from '../kv/model/command.ts';
+import { MAX_SESSION_RESULTS } from '../kv/model/limits.ts';
 import type { SessionState } from '../kv/sessions.ts';
 import type { KvState } from '../kv/state_machine.ts';
-import { decodeAuthState, encodeAuthState } from './auth_codec.ts';
-import { decodeLeases, encodeLeases } from './lease_codec.ts';
-import { decodeQuotasSection, encodeQuotasSection } from './quota_codec.ts';
-import { decodeResult, encodeResult, MIN_RESULT_BYTES } from './result_codec.ts';
+import { ByteReader, ByteWriter, malformed } from './bytes/varint.ts';
+import { decodeAuthState, encodeAuthState } from './commands/auth_codec.ts';
+import { decodeLeases, encodeLeases } from './commands/lease_codec.ts';
 import {
   decodeAlarmsSection,
   decodeTimesSection,
   encodeAlarmsSection,
   encodeTimesSection,
-} from './upkeep_codec.ts';
-import { ByteReader, ByteWriter, malformed } from './varint.ts';
+} from './commands/maintenance_codec.ts';
+import { decodeQuotasSection, encodeQuotasSection } from './commands/quota_codec.ts';
+import { decodeResult, encodeResult, MIN_RESULT_BYTES } from './commands/result_codec.ts';
 
 export const STATE_VERSION = 2;
 const OLDEST_VERSION = 1;

@@ -1,8 +1,8 @@
 /** Connections and bytes of clients by protocol: what closed connections had stays counted, once. */
 import * as assert from 'uvu/assert';
 import { ClientTraffic } from '../../src/api/client_traffic.ts';
-import type { ByteStream, ListenEvents } from '../../src/byte_stream.ts';
-import { StreamEvents } from '../../src/stream_events.ts';
+import type { ByteStream, ListenEvents } from '../../src/streams/byte_stream.ts';
+import { StreamEvents } from '../../src/streams/stream_events.ts';
 import { test } from '../suite.ts';
 
 class CountingStream extends StreamEvents implements ByteStream {

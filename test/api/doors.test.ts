@@ -8,12 +8,12 @@ import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
 import { connect } from '../../src/index.ts';
-import { storedKey } from '../../src/kv/keyspace.ts';
+import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
 import { type Server, startServer } from '../../src/server.ts';
 import type { Middleware } from '../../src/service/pipeline.ts';
-import { writeHello } from '../../src/wire/client_codec.ts';
-import { OPCODE } from '../../src/wire/client_frames.ts';
+import { writeHello } from '../../src/wire/client/client_codec.ts';
+import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { test } from '../suite.ts';
 import { frame, getFields, RawClient, turns, waitFor } from './raw_client.ts';
 

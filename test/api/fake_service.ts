@@ -4,11 +4,11 @@
  */
 
 import { KvError } from '../../src/errors.ts';
-import type { Command, CommandResult, KvEvent, Operation, WriteId } from '../../src/kv/command.ts';
-import { RangeCollector } from '../../src/kv/range_collector.ts';
-import { feedsReverse } from '../../src/kv/range_selection.ts';
-import type { Alarm } from '../../src/kv/upkeep_command.ts';
-import { readRangePage } from '../../src/node/calls/range_page.ts';
+import type { Command, CommandResult, KvEvent, Operation, WriteId } from '../../src/kv/model/command.ts';
+import type { Alarm } from '../../src/kv/model/maintenance_command.ts';
+import { RangeCollector } from '../../src/kv/ranges/range_collector.ts';
+import { feedsReverse } from '../../src/kv/ranges/range_selection.ts';
+import { readRangePage } from '../../src/node/calls/reads/range_page.ts';
 import type { MaybePromise, StoredRecord } from '../../src/record.ts';
 import type {
   GetRequest,
@@ -34,7 +34,7 @@ import type {
   WatchHandle,
   WatchSink,
 } from '../../src/service/service.ts';
-import { decodeCommand } from '../../src/wire/command_codec.ts';
+import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { FakeAuth } from './fake_auth.ts';
 import { FakeUpkeep } from './fake_upkeep.ts';
 

@@ -1,9 +1,9 @@
 /** What a fake service answers about its upkeep: fixed facts, and what it was asked. */
 
+import type { Alarm, AlarmCommand } from '../../src/kv/model/maintenance_command.ts';
 import { shownPrefix } from '../../src/kv/quotas.ts';
-import type { Alarm, AlarmCommand } from '../../src/kv/upkeep_command.ts';
 import type { CallOptions, QuotaService, SnapshotStream, UpgradeService } from '../../src/service/service.ts';
-import type { LogPage, LogPageRequest } from '../../src/wire/log_page_codec.ts';
+import type { LogPage, LogPageRequest } from '../../src/wire/client/log_page_codec.ts';
 import type {
   AlarmsResponse,
   ClusterHash,
@@ -12,7 +12,7 @@ import type {
   KeyHash,
   QuotaUsage,
   UpgradeStatus,
-} from '../../src/wire/upkeep_messages.ts';
+} from '../../src/wire/client/maintenance_messages.ts';
 
 export const SOME_HASH: KeyHash = {
   revision: 7,

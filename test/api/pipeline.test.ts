@@ -3,8 +3,8 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { type Middleware, type ServiceCall, throughPipeline } from '../../src/service/pipeline.ts';
-import { encodeCommand } from '../../src/wire/command_codec.ts';
-import { NO_WRITE_ID } from '../../src/wire/write_id.ts';
+import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
+import { NO_WRITE_ID } from '../../src/wire/commands/write_id.ts';
 import { key, put } from '../kv/commands.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

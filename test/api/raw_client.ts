@@ -5,11 +5,11 @@ import { startTcpDoor, type TcpDoor, type TcpDoorOptions } from '../../src/api/t
 import { type ConfigInput, parseConfig } from '../../src/config.ts';
 import type { KvError } from '../../src/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { readWelcome, writeGet, writeHello, writeWatch } from '../../src/wire/client_codec.ts';
-import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client_frames.ts';
-import { encodePut } from '../../src/wire/command_codec.ts';
+import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
+import { readWelcome, writeGet, writeHello, writeWatch } from '../../src/wire/client/client_codec.ts';
+import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client/client_frames.ts';
+import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
-import { ByteReader, ByteWriter } from '../../src/wire/varint.ts';
 import { FakeService } from './fake_service.ts';
 
 export interface Frame {

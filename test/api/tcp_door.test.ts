@@ -5,11 +5,11 @@ import { startTcpDoor } from '../../src/api/tcp/door.ts';
 import { parseConfig } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { readGot, writeGet, writeHello } from '../../src/wire/client_codec.ts';
-import { OPCODE } from '../../src/wire/client_frames.ts';
-import { encodePut } from '../../src/wire/command_codec.ts';
-import { decodeResult } from '../../src/wire/result_codec.ts';
-import type { ByteWriter } from '../../src/wire/varint.ts';
+import type { ByteWriter } from '../../src/wire/bytes/varint.ts';
+import { readGot, writeGet, writeHello } from '../../src/wire/client/client_codec.ts';
+import { OPCODE } from '../../src/wire/client/client_frames.ts';
+import { encodePut } from '../../src/wire/commands/command_codec.ts';
+import { decodeResult } from '../../src/wire/commands/result_codec.ts';
 import { test } from '../suite.ts';
 import { FakeService } from './fake_service.ts';
 

@@ -2,8 +2,8 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import { readBatch, readPage, writeScan } from '../../src/wire/client_codec.ts';
-import { OPCODE } from '../../src/wire/client_frames.ts';
+import { readBatch, readPage, writeScan } from '../../src/wire/client/client_codec.ts';
+import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { test } from '../suite.ts';
 
 import { getFields, putFields, stored, turns, waitFor, watchFields, withDoor } from './raw_client.ts';

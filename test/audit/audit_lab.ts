@@ -2,7 +2,7 @@
 import { AuditLog, type AuditLogOptions } from '../../src/audit/audit_log.ts';
 import { parseConfig } from '../../src/config.ts';
 import type { AuditSettings } from '../../src/settings/audit_settings.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { SteppedPorts } from '../storage/stepped_ports.ts';
 

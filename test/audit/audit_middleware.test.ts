@@ -3,13 +3,13 @@ import * as assert from 'uvu/assert';
 import { AuditMiddleware, type RecordSink } from '../../src/audit/audit_middleware.ts';
 import { shownBytes, shownText } from '../../src/audit/shown_text.ts';
 import { KvError } from '../../src/errors.ts';
-import type { Command, Compare, PutOp } from '../../src/kv/command.ts';
-import { storedKey } from '../../src/kv/keyspace.ts';
+import type { Command, Compare, PutOp } from '../../src/kv/model/command.ts';
+import { storedKey } from '../../src/kv/model/keyspace.ts';
 import type { Identity } from '../../src/security/identity.ts';
 import { callerOf } from '../../src/service/caller.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
-import { actionGrant } from '../../src/wire/actions.ts';
-import { encodeCommand } from '../../src/wire/command_codec.ts';
+import { actionGrant } from '../../src/wire/commands/actions.ts';
+import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { bytesOf } from '../storage/record_model.ts';
 import { test } from '../suite.ts';
 

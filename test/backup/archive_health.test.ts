@@ -1,9 +1,9 @@
 /** What `kvorum backup status` calls a problem, and what Prometheus is told. */
 import * as assert from 'uvu/assert';
-import { generationOf, segmentName, snapshotName } from '../../src/backup/archive_format.ts';
+import { generationOf, segmentName, snapshotName } from '../../src/backup/archive/archive_format.ts';
+import type { ArchiveStatus } from '../../src/backup/archive/archive_lease.ts';
+import { coverageOf } from '../../src/backup/archive/coverage.ts';
 import { healthOf } from '../../src/backup/archive_health.ts';
-import type { ArchiveStatus } from '../../src/backup/archive_lease.ts';
-import { coverageOf } from '../../src/backup/coverage.ts';
 import { backupMetrics, serveBackupMetrics } from '../../src/cli/backup/backup_metrics.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -1,15 +1,15 @@
 /** Archivers over nodes and a place in this process: time runs many times as fast, the place can be away, and other clusters can answer in place of the first. */
 
-import { ArchiveReader } from '../../src/backup/archive_reader.ts';
-import type { ArchiveObject, ArchiveTarget } from '../../src/backup/archive_target.ts';
-import { Archiver, type ArchiverOptions, type HeldLock } from '../../src/backup/archiver.ts';
-import type { LogSource } from '../../src/backup/log_source.ts';
+import { ArchiveReader } from '../../src/backup/archive/archive_reader.ts';
+import type { ArchiveObject, ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
+import { Archiver, type ArchiverOptions, type HeldLock } from '../../src/backup/archiver/archiver.ts';
+import type { LogSource } from '../../src/backup/archiver/log_source.ts';
 import { KvError } from '../../src/errors.ts';
 import type { Ports } from '../../src/ports.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { decodeCommand } from '../../src/wire/command_codec.ts';
-import { decodeEntry } from '../../src/wire/entry_codec.ts';
-import type { LogPageRequest } from '../../src/wire/log_page_codec.ts';
+import type { LogPageRequest } from '../../src/wire/client/log_page_codec.ts';
+import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
+import { decodeEntry } from '../../src/wire/commands/entry_codec.ts';
 import type { ClusterLab } from '../node/cluster_lab.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 

@@ -11,10 +11,10 @@ import {
   parseSnapshot,
   segmentName,
   snapshotName,
-} from '../../src/backup/archive_format.ts';
-import { encryptionKeyOf, readEncryptionKey } from '../../src/backup/encryption_key.ts';
-import { KIND_LOG, KIND_PART, openObject, sealObject } from '../../src/backup/sealed_object.ts';
-import { decodeSegment, encodeSegment } from '../../src/backup/segment_codec.ts';
+} from '../../src/backup/archive/archive_format.ts';
+import { encryptionKeyOf, readEncryptionKey } from '../../src/backup/archive/encryption_key.ts';
+import { KIND_LOG, KIND_PART, openObject, sealObject } from '../../src/backup/archive/sealed_object.ts';
+import { decodeSegment, encodeSegment } from '../../src/backup/archive/segment_codec.ts';
 import { KvError } from '../../src/errors.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import { realPorts } from '../../src/real_ports.ts';

@@ -1,9 +1,9 @@
 /** A running archiver over real nodes: nothing is lost, gaps are known at once, one of several works. */
 import * as assert from 'uvu/assert';
+import { readArchiveStatus } from '../../src/backup/archive/archive_lease.ts';
+import { ArchiveReader } from '../../src/backup/archive/archive_reader.ts';
+import { encryptionKeyOf } from '../../src/backup/archive/encryption_key.ts';
 import { healthOf } from '../../src/backup/archive_health.ts';
-import { readArchiveStatus } from '../../src/backup/archive_lease.ts';
-import { ArchiveReader } from '../../src/backup/archive_reader.ts';
-import { encryptionKeyOf } from '../../src/backup/encryption_key.ts';
 import { verifyArchive } from '../../src/backup/verify_archive.ts';
 import { KvError } from '../../src/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';

@@ -1,6 +1,6 @@
 /** The log of a cluster over its client protocol: nodes in turn, nodes of an earlier release, another cluster at the same addresses. */
 import * as assert from 'uvu/assert';
-import { ClusterLogSource } from '../../src/backup/cluster_log_source.ts';
+import { ClusterLogSource } from '../../src/backup/archiver/cluster_log_source.ts';
 import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
 import { KvError } from '../../src/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';

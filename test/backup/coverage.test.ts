@@ -1,8 +1,8 @@
 /** What the names in an archive promise, and what a restore is given. */
 import * as assert from 'uvu/assert';
-import { generationOf, segmentName, snapshotName } from '../../src/backup/archive_format.ts';
-import { coverageOf } from '../../src/backup/coverage.ts';
-import { type Moment, planRestore } from '../../src/backup/restore_plan.ts';
+import { generationOf, segmentName, snapshotName } from '../../src/backup/archive/archive_format.ts';
+import { coverageOf } from '../../src/backup/archive/coverage.ts';
+import { type Moment, planRestore } from '../../src/backup/archive/restore_plan.ts';
 import { test } from '../suite.ts';
 
 /** Entry N is of time 100 N and makes revision N. */

@@ -1,14 +1,14 @@
 /** The end of an archived log: what goes on from it, what does not, and how small segments become large ones. */
 import * as assert from 'uvu/assert';
-import { generationOf, segmentName } from '../../src/backup/archive_format.ts';
-import { ArchivedLog } from '../../src/backup/archived_log.ts';
-import { findPosition } from '../../src/backup/find_position.ts';
-import { LogTail } from '../../src/backup/log_tail.ts';
-import { type SizedSegment, segmentsToMerge } from '../../src/backup/merge_plan.ts';
+import { generationOf, segmentName } from '../../src/backup/archive/archive_format.ts';
+import { ArchivedLog } from '../../src/backup/archiver/archived_log.ts';
+import { findPosition } from '../../src/backup/archiver/find_position.ts';
+import { LogTail } from '../../src/backup/archiver/log_tail.ts';
+import { type SizedSegment, segmentsToMerge } from '../../src/backup/archiver/merge_plan.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { EntryBuilder } from '../../src/wire/entry_codec.ts';
-import type { LogPage } from '../../src/wire/log_page_codec.ts';
+import type { LogPage } from '../../src/wire/client/log_page_codec.ts';
+import { EntryBuilder } from '../../src/wire/commands/entry_codec.ts';
 import { test } from '../suite.ts';
 import { MemoryTarget } from './archive_lab.ts';
 

@@ -1,8 +1,8 @@
 /** What goes before and beside an archive's objects: marks of those who restore, and the look at what a place can do. */
 import * as assert from 'uvu/assert';
-import { generationOf, parseReader } from '../../src/backup/archive_format.ts';
-import { probeTarget } from '../../src/backup/probe_target.ts';
-import { MARK_MS, markReading } from '../../src/backup/reading_mark.ts';
+import { generationOf, parseReader } from '../../src/backup/archive/archive_format.ts';
+import { MARK_MS, markReading } from '../../src/backup/archive/reading_mark.ts';
+import { probeTarget } from '../../src/backup/archiver/probe_target.ts';
 import { KvError } from '../../src/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { until } from '../node/cluster_lab.ts';

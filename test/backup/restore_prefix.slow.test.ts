@@ -5,7 +5,7 @@ import {
   prefixDifference,
   restorePrefix,
 } from '../../src/backup/restore_prefix.ts';
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { ClusterLab, text } from '../node/cluster_lab.ts';

@@ -9,11 +9,11 @@ import {
   readerName,
   segmentName,
   snapshotName,
-} from '../../src/backup/archive_format.ts';
-import type { ArchiveObject } from '../../src/backup/archive_target.ts';
-import { coverageOf } from '../../src/backup/coverage.ts';
-import { planRestore } from '../../src/backup/restore_plan.ts';
-import { removableObjects } from '../../src/backup/retention.ts';
+} from '../../src/backup/archive/archive_format.ts';
+import type { ArchiveObject } from '../../src/backup/archive/archive_target.ts';
+import { coverageOf } from '../../src/backup/archive/coverage.ts';
+import { planRestore } from '../../src/backup/archive/restore_plan.ts';
+import { removableObjects } from '../../src/backup/archiver/retention.ts';
 import { KvError } from '../../src/errors.ts';
 import { test } from '../suite.ts';
 

@@ -1,6 +1,6 @@
 /** What every place for an archive must do, whatever it is made of. */
 import * as assert from 'uvu/assert';
-import type { ArchiveTarget } from '../../src/backup/archive_target.ts';
+import type { ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
 
 const bytes = (text: string): Uint8Array => Buffer.from(text);
 const text = (found: Uint8Array | undefined): string | undefined =>

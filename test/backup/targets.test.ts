@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import type { ArchiveTarget } from '../../src/backup/archive_target.ts';
+import type { ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
 import { openTarget, s3PlaceOf } from '../../src/backup/targets/open_target.ts';
 import type { Ports } from '../../src/ports.ts';
 import { realPorts } from '../../src/real_ports.ts';

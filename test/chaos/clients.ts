@@ -7,8 +7,8 @@
  *   t/N      keys with a time to live
  *   f/N      volume: larger values, so that logs are cut and tables are made
  */
-import type { Store } from '../../src/client/store_types.ts';
-import type { Level, OperationRecord, Step } from '../../src/history/observations.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
+import type { Level, OperationRecord, Step } from '../../src/history/events/observations.ts';
 import type { SeededRandom } from '../raft/random.ts';
 import { type Beneath, RecordedStore } from './recorded_store.ts';
 import type { Recorder } from './recorder.ts';

@@ -5,10 +5,10 @@
  * clients, which give their name.
  */
 
-import { readHello } from '../../src/wire/client_codec.ts';
-import { FrameReader, MAX_HELLO_BYTES } from '../../src/wire/client_frames.ts';
-import { FrameDecoder } from '../../src/wire/frame.ts';
-import { ByteReader } from '../../src/wire/varint.ts';
+import { FrameDecoder } from '../../src/wire/bytes/frame.ts';
+import { ByteReader } from '../../src/wire/bytes/varint.ts';
+import { readHello } from '../../src/wire/client/client_codec.ts';
+import { FrameReader, MAX_HELLO_BYTES } from '../../src/wire/client/client_frames.ts';
 import { decodeHello } from '../../transports/peer_handshake.ts';
 
 /** Takes the bytes so far; gives the dialer's name, or undefined while the first frame is not there yet. Throws when it is no hello. */

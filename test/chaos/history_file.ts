@@ -4,7 +4,7 @@
  *
  * A client that has several calls under way counts as several processes; after an operation of unknown outcome its process begins no other.
  */
-import { type OperationRecord, takenSteps } from '../../src/history/observations.ts';
+import { type OperationRecord, takenSteps } from '../../src/history/events/observations.ts';
 
 interface Line {
   readonly process: number;

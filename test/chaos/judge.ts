@@ -4,14 +4,14 @@
  * Every check gives sentences that name keys and revisions; an empty list is a sound round.
  */
 import { join } from 'node:path';
-import { ClockBounds } from '../../src/history/clock_bounds.ts';
-import { EventHistory } from '../../src/history/event_history.ts';
-import { checkLives, checkStoreTime, ttlLives } from '../../src/history/lease_check.ts';
-import type { OperationRecord, Violation, WatcherRecord } from '../../src/history/observations.ts';
-import { checkReadLevels } from '../../src/history/read_level_check.ts';
-import { checkRevisions } from '../../src/history/revision_check.ts';
-import { checkSessions } from '../../src/history/session_check.ts';
-import { checkWatches } from '../../src/history/watch_check.ts';
+import { ClockBounds } from '../../src/history/events/clock_bounds.ts';
+import { EventHistory } from '../../src/history/events/event_history.ts';
+import type { OperationRecord, Violation, WatcherRecord } from '../../src/history/events/observations.ts';
+import { checkLives, checkStoreTime, ttlLives } from '../../src/history/guarantees/lease_check.ts';
+import { checkReadLevels } from '../../src/history/guarantees/read_level_check.ts';
+import { checkRevisions } from '../../src/history/guarantees/revision_check.ts';
+import { checkSessions } from '../../src/history/guarantees/session_check.ts';
+import { checkWatches } from '../../src/history/guarantees/watch_check.ts';
 import { Command } from '../end_to_end/processes.ts';
 import type { HeldEntry, HeldEvent } from './direct_node.ts';
 

@@ -2,9 +2,9 @@
 import { once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import * as assert from 'uvu/assert';
-import { writeHello } from '../../src/wire/client_codec.ts';
-import { beginFrame, endFrame, OPCODE } from '../../src/wire/client_frames.ts';
-import { ByteWriter } from '../../src/wire/varint.ts';
+import { ByteWriter } from '../../src/wire/bytes/varint.ts';
+import { writeHello } from '../../src/wire/client/client_codec.ts';
+import { beginFrame, endFrame, OPCODE } from '../../src/wire/client/client_frames.ts';
 import { encodeHello } from '../../transports/peer_handshake.ts';
 import { eventually, freePorts } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';

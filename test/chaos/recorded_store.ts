@@ -2,12 +2,13 @@
  * A store as `connect` makes it, over a channel that lets its owner see what a store keeps to itself: the revision that each answer carried, and the session and sequence under
  * which each write was sent.
  */
-import type { Channel, ChannelOptions } from '../../src/client/channel.ts';
+
 import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
 import { TcpChannel } from '../../src/client/cluster/tcp_channel.ts';
 import { createStore } from '../../src/client/store.ts';
-import type { Store } from '../../src/client/store_types.ts';
-import type { CommandResult } from '../../src/kv/command.ts';
+import type { Channel, ChannelOptions } from '../../src/client/types/channel.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
+import type { CommandResult } from '../../src/kv/model/command.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import type {
   GetRequest,
@@ -17,7 +18,7 @@ import type {
   ScanPageRequest,
   ScanPageResponse,
 } from '../../src/service/messages.ts';
-import { decodeCommand } from '../../src/wire/command_codec.ts';
+import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
 
 /** What one call of the store did beneath. */
 export interface Beneath {

@@ -4,9 +4,9 @@
  * Values are unique and tell their own length, so that one that was damaged or cut on its way shows. Times are those of this process's monotonic clock, placed where the wall clock
  * was when the round began, so that they compare with times to live: an operation is noted before anything is sent and settled after its answer is here, so the interval is never too short.
  */
-import type { KeyEntry } from '../../src/client/store_types.ts';
+import type { KeyEntry } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/errors.ts';
-import type { EntrySeen, OperationRecord, WatcherRecord } from '../../src/history/observations.ts';
+import type { EntrySeen, OperationRecord, WatcherRecord } from '../../src/history/events/observations.ts';
 
 type Asked = Pick<OperationRecord, 'client' | 'kind'> &
   Partial<

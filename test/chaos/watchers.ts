@@ -4,8 +4,8 @@
  * A watch that falls behind what was compacted ends with COMPACTED: it is taken up again where history begins now, as a new record.
  */
 import { KvError } from '../../src/errors.ts';
-import type { WatcherRecord } from '../../src/history/observations.ts';
-import { userKey } from '../../src/kv/keyspace.ts';
+import type { WatcherRecord } from '../../src/history/events/observations.ts';
+import { userKey } from '../../src/kv/model/keyspace.ts';
 import { RecordedStore } from './recorded_store.ts';
 import type { Recorder } from './recorder.ts';
 

@@ -1,6 +1,6 @@
 /** What people read of members that are dead, and of spares. */
 import * as assert from 'uvu/assert';
-import { conditionText, conditionTexts } from '../../src/cli/member_conditions.ts';
+import { conditionText, conditionTexts } from '../../src/cli/terminal/member_conditions.ts';
 import { parseConfig } from '../../src/config.ts';
 import {
   conditionMetrics,

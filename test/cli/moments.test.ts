@@ -1,6 +1,6 @@
 /** How moments are typed on the command line. */
 import * as assert from 'uvu/assert';
-import { momentOf } from '../../src/cli/moments.ts';
+import { momentOf } from '../../src/cli/terminal/moments.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 

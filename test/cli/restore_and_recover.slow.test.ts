@@ -8,19 +8,19 @@ import {
   partFolder,
   partName,
   snapshotName,
-} from '../../src/backup/archive_format.ts';
-import { KIND_PART, KIND_SNAPSHOT, sealObject } from '../../src/backup/sealed_object.ts';
-import { encodeParts } from '../../src/backup/snapshot_parts.ts';
+} from '../../src/backup/archive/archive_format.ts';
+import { KIND_PART, KIND_SNAPSHOT, sealObject } from '../../src/backup/archive/sealed_object.ts';
+import { encodeParts } from '../../src/backup/archive/snapshot_parts.ts';
 import { DirectoryTarget } from '../../src/backup/targets/directory_target.ts';
-import { addRecover } from '../../src/cli/recover_command.ts';
-import { addRestore } from '../../src/cli/restore_command.ts';
+import { addRecover } from '../../src/cli/recovery/recover_command.ts';
+import { addRestore } from '../../src/cli/recovery/restore_command.ts';
 import { connect } from '../../src/index.ts';
 import { decodeNodeState } from '../../src/node/node_state.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { type Server, startServer } from '../../src/server.ts';
-import type { MemoryDisk } from '../../src/storage/memory_disk.ts';
-import { NodeDisk } from '../../src/storage/node_disk.ts';
+import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { openPortable } from '../../src/storage/snapshot/trailer.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { ClusterLab, text, until } from '../node/cluster_lab.ts';

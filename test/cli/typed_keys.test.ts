@@ -1,7 +1,7 @@
 /** What is printed as a key can be typed back as that key, and text is told apart from bytes. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { keyOf, shown, shownKey } from '../../src/cli/output.ts';
+import { keyOf, shown, shownKey } from '../../src/cli/terminal/output.ts';
 import { test } from '../suite.ts';
 
 const encode = (text: string): Uint8Array => new TextEncoder().encode(text);

@@ -5,7 +5,7 @@ import * as path from 'node:path';
 import * as assert from 'uvu/assert';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
 import { connectWith } from '../../src/client/connect.ts';
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import { open } from '../../src/embedded.ts';
 import { KvError } from '../../src/errors.ts';
 import { silentLogger } from '../../src/observability/logger.ts';

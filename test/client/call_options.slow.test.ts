@@ -5,8 +5,8 @@
 import { getEventListeners } from 'node:events';
 import * as assert from 'uvu/assert';
 import { createStore } from '../../src/client/store.ts';
-import type { CallOptions, Store } from '../../src/client/store_types.ts';
-import { EmbeddedChannel } from '../../src/embedded_channel.ts';
+import type { CallOptions, Store } from '../../src/client/types/store_types.ts';
+import { EmbeddedChannel } from '../../src/embedded/embedded_channel.ts';
 import { KvError } from '../../src/errors.ts';
 import { connect, open } from '../../src/index.ts';
 import { silentLogger } from '../../src/observability/logger.ts';

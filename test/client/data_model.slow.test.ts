@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import { jsonCodec } from '../../src/client/codecs.ts';
-import type { KeyEntry, Store, TxnCompare, TxnOperation } from '../../src/client/store_types.ts';
+import type { KeyEntry, Store, TxnCompare, TxnOperation } from '../../src/client/types/store_types.ts';
 import { connect } from '../../src/connect.ts';
 import { type ErrorCode, KvError } from '../../src/errors.ts';
 import { type OneServer, startOneServer } from '../api/conformance/one_server.ts';

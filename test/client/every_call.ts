@@ -1,5 +1,5 @@
 /** Every call of a store that takes a signal and a time-out, for tests that hold for all of them. */
-import type { CallOptions, Store } from '../../src/client/store_types.ts';
+import type { CallOptions, Store } from '../../src/client/types/store_types.ts';
 
 export interface StoreCall {
   readonly name: string;

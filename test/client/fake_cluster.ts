@@ -1,7 +1,7 @@
 /** Nodes with fake services over one store, each behind a proxy that can misbehave, and clients of theirs. */
 import { startTcpDoor, type TcpDoor } from '../../src/api/tcp/door.ts';
 import { connectWith } from '../../src/client/connect.ts';
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import { type ConfigInput, parseConfig } from '../../src/config.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import type { MemberInfo } from '../../src/service/messages.ts';

@@ -4,15 +4,15 @@
  * What is written is buffered without a bound, as by an operating system with large socket buffers: the sender never sees how much has arrived.
  */
 import { startTcpDoor, type TcpDoor } from '../../src/api/tcp/door.ts';
-import type { ByteStream, Dial, Listen, ListenEvents } from '../../src/byte_stream.ts';
 import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
 import { TcpChannel } from '../../src/client/cluster/tcp_channel.ts';
 import { createStore } from '../../src/client/store.ts';
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import { parseConfig } from '../../src/config.ts';
 import { Scheduler } from '../../src/sim/core/scheduler.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { MachineClock, SimProcess } from '../../src/sim/core/sim_process.ts';
+import type { ByteStream, Dial, Listen, ListenEvents } from '../../src/streams/byte_stream.ts';
 import { FakeService, FakeStore } from '../api/fake_service.ts';
 
 const ADDRESS = 'node-1:7400';

@@ -1,17 +1,17 @@
 /** The store over a channel in the same process: what it checks, what it encodes, and how it deals with sessions. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import type { Channel } from '../../src/client/channel.ts';
 import { jsonCodec, stringCodec } from '../../src/client/codecs.ts';
-import { waitUntil } from '../../src/client/deadline.ts';
-import { rangeOf } from '../../src/client/key_range.ts';
+import { waitUntil } from '../../src/client/requests/deadline.ts';
+import { rangeOf } from '../../src/client/requests/key_range.ts';
 import { createStore } from '../../src/client/store.ts';
-import type { Store } from '../../src/client/store_types.ts';
+import type { Channel } from '../../src/client/types/channel.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import { WriteSession } from '../../src/client/write_session.ts';
 import { open } from '../../src/embedded.ts';
 import { type ErrorCode, KvError } from '../../src/errors.ts';
-import type { Command, CommandResult } from '../../src/kv/command.ts';
-import { prefixEnd } from '../../src/kv/keyspace.ts';
+import type { Command, CommandResult } from '../../src/kv/model/command.ts';
+import { prefixEnd } from '../../src/kv/model/keyspace.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { keyAfter } from '../../src/record.ts';
 import type {
@@ -21,7 +21,7 @@ import type {
   ScanPageRequest,
   WatchBatch,
 } from '../../src/service/messages.ts';
-import { decodeCommand } from '../../src/wire/command_codec.ts';
+import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { FakeStore } from '../api/fake_service.ts';
 import { test } from '../suite.ts';
 

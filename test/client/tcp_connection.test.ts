@@ -8,10 +8,10 @@ import {
 } from '../../src/client/cluster/tcp_connection.ts';
 import { KvError } from '../../src/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { writeWelcome } from '../../src/wire/client_codec.ts';
-import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client_frames.ts';
+import { ByteWriter } from '../../src/wire/bytes/varint.ts';
+import { writeWelcome } from '../../src/wire/client/client_codec.ts';
+import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client/client_frames.ts';
 import { encodeError } from '../../src/wire/error_codec.ts';
-import { ByteWriter } from '../../src/wire/varint.ts';
 import { test } from '../suite.ts';
 
 type Answer = (

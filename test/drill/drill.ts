@@ -1,5 +1,5 @@
 /** The steps of the drill, in order. Each does what the page of the manual for its case says, by the command line, and then looks whether it is so. */
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import { connect } from '../../src/connect.ts';
 import type { MemberInfo, NodeStatus } from '../../src/service/messages.ts';
 import { startSeaweed } from '../backup/seaweed.ts';

@@ -3,7 +3,7 @@
  *
  * Invariants: every key is written once; what was acknowledged must be found later, with its value; a call that fails is kept with its error.
  */
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 
 export const ORDERS = 'app/orders/';
 

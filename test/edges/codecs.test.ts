@@ -8,6 +8,7 @@ import { type ErrorCode, KvError } from '../../src/errors.ts';
 import { decodeConfiguration, encodeConfiguration } from '../../src/raft/configuration.ts';
 import type { StoredRecord } from '../../src/record.ts';
 import type { RangeRequest } from '../../src/service/messages.ts';
+import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import {
   readMembers,
   readStatus,
@@ -15,7 +16,7 @@ import {
   writeMembers,
   writeStatus,
   writeStatuses,
-} from '../../src/wire/client_admin_codec.ts';
+} from '../../src/wire/client/client_admin_codec.ts';
 import {
   readBatch,
   readGet,
@@ -37,16 +38,17 @@ import {
   writeScan,
   writeWatch,
   writeWelcome,
-} from '../../src/wire/client_codec.ts';
-import { readUpgradeStatus, writeUpgradeStatus } from '../../src/wire/client_upgrade_codec.ts';
+} from '../../src/wire/client/client_codec.ts';
 import {
   readAlarmsAnswer,
   readSnapshotHead,
   writeAlarmsAnswer,
   writeSnapshotHead,
-} from '../../src/wire/client_upkeep_codec.ts';
-import { decodeCommand, encodeCommand } from '../../src/wire/command_codec.ts';
-import { decodeEntry, EntryBuilder } from '../../src/wire/entry_codec.ts';
+} from '../../src/wire/client/client_maintenance_codec.ts';
+import { readUpgradeStatus, writeUpgradeStatus } from '../../src/wire/client/client_upgrade_codec.ts';
+import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
+import { decodeEntry, EntryBuilder } from '../../src/wire/commands/entry_codec.ts';
+import { decodeResult, encodeResult } from '../../src/wire/commands/result_codec.ts';
 import { decodeError, encodeError } from '../../src/wire/error_codec.ts';
 import {
   decodeAnswer,
@@ -60,9 +62,7 @@ import {
   type PeerOperation,
 } from '../../src/wire/peer_codec.ts';
 import { decodeMessage, encodeMessage } from '../../src/wire/raft_codec.ts';
-import { decodeResult, encodeResult } from '../../src/wire/result_codec.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
-import { ByteReader, ByteWriter } from '../../src/wire/varint.ts';
 import { decodeHello, decodeWelcome, encodeHello, encodeWelcome } from '../../transports/peer_handshake.ts';
 import { test } from '../suite.ts';
 import {

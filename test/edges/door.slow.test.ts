@@ -7,11 +7,12 @@ import * as assert from 'uvu/assert';
 import { startTcpDoor, type TcpDoor } from '../../src/api/tcp/door.ts';
 import { parseConfig } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
-import type { Operation } from '../../src/kv/command.ts';
-import { USER_SPACE_END } from '../../src/kv/keyspace.ts';
-import { Conditions } from '../../src/node/conditions.ts';
+import type { Operation } from '../../src/kv/model/command.ts';
+import { USER_SPACE_END } from '../../src/kv/model/keyspace.ts';
+import { Conditions } from '../../src/node/waiters.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { writeCredentials } from '../../src/wire/client_auth_codec.ts';
+import type { ByteWriter } from '../../src/wire/bytes/varint.ts';
+import { writeCredentials } from '../../src/wire/client/client_auth_codec.ts';
 import {
   MAX_TIMEOUT_MS,
   readGot,
@@ -21,15 +22,14 @@ import {
   writeRange,
   writeScan,
   writeWatch,
-} from '../../src/wire/client_codec.ts';
-import { OPCODE } from '../../src/wire/client_frames.ts';
-import { writeLease } from '../../src/wire/client_lease_codec.ts';
-import { writeCompact, writeQuotaRequest } from '../../src/wire/client_upkeep_codec.ts';
-import { encodeCommand } from '../../src/wire/command_codec.ts';
+} from '../../src/wire/client/client_codec.ts';
+import { OPCODE } from '../../src/wire/client/client_frames.ts';
+import { writeLease } from '../../src/wire/client/client_lease_codec.ts';
+import { writeCompact, writeQuotaRequest } from '../../src/wire/client/client_maintenance_codec.ts';
+import { writeLogPageRequest } from '../../src/wire/client/log_page_codec.ts';
+import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
+import { decodeResult } from '../../src/wire/commands/result_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
-import { writeLogPageRequest } from '../../src/wire/log_page_codec.ts';
-import { decodeResult } from '../../src/wire/result_codec.ts';
-import type { ByteWriter } from '../../src/wire/varint.ts';
 import {
   type Frame,
   frame,

@@ -9,7 +9,7 @@
  */
 import type * as fc from 'fast-check';
 import { type ErrorCode, KvError } from '../../src/errors.ts';
-import { ByteReader } from '../../src/wire/varint.ts';
+import { ByteReader } from '../../src/wire/bytes/varint.ts';
 
 /** What may be allocated besides what the input's length explains. */
 const FREE_BYTES = 64 * 1024;

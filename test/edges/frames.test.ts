@@ -5,9 +5,9 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import { FRAME_HEADER_BYTES, FrameReader } from '../../src/wire/client_frames.ts';
-import { FrameDecoder } from '../../src/wire/frame.ts';
-import { ByteReader } from '../../src/wire/varint.ts';
+import { FrameDecoder } from '../../src/wire/bytes/frame.ts';
+import { ByteReader } from '../../src/wire/bytes/varint.ts';
+import { FRAME_HEADER_BYTES, FrameReader } from '../../src/wire/client/client_frames.ts';
 import { frame } from '../api/raw_client.ts';
 import { test } from '../suite.ts';
 import { framed } from '../transports/tcp_lab.ts';

@@ -6,6 +6,9 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { crc32 } from '../../src/storage/crc32.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { verifyLog } from '../../src/storage/log/recovery/verify.ts';
+import type { SegmentedLog } from '../../src/storage/log/segmented_log.ts';
 import {
   encodeHeader,
   HEADER_BYTES,
@@ -13,11 +16,8 @@ import {
   RECORD_HEADER_BYTES,
   recordBytes,
   writeRecordHeader,
-} from '../../src/storage/log/format.ts';
-import { RangeChecksums } from '../../src/storage/log/range_checksums.ts';
-import type { SegmentedLog } from '../../src/storage/log/segmented_log.ts';
-import { verifyLog } from '../../src/storage/log/verify.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
+} from '../../src/storage/log/segments/format.ts';
+import { RangeChecksums } from '../../src/storage/log/segments/range_checksums.ts';
 import { contents, entry, LOG_PATH, openLog, VirtualPorts } from '../storage/log/log_fixture.ts';
 import { test } from '../suite.ts';
 import { edgeParameters, edgeRuns, guardedAsync, report, shownBytes } from './edge_guard.ts';

@@ -5,7 +5,8 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { Service } from '../../src/service/service.ts';
-import { readStatuses, writeStatuses } from '../../src/wire/client_admin_codec.ts';
+import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
+import { readStatuses, writeStatuses } from '../../src/wire/client/client_admin_codec.ts';
 import {
   decodeRequest,
   encodeAnswer,
@@ -26,7 +27,6 @@ import {
   type PeerOperation,
 } from '../../src/wire/peer_codec.ts';
 import { decodeMessage } from '../../src/wire/raft_codec.ts';
-import { ByteReader, ByteWriter } from '../../src/wire/varint.ts';
 import {
   decodeHello,
   encodeHello,

@@ -8,9 +8,9 @@ import {
   parseSegmentName,
   RECORD_HEADER_BYTES,
   recordBytes,
-} from '../../src/storage/log/format.ts';
+} from '../../src/storage/log/segments/format.ts';
 import { encodeFooter as encodeSnapshotFooter } from '../../src/storage/snapshot/snapshot_format.ts';
-import { sealSection, sectionCrc, sectionsCrc } from '../../src/storage/tables/format.ts';
+import { sealSection, sectionCrc, sectionsCrc } from '../../src/storage/tables/format/format.ts';
 
 type Bytes = Uint8Array<ArrayBuffer>;
 

@@ -6,8 +6,8 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import type { MemoryDisk } from '../../src/storage/memory_disk.ts';
-import { decodeManifest } from '../../src/storage/tables/manifest.ts';
+import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { decodeManifest } from '../../src/storage/tables/format/manifest.ts';
 import { verifyTable } from '../../src/storage/tables/verify_table.ts';
 import { Workload } from '../storage/trees/crash_workload.ts';
 import { type Specimen, specimenOf } from '../storage/trees/damage_harness.ts';

@@ -16,6 +16,7 @@ import type {
   LeaseTimeToLiveResponse,
 } from '../../src/service/lease_messages.ts';
 import type { MembersResponse, NodeStatus } from '../../src/service/messages.ts';
+import { type ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import {
   readKeptAlive,
   readLeases,
@@ -23,14 +24,13 @@ import {
   writeKeptAlive,
   writeLeases,
   writeTimeToLive,
-} from '../../src/wire/client_lease_codec.ts';
-import { encodeCommand } from '../../src/wire/command_codec.ts';
-import { EntryBuilder } from '../../src/wire/entry_codec.ts';
+} from '../../src/wire/client/client_lease_codec.ts';
+import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
+import { EntryBuilder } from '../../src/wire/commands/entry_codec.ts';
+import { encodeResult } from '../../src/wire/commands/result_codec.ts';
 import { encodeError } from '../../src/wire/error_codec.ts';
 import { encodeMessage } from '../../src/wire/raft_codec.ts';
-import { encodeResult } from '../../src/wire/result_codec.ts';
 import { encodeState } from '../../src/wire/state_codec.ts';
-import { type ByteReader, ByteWriter } from '../../src/wire/varint.ts';
 import {
   alarms,
   authState,

@@ -1,16 +1,20 @@
 /** Frames of the client protocol that no client should send (docs/formats/tcp_protocol.md): greetings, frames that cannot be cut out of the stream, and requests that do not follow their grammar. */
-import type { Command, Operation } from '../../src/kv/command.ts';
-import { storedKey } from '../../src/kv/keyspace.ts';
-import { encodeAsUser } from '../../src/wire/as_user.ts';
-import { writeCredentials } from '../../src/wire/client_auth_codec.ts';
-import { writeHello, writeWatch } from '../../src/wire/client_codec.ts';
-import { OPCODE } from '../../src/wire/client_frames.ts';
-import { writeLease } from '../../src/wire/client_lease_codec.ts';
-import { writeCompact, writeHashRequest, writeQuotaRequest } from '../../src/wire/client_upkeep_codec.ts';
-import { encodeCommand, encodePut } from '../../src/wire/command_codec.ts';
+import type { Command, Operation } from '../../src/kv/model/command.ts';
+import { storedKey } from '../../src/kv/model/keyspace.ts';
+import type { ByteWriter } from '../../src/wire/bytes/varint.ts';
+import { writeCredentials } from '../../src/wire/client/client_auth_codec.ts';
+import { writeHello, writeWatch } from '../../src/wire/client/client_codec.ts';
+import { OPCODE } from '../../src/wire/client/client_frames.ts';
+import { writeLease } from '../../src/wire/client/client_lease_codec.ts';
+import {
+  writeCompact,
+  writeHashRequest,
+  writeQuotaRequest,
+} from '../../src/wire/client/client_maintenance_codec.ts';
+import { encodeAsUser } from '../../src/wire/commands/as_user.ts';
+import { encodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
+import { decodeResult } from '../../src/wire/commands/result_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
-import { decodeResult } from '../../src/wire/result_codec.ts';
-import type { ByteWriter } from '../../src/wire/varint.ts';
 import { type Frame, frame, RawClient, stored } from '../api/raw_client.ts';
 import { endAll } from '../end_to_end/processes.ts';
 import { NO_ID, put, range, remove, txn, write } from '../kv/commands.ts';

@@ -1,7 +1,7 @@
 /** The port for other nodes, byte for byte: greetings with anything wrong in them, and what is heard in answer. */
 import type { Socket } from 'node:net';
 import { errorCodeOf } from '../../src/errors.ts';
-import { ByteWriter } from '../../src/wire/varint.ts';
+import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { KIND_PING, KIND_PONG, KIND_REFUSAL, KIND_WELCOME } from '../../transports/peer_handshake.ts';
 import { until } from '../transports/conformance.ts';
 import { framed, Stranger } from '../transports/tcp_lab.ts';

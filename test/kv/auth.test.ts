@@ -2,8 +2,8 @@
 
 import * as assert from 'uvu/assert';
 import type { ErrorCode } from '../../src/errors.ts';
-import type { AuthChange, Grant } from '../../src/kv/auth_types.ts';
-import type { Command, CommandResult, PlainCommand } from '../../src/kv/command.ts';
+import type { AuthChange, Grant } from '../../src/kv/model/auth_types.ts';
+import type { Command, CommandResult, PlainCommand } from '../../src/kv/model/command.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../suite.ts';
 import { bytes, compare, key, put, range, remove, Store, touch, txn, write } from './commands.ts';

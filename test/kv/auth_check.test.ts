@@ -1,13 +1,13 @@
 /** Rights on ranges of keys, against a model that asks of each place between the bounds whether some grant covers it; and of whole transactions. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { AuthTable } from '../../src/kv/auth.ts';
-import { refuseCommand } from '../../src/kv/auth_check.ts';
-import { RangeSet } from '../../src/kv/auth_ranges.ts';
-import type { Grant } from '../../src/kv/auth_types.ts';
-import type { Compare, Operation, PlainCommand, RangeOp, TxnOp } from '../../src/kv/command.ts';
+import { AuthTable } from '../../src/kv/auth/auth.ts';
+import { refuseCommand } from '../../src/kv/auth/auth_check.ts';
+import { RangeSet } from '../../src/kv/auth/auth_ranges.ts';
+import type { Grant } from '../../src/kv/model/auth_types.ts';
+import type { Compare, Operation, PlainCommand, RangeOp, TxnOp } from '../../src/kv/model/command.ts';
 import { compareKeys } from '../../src/record.ts';
-import { PLAIN_SELECTION } from '../../src/wire/selection_codec.ts';
+import { PLAIN_SELECTION } from '../../src/wire/commands/selection_codec.ts';
 import { test } from '../suite.ts';
 import { bytes, LIMITS, NO_ID } from './commands.ts';
 

@@ -13,13 +13,13 @@ import type {
   TxnOp,
   TxnResult,
   WriteId,
-} from '../../src/kv/command.ts';
-import { storedKey } from '../../src/kv/keyspace.ts';
-import type { StateMachineLimits } from '../../src/kv/limits.ts';
+} from '../../src/kv/model/command.ts';
+import { storedKey } from '../../src/kv/model/keyspace.ts';
+import type { StateMachineLimits } from '../../src/kv/model/limits.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
 import type { StoredRecord } from '../../src/record.ts';
-import type { ClientCommandLimits } from '../../src/wire/command_codec.ts';
-import { PLAIN_SELECTION } from '../../src/wire/selection_codec.ts';
+import type { ClientCommandLimits } from '../../src/wire/commands/command_codec.ts';
+import { PLAIN_SELECTION } from '../../src/wire/commands/selection_codec.ts';
 import { PlainEngine } from './plain_engine.ts';
 
 export const LIMITS: StateMachineLimits & ClientCommandLimits = {

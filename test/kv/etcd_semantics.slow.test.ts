@@ -10,7 +10,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import type { CommandResult, Compare, Operation, RangeOp, TxnBody } from '../../src/kv/command.ts';
+import type { CommandResult, Compare, Operation, RangeOp, TxnBody } from '../../src/kv/model/command.ts';
 import type { StoredRecord } from '../../src/record.ts';
 import { test } from '../suite.ts';
 import { compare, keyName, nested, put, range, remove, Store, text, txn } from './commands.ts';

@@ -1,8 +1,8 @@
 /** The leases as rows of bytes: always what a table written out from scratch would give, and never changed after it was captured. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { LEASE_ROW_BYTES, type LeaseRow, leaseRowAt, leaseRowsOf } from '../../src/kv/lease_state.ts';
 import { LeaseTable } from '../../src/kv/lease_table.ts';
+import { LEASE_ROW_BYTES, type LeaseRow, leaseRowAt, leaseRowsOf } from '../../src/kv/model/lease_state.ts';
 import { test } from '../suite.ts';
 
 function rowsIn(table: LeaseTable): LeaseRow[] {

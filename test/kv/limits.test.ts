@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
 import type { KvError } from '../../src/errors.ts';
-import type { Command, CommandResult } from '../../src/kv/command.ts';
+import type { Command, CommandResult } from '../../src/kv/model/command.ts';
 import {
   MAX_KEY_BYTES,
   MAX_SESSION_RESULTS,
@@ -10,7 +10,7 @@ import {
   MAX_TXN_OPERATIONS,
   MAX_VALUE_BYTES,
   type StateMachineLimits,
-} from '../../src/kv/limits.ts';
+} from '../../src/kv/model/limits.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
 import { test } from '../suite.ts';
 import { code, LIMITS, NO_ID, put, remove, txn, write } from './commands.ts';

@@ -4,7 +4,7 @@
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import type { Command, CommandResult } from '../../src/kv/command.ts';
+import type { Command, CommandResult } from '../../src/kv/model/command.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
 import { encodeState } from '../../src/wire/state_codec.ts';
 import { ColdTree, LateTree } from '../storage/late_tree.ts';

@@ -3,7 +3,7 @@
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
-import type { StorageEngine } from '../../src/storage/engine.ts';
+import type { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { ColdTree } from '../storage/late_tree.ts';
 import { test } from '../suite.ts';
 import { code, compare, put, range, remove, txn } from './commands.ts';

@@ -12,7 +12,7 @@ import {
   type StoredRecord,
   type VersionsRequest,
 } from '../../src/record.ts';
-import type { KvEngine } from '../../src/storage/engine_port.ts';
+import type { KvEngine } from '../../src/storage/engine/engine_port.ts';
 
 interface Chain {
   readonly key: Uint8Array;

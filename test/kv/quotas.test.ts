@@ -1,9 +1,9 @@
 /** Quotas: their numbers are exact whatever writes, they refuse what grows past them and nothing else, and they are part of the state. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import type { Command, Operation } from '../../src/kv/command.ts';
+import type { Command, Operation } from '../../src/kv/model/command.ts';
 import { MAX_QUOTAS, QuotaTable, shownPrefix } from '../../src/kv/quotas.ts';
-import { decodeCommand, encodeCommand } from '../../src/wire/command_codec.ts';
+import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../suite.ts';
 import {

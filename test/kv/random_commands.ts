@@ -1,6 +1,6 @@
 /** Random commands on a few keys, which often meet: all kinds that clients send, and those by which keys go. */
 import * as fc from 'fast-check';
-import type { Command, Operation, TxnOp } from '../../src/kv/command.ts';
+import type { Command, Operation, TxnOp } from '../../src/kv/model/command.ts';
 import { compare, key, nested, put, range, remove, touch, txn, write } from './commands.ts';
 
 export const NAMES = ['a', 'b', 'c', 'd', 'e', 'f'];

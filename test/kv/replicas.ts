@@ -1,12 +1,12 @@
 /** State machines on engines that are treated as a node treats them: reads are loaded ahead of an entry, and what is full is flushed into a tree. */
-import type { Command, CommandResult } from '../../src/kv/command.ts';
-import type { StateMachineLimits } from '../../src/kv/limits.ts';
+import type { Command, CommandResult } from '../../src/kv/model/command.ts';
+import type { StateMachineLimits } from '../../src/kv/model/limits.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { StorageEngine } from '../../src/storage/engine.ts';
-import type { KvEngine, LoadRequest } from '../../src/storage/engine_port.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
-import { MemtablePool } from '../../src/storage/memtable_pool.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { StorageEngine } from '../../src/storage/engine/engine.ts';
+import type { KvEngine, LoadRequest } from '../../src/storage/engine/engine_port.ts';
+import { MemtablePool } from '../../src/storage/memtable/memtable_pool.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import type { Tree } from '../../src/storage/tree.ts';
 import { LIMITS } from './commands.ts';

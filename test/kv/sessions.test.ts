@@ -1,8 +1,8 @@
 /** A write happens once: sessions, retries, windows and what is forgotten (Raft thesis 6.3). */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import type { CommandResult, WriteId } from '../../src/kv/command.ts';
-import { MAX_SESSION_RESULTS, MAX_TXN_OPERATIONS } from '../../src/kv/limits.ts';
+import type { CommandResult, WriteId } from '../../src/kv/model/command.ts';
+import { MAX_SESSION_RESULTS, MAX_TXN_OPERATIONS } from '../../src/kv/model/limits.ts';
 import { MAX_KEPT_RESULT_BYTES } from '../../src/kv/sessions.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../suite.ts';

@@ -1,10 +1,10 @@
 /** The state machine's answers, case by case: etcd v3's data model, time to live, compaction. */
 
 import * as assert from 'uvu/assert';
-import type { KvEvent } from '../../src/kv/command.ts';
 import { allExpiryRows, dueKeysRange, expiryRowKey, parseExpiryRow } from '../../src/kv/expiry.ts';
-import { MAX_KEY_BYTES, MAX_TXN_OPERATIONS, MAX_VALUE_BYTES } from '../../src/kv/limits.ts';
-import { writesMeeting } from '../../src/kv/overlap.ts';
+import type { KvEvent } from '../../src/kv/model/command.ts';
+import { MAX_KEY_BYTES, MAX_TXN_OPERATIONS, MAX_VALUE_BYTES } from '../../src/kv/model/limits.ts';
+import { writesMeeting } from '../../src/kv/write_conflict.ts';
 import { test } from '../suite.ts';
 import {
   asTxn,

@@ -4,6 +4,8 @@
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
+import { allExpiryRows, parseExpiryRow } from '../../src/kv/expiry.ts';
+import { keyOfLeaseRow, leaseRows } from '../../src/kv/lease_rows.ts';
 import type {
   Command,
   CommandResult,
@@ -14,10 +16,8 @@ import type {
   TouchOp,
   TxnBody,
   TxnOp,
-} from '../../src/kv/command.ts';
-import { allExpiryRows, parseExpiryRow } from '../../src/kv/expiry.ts';
-import { keyOfLeaseRow, leaseRows } from '../../src/kv/lease_rows.ts';
-import { decodeCommand, encodeCommand } from '../../src/wire/command_codec.ts';
+} from '../../src/kv/model/command.ts';
+import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../suite.ts';
 import { keyName, NO_ID, Store, type shown, text } from './commands.ts';

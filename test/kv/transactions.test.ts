@@ -1,9 +1,9 @@
 /** Transactions within transactions, comparisons and ranges in them, and what bounds them. */
 
 import * as assert from 'uvu/assert';
-import type { CommandResult, Operation } from '../../src/kv/command.ts';
-import { MAX_KEY_BYTES, MAX_TXN_DEPTH, MAX_TXN_OPERATIONS } from '../../src/kv/limits.ts';
-import { type Meeting, writesMeeting } from '../../src/kv/overlap.ts';
+import type { CommandResult, Operation } from '../../src/kv/model/command.ts';
+import { MAX_KEY_BYTES, MAX_TXN_DEPTH, MAX_TXN_OPERATIONS } from '../../src/kv/model/limits.ts';
+import { type Meeting, writesMeeting } from '../../src/kv/write_conflict.ts';
 import { test } from '../suite.ts';
 import {
   asTxn,

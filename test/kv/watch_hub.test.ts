@@ -2,9 +2,9 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import type { KvEvent } from '../../src/kv/command.ts';
-import { type WatcherOptions, type WatcherSink, WatchHub } from '../../src/kv/watch_hub.ts';
-import { type Watched, WatcherIndex } from '../../src/kv/watcher_index.ts';
+import type { KvEvent } from '../../src/kv/model/command.ts';
+import { type WatcherOptions, type WatcherSink, WatchHub } from '../../src/kv/watch/watch_hub.ts';
+import { type Watched, WatcherIndex } from '../../src/kv/watch/watcher_index.ts';
 import { test } from '../suite.ts';
 import { bytes, key, keyName } from './commands.ts';
 

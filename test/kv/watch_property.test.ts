@@ -5,10 +5,10 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
-import type { Command, KvEvent } from '../../src/kv/command.ts';
-import { rangeHolds } from '../../src/kv/key_order.ts';
-import { WatchHistoryCollector } from '../../src/kv/watch_history.ts';
-import { type LaggingWatcher, type WatchFilters, WatchHub } from '../../src/kv/watch_hub.ts';
+import type { Command, KvEvent } from '../../src/kv/model/command.ts';
+import { rangeHolds } from '../../src/kv/model/key_order.ts';
+import { WatchHistoryCollector } from '../../src/kv/watch/watch_history.ts';
+import { type LaggingWatcher, type WatchFilters, WatchHub } from '../../src/kv/watch/watch_hub.ts';
 import type { StoredRecord } from '../../src/record.ts';
 import { test } from '../suite.ts';
 import { key, keyName, put, remove, Store, text, txn, write } from './commands.ts';

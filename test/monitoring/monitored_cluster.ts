@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Etcd3 } from 'etcd3';
 import { parse, stringify } from 'yaml';
 import { issueCertificate, makeAuthority } from '../../src/certificates/authority.ts';
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import { connect } from '../../src/connect.ts';
 import {
   eventually,

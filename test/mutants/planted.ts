@@ -151,7 +151,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'no-election-restriction',
     seed: 1,
     what: 'Votes are given without comparing logs: a leader may lack what was committed.',
-    file: 'src/raft/raft_log_view.js',
+    file: 'src/raft/state/raft_log_view.js',
     by: ['leader completeness'],
     settings: { kinds: ['leaderChurn'] },
     edits: [
@@ -179,7 +179,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'append-acknowledged-before-sync',
     seed: 3,
     what: 'A follower acknowledges entries that are written but not synced (unless term, vote or commit index went along): a quorum that loses power loses an acknowledged write.',
-    file: 'src/node/replication/replica.js',
+    file: 'src/node/replication/ready_loop.js',
     by: ['durability'],
     settings: { kinds: ['powerCutAfter'] },
     edits: [
@@ -288,7 +288,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'applied-index-apart',
     seed: 1,
     what: 'A flush records a later applied index than its data has: entries in between are not replayed after a restart.',
-    file: 'src/storage/engine.js',
+    file: 'src/storage/engine/engine.js',
     by: ['equal state at an equal index'],
     settings: { kinds: ['crash', 'stop'] },
     edits: [
@@ -312,7 +312,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'manifest-without-directory-sync',
     seed: 1,
     what: 'The rename of the manifest is not synced: a power loss brings the old one back, after the log was cut and its tables were removed.',
-    file: 'src/storage/tables/manifest.js',
+    file: 'src/storage/tables/format/manifest.js',
     by: ['directory after a crash', 'durability'],
     settings: { kinds: ['powerCutAt', 'crash', 'powerCutAfter'] },
     edits: [
@@ -326,7 +326,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'manifest-before-sync',
     seed: 1,
     what: 'The new manifest is renamed over the old one before its bytes are on disk.',
-    file: 'src/storage/tables/manifest.js',
+    file: 'src/storage/tables/format/manifest.js',
     by: ['directory after a crash'],
     settings: { kinds: ['powerCutAt', 'crash', 'powerCutAfter'] },
     edits: [{ find: 'beforeSync();\n        await file.sync();', replace: 'beforeSync();' }],
@@ -344,7 +344,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'segment-without-directory-sync',
     seed: 1,
     what: 'A new segment of the log is written to before its name is synced: a power loss takes it with all that was acknowledged in it.',
-    file: 'src/storage/log/segment_space.js',
+    file: 'src/storage/log/writer/segment_space.js',
     by: ['durability', 'directory after a crash'],
     settings: { kinds: ['powerCutAt', 'crash', 'powerCutAfter'] },
     edits: [
@@ -358,7 +358,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'failed-sync-tried-again',
     seed: 7,
     what: 'A failed fdatasync is tried again and believed: the kernel has dropped the pages and calls them clean.',
-    file: 'src/storage/log/group_commit.js',
+    file: 'src/storage/log/writer/group_commit.js',
     by: ['directory after a crash', 'durability'],
     settings: { kinds: ['syncError', 'crash'] },
     edits: [
@@ -418,7 +418,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'watch-lost-when-slow',
     seed: 1,
     what: 'Events that come while a watcher is slow and its queue is full are dropped.',
-    file: 'src/kv/watch_hub.js',
+    file: 'src/kv/watch/watch_hub.js',
     by: ['watch'],
     settings: { kinds: ['clientDelay'] },
     edits: [
@@ -432,7 +432,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'watch-lost-at-install',
     seed: 1,
     what: 'Watchers are not sent to the history when a snapshot replaces the store: what it jumped over is lost to them.',
-    file: 'src/node/calls/watches.js',
+    file: 'src/node/calls/reads/watches.js',
     by: ['watch'],
     settings: {
       kinds: ['partition', 'pause', 'hold'],
@@ -444,7 +444,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'watch-jumps-over-compaction',
     seed: 1,
     what: 'A watcher that needs compacted history goes on behind it instead of ending with COMPACTED: what lies between is lost to it without a word.',
-    file: 'src/kv/watch_hub.js',
+    file: 'src/kv/watch/watch_hub.js',
     by: ['watch'],
     settings: { config: { node: { historyRevisions: 20 } } },
     edits: [
@@ -549,7 +549,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'lock-given-out-of-line',
     seed: 1,
     what: 'Whoever waits for a lock has it as soon as its neighbour in front is gone, without a look at who stands before that one: who gives up waiting hands on what it never had.',
-    file: 'src/recipes/line.js',
+    file: 'src/recipes/lock_queue.js',
     by: ['contention'],
     settings: { kinds: ['crash', 'clientSilence'], parts: ['locks'] },
     edits: [
@@ -564,7 +564,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'lock-line-read-anywhere',
     seed: 4,
     what: 'Who stands in front is asked of any node, as it happens to be: one that lags behind shows nobody.',
-    file: 'src/recipes/line.js',
+    file: 'src/recipes/lock_queue.js',
     by: ['contention'],
     settings: { kinds: ['delay', 'partition'], parts: ['locks'] },
     edits: [
@@ -676,7 +676,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'end-of-the-log-not-missed',
     seed: 1,
     what: 'How far the log was durable is not looked at when it is opened: one that has lost its newest file after a stop in good order counts as whole.',
-    file: 'src/storage/log/recovery.js',
+    file: 'src/storage/log/recovery/recovery.js',
     by: ['damage is not noticed'],
     settings: { kinds: ['lostLogEnd'] },
     edits: [

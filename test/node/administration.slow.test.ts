@@ -1,13 +1,13 @@
 /** Calls of administration on a cluster, by users with one action each: at the leader, and at a node that passes them on. */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import type { Command } from '../../src/kv/command.ts';
+import type { Command } from '../../src/kv/model/command.ts';
 import { THE_CLUSTER } from '../../src/security/identity.ts';
 import type { AuthRequest } from '../../src/service/auth_messages.ts';
 import { type AdministrationCall, CALL_RIGHTS } from '../../src/service/call_rights.ts';
 import type { CallOptions, Service } from '../../src/service/service.ts';
-import { ACTIONS, type AdminAction, actionGrant, actionKey } from '../../src/wire/actions.ts';
-import { encodeCommand } from '../../src/wire/command_codec.ts';
+import { ACTIONS, type AdminAction, actionGrant, actionKey } from '../../src/wire/commands/actions.ts';
+import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { key, put, write } from '../kv/commands.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

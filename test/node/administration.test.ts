@@ -1,13 +1,13 @@
 /** Actions of administration: which call needs which, how they are granted, and what who manages users cannot give themselves. */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import { AuthTable } from '../../src/kv/auth.ts';
-import type { AuthChange, Grant } from '../../src/kv/auth_types.ts';
-import { refuseEscalation } from '../../src/node/calls/escalation.ts';
+import { AuthTable } from '../../src/kv/auth/auth.ts';
+import type { AuthChange, Grant } from '../../src/kv/model/auth_types.ts';
+import { refuseEscalation } from '../../src/node/calls/auth/escalation.ts';
 import { CALL_RIGHTS } from '../../src/service/call_rights.ts';
 import { throughPipeline } from '../../src/service/pipeline.ts';
-import { ACTIONS, actionGrant, actionKey, actionOf, parseAction } from '../../src/wire/actions.ts';
-import { checkAuthChange } from '../../src/wire/as_user.ts';
+import { ACTIONS, actionGrant, actionKey, actionOf, parseAction } from '../../src/wire/commands/actions.ts';
+import { checkAuthChange } from '../../src/wire/commands/as_user.ts';
 import { FakeService, FakeStore } from '../api/fake_service.ts';
 import { bytes, key, LIMITS } from '../kv/commands.ts';
 import { codeOf } from '../outcomes.ts';

@@ -1,7 +1,7 @@
 /** How long a node keeps its log for continuous backups. */
 import * as assert from 'uvu/assert';
 import { ArchiveHold, HOLD_MS } from '../../src/node/background/archive_hold.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 
 async function lab(disk = new MemoryDisk()) {

@@ -2,13 +2,13 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import type { Operation } from '../../src/kv/command.ts';
+import type { Operation } from '../../src/kv/model/command.ts';
 import { type Identity, THE_CLUSTER } from '../../src/security/identity.ts';
 import { signToken } from '../../src/security/tokens.ts';
 import type { AuthRequest } from '../../src/service/auth_messages.ts';
 import type { WatchBatch } from '../../src/service/messages.ts';
 import type { CallOptions, Service } from '../../src/service/service.ts';
-import { encodeCommand } from '../../src/wire/command_codec.ts';
+import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { bytes, key, put, range, txn, write } from '../kv/commands.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

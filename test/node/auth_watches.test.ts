@@ -1,8 +1,8 @@
 /** Watches that lose a right here: whether that is news, or long past. */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import type { AuthGate } from '../../src/node/calls/auth_gate.ts';
-import { AuthWatches } from '../../src/node/calls/auth_watches.ts';
+import type { AuthGate } from '../../src/node/calls/auth/auth_gate.ts';
+import { AuthWatches } from '../../src/node/calls/auth/auth_watches.ts';
 import type { WatchRequest } from '../../src/service/messages.ts';
 import { test } from '../suite.ts';
 

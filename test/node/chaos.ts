@@ -4,7 +4,7 @@
  * Invariant: `heal` leaves every member running, awake, connected and with room on its disk.
  */
 import { KvError } from '../../src/errors.ts';
-import { LOSS_RULES } from '../../src/storage/memory_disk_nodes.ts';
+import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import type { ClusterLab, LabNode } from './cluster_lab.ts';
 
 const MAX_MEMBERS = 5;

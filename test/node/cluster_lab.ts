@@ -5,9 +5,9 @@
  */
 
 import { createStore } from '../../src/client/store.ts';
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import { type Config, type ConfigInput, parseConfig } from '../../src/config.ts';
-import { EmbeddedChannel } from '../../src/embedded_channel.ts';
+import { EmbeddedChannel } from '../../src/embedded/embedded_channel.ts';
 import type { KvError } from '../../src/errors.ts';
 import { foundTogether } from '../../src/node/directory/founding.ts';
 import type { Identity } from '../../src/node/directory/identity.ts';
@@ -17,7 +17,7 @@ import type { Member } from '../../src/raft/types.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { ScryptPasswords } from '../../src/security/passwords.ts';
 import type { MemberAddResponse } from '../../src/service/messages.ts';
-import { type LossRule, MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { type LossRule, MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { MemoryNetwork } from '../../transports/memory.ts';
 import { diskOfThisLife } from './disk_of_this_life.ts';
 import { SleepyPorts } from './sleepy_ports.ts';

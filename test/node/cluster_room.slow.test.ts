@@ -3,7 +3,7 @@
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
-import type { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 import { ClusterLab, persistentPut, until } from './cluster_lab.ts';
 

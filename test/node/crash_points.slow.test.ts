@@ -4,12 +4,12 @@
  */
 
 import * as assert from 'uvu/assert';
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import type { ConfigInput } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
-import { checkDirectory } from '../../src/node/directory/check_directory.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
-import { LOSS_RULES, type LossRule } from '../../src/storage/memory_disk_nodes.ts';
+import { checkDirectory } from '../../src/node/offline/check_directory.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { LOSS_RULES, type LossRule } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { timeBudgetMs } from '../budget.ts';
 import { test } from '../suite.ts';
 import { seeded } from './chaos.ts';

@@ -4,8 +4,8 @@
  * A node that lost its power does nothing any more, but in these tests its pending promises go on in the same process: without this, a file that the
  * crashed node was about to remove would be removed under the node that has been started in its place.
  */
-import { type Disk, DiskError } from '../../src/storage/disk.ts';
-import type { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { type Disk, DiskError } from '../../src/storage/disk/disk.ts';
+import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 
 export function diskOfThisLife(disk: MemoryDisk): Disk {
   const born = disk.generation;

@@ -1,13 +1,13 @@
 /** What a member remembers of epochs, its own and its peers': by this a member is found out that has forgotten something. */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
-import { checkDirectory } from '../../src/node/directory/check_directory.ts';
 import { EpochRecord, writeFirstRecord } from '../../src/node/directory/epoch_record.ts';
 import { foundTogether } from '../../src/node/directory/founding.ts';
-import { openStorage } from '../../src/node/directory/replica_storage.ts';
+import { openStorage } from '../../src/node/directory/node_storage.ts';
+import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { makeDurableDirectory } from '../../src/storage/durable_directory.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { makeDurableDirectory } from '../../src/storage/disk/durable_directory.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 

@@ -5,7 +5,7 @@ import type { KvError } from '../../src/errors.ts';
 import type { KvorumNode } from '../../src/node/node.ts';
 import { FEATURES } from '../../src/node/upgrade/features.ts';
 import { THE_CLUSTER } from '../../src/security/identity.ts';
-import { actionGrant } from '../../src/wire/actions.ts';
+import { actionGrant } from '../../src/wire/commands/actions.ts';
 import { encodeJson } from '../../src/wire/peer_codec.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

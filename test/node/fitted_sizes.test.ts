@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
 import { fitSizes, fitToDisk, largestPiece } from '../../src/node/replication/fitted_sizes.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 
 const MIB = 1024 * 1024;

@@ -2,8 +2,8 @@
 import * as assert from 'uvu/assert';
 import { compactTarget } from '../../src/kv/compaction.ts';
 import { lowestInRoom } from '../../src/node/background/history_bound.ts';
-import type { Engine } from '../../src/storage/engine_port.ts';
-import { HistoryWeight } from '../../src/storage/history_weight.ts';
+import type { Engine } from '../../src/storage/engine/engine_port.ts';
+import { HistoryWeight } from '../../src/storage/engine/history_weight.ts';
 import { test } from '../suite.ts';
 
 const MIB = 1024 * 1024;

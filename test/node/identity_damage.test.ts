@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { foundTogether } from '../../src/node/directory/founding.ts';
 import { readIdentity, writeIdentity } from '../../src/node/directory/identity.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 
 const FILE = 'node/node.json';

@@ -5,8 +5,8 @@
 
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
-import { checkDirectory } from '../../src/node/directory/check_directory.ts';
-import { LOSS_RULES } from '../../src/storage/memory_disk_nodes.ts';
+import { checkDirectory } from '../../src/node/offline/check_directory.ts';
+import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { timeBudgetMs } from '../budget.ts';
 import { test } from '../suite.ts';
 import { seeded } from './chaos.ts';

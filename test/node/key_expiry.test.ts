@@ -1,11 +1,11 @@
 /** Keys whose time has come are deleted by the leader, sooner or later, whatever becomes of the first attempt. */
 import * as assert from 'uvu/assert';
-import type { CommandResult } from '../../src/kv/command.ts';
 import { expiryRowKey } from '../../src/kv/expiry.ts';
+import type { CommandResult } from '../../src/kv/model/command.ts';
 import { KeyExpiry, type KeyExpiryOptions } from '../../src/node/background/key_expiry.ts';
 import { compareKeys, type ScanRequest } from '../../src/record.ts';
 
-import { decodeCommand } from '../../src/wire/command_codec.ts';
+import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { test } from '../suite.ts';
 
 test('a key that an alarm has kept is deleted once the alarm is cleared', async () => {

@@ -1,7 +1,7 @@
 /** Transactions that ask for more than may be looked at, removed, shown or written: refused alike by every node and after every start, with the same words. */
 
 import * as assert from 'uvu/assert';
-import type { TxnRequest } from '../../src/client/store_types.ts';
+import type { TxnRequest } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/errors.ts';
 import { test } from '../suite.ts';
 import { ClusterLab, type LabNode } from './cluster_lab.ts';

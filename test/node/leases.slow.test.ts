@@ -2,10 +2,10 @@
 
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
-import type { CommandResult } from '../../src/kv/command.ts';
-import { userKey } from '../../src/kv/keyspace.ts';
-import { encodeCommand } from '../../src/wire/command_codec.ts';
-import { NO_WRITE_ID } from '../../src/wire/write_id.ts';
+import type { CommandResult } from '../../src/kv/model/command.ts';
+import { userKey } from '../../src/kv/model/keyspace.ts';
+import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
+import { NO_WRITE_ID } from '../../src/wire/commands/write_id.ts';
 import { put } from '../kv/commands.ts';
 import { test } from '../suite.ts';
 import { ClusterLab, LAB_CONFIG, type LabNode, text, until } from './cluster_lab.ts';

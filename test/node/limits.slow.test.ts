@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 import { ClusterLab, text, until } from './cluster_lab.ts';
 

@@ -1,8 +1,8 @@
 /** Data directories that have lost a part as a whole: opening refuses and says which, instead of beginning that part anew (known failures 6 and 11). */
 
 import * as assert from 'uvu/assert';
-import { checkDirectory } from '../../src/node/directory/check_directory.ts';
-import type { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { checkDirectory } from '../../src/node/offline/check_directory.ts';
+import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { ClusterLab, text, until } from './cluster_lab.ts';

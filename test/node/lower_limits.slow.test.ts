@@ -1,6 +1,6 @@
 /** What was acknowledged stays, whatever the limits are at the next start or on other nodes; what a node's limits forbid is refused to its callers. */
 import * as assert from 'uvu/assert';
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import { type ConfigInput, parseConfig } from '../../src/config.ts';
 import type { KvError } from '../../src/errors.ts';
 import { encodeState } from '../../src/wire/state_codec.ts';

@@ -1,16 +1,16 @@
 /** The store as it was at a moment, from a snapshot and the log entries after it: what a reader of that revision saw, to the write. */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
-import { entriesOfPrefix } from '../../src/node/directory/past_entries.ts';
-import { openPast } from '../../src/node/directory/past_store.ts';
-import type { Moment } from '../../src/node/directory/replay.ts';
-import { restorePast } from '../../src/node/directory/restore_past.ts';
+import { entriesOfPrefix } from '../../src/node/offline/past_entries.ts';
+import { openPast } from '../../src/node/offline/past_store.ts';
+import type { Moment } from '../../src/node/offline/replay.ts';
+import { restorePast } from '../../src/node/offline/restore_past.ts';
 import { ENTRY_COMMAND, type Entry } from '../../src/raft/types.ts';
 import { realPorts } from '../../src/real_ports.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { salvageEntries } from '../../src/storage/log/salvage.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
-import { encodePut } from '../../src/wire/command_codec.ts';
-import { EntryBuilder, EntryReader } from '../../src/wire/entry_codec.ts';
+import { encodePut } from '../../src/wire/commands/command_codec.ts';
+import { EntryBuilder, EntryReader } from '../../src/wire/commands/entry_codec.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { ClusterLab, LAB_CONFIG, text } from './cluster_lab.ts';

@@ -1,10 +1,10 @@
 /** Quotas on running clusters: counted by the leader, enforced on every way in, alike on all nodes, and kept over everything that a store goes through. */
 
 import * as assert from 'uvu/assert';
-import { storedKey } from '../../src/kv/keyspace.ts';
+import { storedKey } from '../../src/kv/model/keyspace.ts';
 import type { KvService } from '../../src/node/calls/kv_service.ts';
 import { QuotaCount } from '../../src/node/calls/quota_count.ts';
-import type { QuotaUsage } from '../../src/wire/upkeep_messages.ts';
+import type { QuotaUsage } from '../../src/wire/client/maintenance_messages.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { until, withLab } from './cluster_lab.ts';

@@ -2,10 +2,10 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import type { SortOrder, SortTarget } from '../../src/kv/command.ts';
-import { storedKey, USER_SPACE_END, USER_SPACE_START } from '../../src/kv/keyspace.ts';
+import type { SortOrder, SortTarget } from '../../src/kv/model/command.ts';
+import { storedKey, USER_SPACE_END, USER_SPACE_START } from '../../src/kv/model/keyspace.ts';
 import type { RangeRequest, RangeResponse } from '../../src/service/messages.ts';
-import { PLAIN_SELECTION } from '../../src/wire/selection_codec.ts';
+import { PLAIN_SELECTION } from '../../src/wire/commands/selection_codec.ts';
 import { test } from '../suite.ts';
 import { ClusterLab } from './cluster_lab.ts';
 

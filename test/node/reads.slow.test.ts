@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
-import { storedKey } from '../../src/kv/keyspace.ts';
+import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { test } from '../suite.ts';
 import { ClusterLab, persistentPut, text, until } from './cluster_lab.ts';
 

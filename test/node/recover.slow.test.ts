@@ -1,14 +1,14 @@
 /** A cluster that lost its majority for good goes on as a cluster of one, from the directory of a member that is left. */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
-import { beginLog } from '../../src/node/directory/begin_log.ts';
-import { checkDirectory } from '../../src/node/directory/check_directory.ts';
-import { type Recovered, recoverDirectory } from '../../src/node/directory/recover.ts';
-import { compareSurvivors, type Survivor, surveySurvivor } from '../../src/node/directory/survivor.ts';
+import { beginLog } from '../../src/node/offline/begin_log.ts';
+import { checkDirectory } from '../../src/node/offline/check_directory.ts';
+import { type Recovered, recoverDirectory } from '../../src/node/offline/recover.ts';
+import { compareSurvivors, type Survivor, surveySurvivor } from '../../src/node/offline/survivor.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { DiskError } from '../../src/storage/disk.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
-import { LOSS_RULES } from '../../src/storage/memory_disk_nodes.ts';
+import { DiskError } from '../../src/storage/disk/disk.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { seeded } from './chaos.ts';

@@ -1,9 +1,9 @@
 /** Clients that read, write and compare-and-set registers for as long as they are told to, and keep the history of each. */
 import { createStore } from '../../src/client/store.ts';
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/errors.ts';
-import type { Operation } from '../../src/history/history.ts';
-import type { JsonValue } from '../../src/history/json_value.ts';
+import type { Operation } from '../../src/history/model/history.ts';
+import type { JsonValue } from '../../src/history/model/json_value.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { type ClusterLab, text } from './cluster_lab.ts';
 import { RetryingChannel } from './retrying_channel.ts';

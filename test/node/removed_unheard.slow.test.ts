@@ -10,7 +10,7 @@ import { KvorumNode } from '../../src/node/node.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
 import type { Member } from '../../src/raft/types.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import type { StreamTransport } from '../../transports/stream_transport.ts';
 import { freePorts } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';

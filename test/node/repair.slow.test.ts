@@ -6,8 +6,8 @@
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
-import { checkDirectory } from '../../src/node/directory/check_directory.ts';
-import type { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { checkDirectory } from '../../src/node/offline/check_directory.ts';
+import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 import { ClusterLab, type LabNode, persistentPut, text, until } from './cluster_lab.ts';
 

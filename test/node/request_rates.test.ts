@@ -2,10 +2,10 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import { USER_SPACE_END, USER_SPACE_START } from '../../src/kv/keyspace.ts';
+import { USER_SPACE_END, USER_SPACE_START } from '../../src/kv/model/keyspace.ts';
 import type { QuotaState } from '../../src/kv/quotas.ts';
-import { RequestRates } from '../../src/service/request_rates.ts';
-import { encodeCommand } from '../../src/wire/command_codec.ts';
+import { RequestRates } from '../../src/service/limits/request_rates.ts';
+import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { compare, key, nested, put, remove, txn, write } from '../kv/commands.ts';
 import { test } from '../suite.ts';
 

@@ -2,14 +2,14 @@
 import { createHash } from 'node:crypto';
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
-import { storedKey } from '../../src/kv/keyspace.ts';
-import { type RestoreOptions, restoreDirectory } from '../../src/node/directory/restore.ts';
+import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { KvorumNode } from '../../src/node/node.ts';
+import { type RestoreOptions, restoreDirectory } from '../../src/node/offline/restore.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { sizeWithTrailer, withTrailer } from '../../src/storage/snapshot/trailer.ts';
-import { encodeCommand, encodePut } from '../../src/wire/command_codec.ts';
+import { encodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { MemoryNetwork } from '../../transports/memory.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

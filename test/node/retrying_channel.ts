@@ -2,10 +2,10 @@
  * A client's channel to whatever nodes of a lab are running: repeats what may be repeated on another node, as the TCP client does, so that sessions, retries and
  * resumed watches are exercised without sockets.
  */
-import type { Channel, ChannelOptions } from '../../src/client/channel.ts';
-import { EmbeddedChannel } from '../../src/embedded_channel.ts';
+import type { Channel, ChannelOptions } from '../../src/client/types/channel.ts';
+import { EmbeddedChannel } from '../../src/embedded/embedded_channel.ts';
 import { KvError } from '../../src/errors.ts';
-import type { CommandResult } from '../../src/kv/command.ts';
+import type { CommandResult } from '../../src/kv/model/command.ts';
 import type {
   GetRequest,
   GetResponse,

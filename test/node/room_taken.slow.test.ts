@@ -6,7 +6,7 @@
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { timeBudgetMs } from '../budget.ts';
 import { test } from '../suite.ts';
 import { ClusterLab, type LabNode, text, until } from './cluster_lab.ts';

@@ -2,10 +2,10 @@
 
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
-import { checkDirectory } from '../../src/node/directory/check_directory.ts';
-import { type Salvaged, salvageLog } from '../../src/node/directory/salvage_log.ts';
-import type { MemoryDisk } from '../../src/storage/memory_disk.ts';
-import { LOSS_RULES } from '../../src/storage/memory_disk_nodes.ts';
+import { checkDirectory } from '../../src/node/offline/check_directory.ts';
+import { type Salvaged, salvageLog } from '../../src/node/offline/salvage_log.ts';
+import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { failureOf } from '../outcomes.ts';
 import { VirtualPorts } from '../storage/log/log_fixture.ts';
 import { test } from '../suite.ts';

@@ -5,7 +5,7 @@
 // waits: for founders that find each other
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { ClusterLab, type LabNode, persistentPut, text, until } from './cluster_lab.ts';

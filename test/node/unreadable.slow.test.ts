@@ -6,8 +6,8 @@
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
-import { DiskError } from '../../src/storage/disk.ts';
-import type { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { DiskError } from '../../src/storage/disk/disk.ts';
+import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 import { ClusterLab, type LabNode, text, until } from './cluster_lab.ts';
 

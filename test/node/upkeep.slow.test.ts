@@ -1,11 +1,11 @@
 /** Compaction, hashes, alarms and reads at a time on running clusters. */
 
 import * as assert from 'uvu/assert';
-import { storedKey } from '../../src/kv/keyspace.ts';
-import type { Alarm } from '../../src/kv/upkeep_command.ts';
+import { storedKey } from '../../src/kv/model/keyspace.ts';
+import type { Alarm } from '../../src/kv/model/maintenance_command.ts';
 import type { KvService } from '../../src/node/calls/kv_service.ts';
-import { findDiffering } from '../../src/node/calls/upkeep_service.ts';
-import type { MemberHash } from '../../src/wire/upkeep_messages.ts';
+import { findDiffering } from '../../src/node/calls/maintenance_service.ts';
+import type { MemberHash } from '../../src/wire/client/maintenance_messages.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { type ClusterLab, text, until, withLab } from './cluster_lab.ts';

@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import { type Config, parseConfig } from '../../src/config.ts';
-import { Watches } from '../../src/node/calls/watches.ts';
+import { Watches } from '../../src/node/calls/reads/watches.ts';
 import type { ScanPage, VersionsRequest } from '../../src/record.ts';
 import { key, put, Store, write } from '../kv/commands.ts';
 import { test } from '../suite.ts';

@@ -12,7 +12,7 @@ import {
   isVoter,
   quorumValue,
 } from '../../src/raft/configuration.ts';
-import { ConfigurationHistory } from '../../src/raft/configuration_history.ts';
+import { ConfigurationHistory } from '../../src/raft/state/configuration_history.ts';
 import type { Configuration } from '../../src/raft/types.ts';
 import { test } from '../suite.ts';
 import { configurationOf, memberOf } from './cluster.ts';

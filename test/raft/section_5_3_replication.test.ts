@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import { Inflight } from '../../src/raft/progress.ts';
+import { Inflight } from '../../src/raft/state/progress.ts';
 import type { AppendRequest, Message } from '../../src/raft/types.ts';
 import { test } from '../suite.ts';
 import { Cluster, configurationOf } from './cluster.ts';

@@ -2,13 +2,13 @@
 import * as assert from 'uvu/assert';
 import { recipeStoreOf } from '../../src/api/contender.ts';
 import { type ErrorCode, KvError } from '../../src/errors.ts';
-import type { TxnBody, TxnResult } from '../../src/kv/command.ts';
+import type { TxnBody, TxnResult } from '../../src/kv/model/command.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { Contention } from '../../src/recipes/contention.ts';
-import { lineOf } from '../../src/recipes/line.ts';
+import { lineOf } from '../../src/recipes/lock_queue.ts';
 import type { RecipeStore } from '../../src/recipes/recipe_store.ts';
-import { encodeCommand } from '../../src/wire/command_codec.ts';
-import { NO_WRITE_ID } from '../../src/wire/write_id.ts';
+import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
+import { NO_WRITE_ID } from '../../src/wire/commands/write_id.ts';
 import { type OneServer, startOneServer } from '../api/conformance/one_server.ts';
 import { test } from '../suite.ts';
 

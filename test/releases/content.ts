@@ -2,7 +2,7 @@
  * What the kept directories of earlier releases hold: `fill` writes every kind of record through the public interface, `contentOf` gives all that can be read again, as plain JSON.
  * Used by make.ts with the build of the release, and by opens.slow.test.ts with today's: both functions may only use what every release has.
  */
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 
 export const ROOT_PASSWORD = 'secret of root';
 const LIFETIME_MS = 200 * 365 * 24 * 3_600_000;

@@ -1,7 +1,7 @@
 /** The kinds of directories that are kept of each release, and how each is opened. The cluster runs in one process, on disks in memory: its members need no ports. */
 import type { EmbeddedStore, OpenOptions } from '../../src/embedded.ts';
-import type { Disk } from '../../src/storage/disk.ts';
-import type { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import type { Disk } from '../../src/storage/disk/disk.ts';
+import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 
 const KIB = 1024;
 const storage = {

@@ -7,7 +7,7 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import type { ClusterLab } from '../node/cluster_lab.ts';
 import { contentOf, fill } from './content.ts';
 import { filesOf, type Kept, writeKept } from './kept_files.ts';

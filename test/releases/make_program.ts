@@ -18,7 +18,7 @@ const { outputFiles } = await build({
   entryPoints: {
     main: 'build/src/cli/main.js',
     index: 'build/src/index.js',
-    job_worker: 'build/src/storage/tables/job_worker.js',
+    job_worker: 'build/src/storage/tables/jobs/job_worker.js',
   },
   bundle: true,
   splitting: true,

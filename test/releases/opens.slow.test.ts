@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { connect, open } from '../../src/index.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { endAll, freePorts, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { loadOrSkip } from '../storage/rocksdb_lab.ts';

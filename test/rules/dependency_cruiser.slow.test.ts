@@ -31,7 +31,7 @@ test('a layer that imports what it may not is found, and so is a pure one that i
   assert.equal(
     broken({
       'build/src/raft/raft.js': "import '../kv/command.js';",
-      'build/src/kv/command.js': "import 'node:fs';",
+      'build/src/kv/model/command.js': "import 'node:fs';",
     }),
     ['kv-pure', 'raft-layer'],
   );

@@ -13,7 +13,7 @@ const product = readSources(['src', 'transports']);
 const everything = readSources(['src', 'transports', 'test', 'bench', 'deploy']);
 const ROOTS = ['src/index.ts', 'src/client.ts', 'src/otel.ts', 'src/sim.ts', 'src/cli/', 'src/sim/'];
 /** Where worker threads begin: they are named by a URL. */
-const WORKERS = ['src/threads/reader_worker.ts', 'src/storage/tables/job_worker.ts'];
+const WORKERS = ['src/threads/reader_worker.ts', 'src/storage/tables/jobs/job_worker.ts'];
 /** Programs for those who work on the dashboards. */
 const DASHBOARD_PROGRAMS = ['deploy/grafana/source/main.ts', 'deploy/grafana/picture/main.ts'];
 const ENTRY_POINTS = [...ROOTS, ...WORKERS, ...DASHBOARD_PROGRAMS, 'test/', 'bench/'];

@@ -211,7 +211,7 @@ test('file names that name nothing are found', () => {
     'src/Engine.ts',
   ])
     fires(fileNames, path, ['']);
-  for (const path of ['src/kv/command.ts', 'test/a/b.slow.test.ts', 'test/x.test.ts'])
+  for (const path of ['src/kv/model/command.ts', 'test/a/b.slow.test.ts', 'test/x.test.ts'])
     silent(fileNames, path, ['']);
 });
 

@@ -8,7 +8,7 @@ import { connect as connectTls } from 'node:tls';
 import { promisify } from 'node:util';
 import { Etcd3 } from 'etcd3';
 import * as assert from 'uvu/assert';
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import { Etcdctl } from '../api/grpc/etcdctl.ts';
 import { requireBinaries } from '../binaries.ts';
 import { endAll, eventually, kvorum } from '../end_to_end/processes.ts';

@@ -6,7 +6,7 @@ import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type CertificateAndKey, issueCertificate, makeAuthority } from '../../src/certificates/authority.ts';
 import type { ConnectOptions } from '../../src/client/connect.ts';
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import { connect } from '../../src/connect.ts';
 import {
   eventually,

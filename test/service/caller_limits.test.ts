@@ -3,8 +3,8 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { Identity } from '../../src/security/identity.ts';
 import { type Caller, callerOf } from '../../src/service/caller.ts';
-import { CallerRates } from '../../src/service/caller_rates.ts';
-import { FailedLogins } from '../../src/service/failed_logins.ts';
+import { CallerRates } from '../../src/service/limits/caller_rates.ts';
+import { FailedLogins } from '../../src/service/limits/failed_logins.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
 import { test } from '../suite.ts';
 

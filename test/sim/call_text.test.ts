@@ -1,8 +1,8 @@
 /** Calls and answers in words. */
 
 import * as assert from 'uvu/assert';
-import type { Command, CommandResult, Operation } from '../../src/kv/command.ts';
-import { storedKey, USER_SPACE_END } from '../../src/kv/keyspace.ts';
+import type { Command, CommandResult, Operation } from '../../src/kv/model/command.ts';
+import { storedKey, USER_SPACE_END } from '../../src/kv/model/keyspace.ts';
 import type { StoredRecord } from '../../src/record.ts';
 import {
   describeCommand,
@@ -12,7 +12,7 @@ import {
   describeScan,
   describeScanned,
 } from '../../src/sim/timeline/call_text.ts';
-import { encodeCommand } from '../../src/wire/command_codec.ts';
+import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { test } from '../suite.ts';
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);

@@ -1,8 +1,8 @@
 /** Locks and elections under faults: they are all used, a right store passes, and the checker sees a record that was spoiled. */
 
 import * as assert from 'uvu/assert';
-import { type ContentionRecord, checkContention } from '../../src/history/contention_check.ts';
-import { EventHistory } from '../../src/history/event_history.ts';
+import { EventHistory } from '../../src/history/events/event_history.ts';
+import { type ContentionRecord, checkContention } from '../../src/history/guarantees/contention_check.ts';
 import { type RunResult, runSeed } from '../../src/sim/run.ts';
 import { test } from '../suite.ts';
 

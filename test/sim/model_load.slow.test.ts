@@ -1,12 +1,12 @@
 /** The rest of the data model under faults: it is all used, a right store passes, and each checker sees a record that was spoiled. */
 
 import * as assert from 'uvu/assert';
-import { checkCompactions } from '../../src/history/compaction_check.ts';
-import { EventHistory } from '../../src/history/event_history.ts';
-import { LeaseHistory } from '../../src/history/lease_history.ts';
-import { checkNested } from '../../src/history/nested_check.ts';
-import type { OperationRecord } from '../../src/history/observations.ts';
-import { checkRights } from '../../src/history/rights_check.ts';
+import { EventHistory } from '../../src/history/events/event_history.ts';
+import type { OperationRecord } from '../../src/history/events/observations.ts';
+import { checkCompactions } from '../../src/history/guarantees/compaction_check.ts';
+import { LeaseHistory } from '../../src/history/guarantees/lease_history.ts';
+import { checkNested } from '../../src/history/guarantees/nested_check.ts';
+import { checkRights } from '../../src/history/guarantees/rights_check.ts';
 import { LOAD_PARTS } from '../../src/sim/load/model_choices.ts';
 import { type RunResult, runSeed } from '../../src/sim/run.ts';
 import { test } from '../suite.ts';

@@ -1,7 +1,7 @@
 /** Nodes that come back to something else than they left: other settings, an empty disk, an old copy of it, a log without its end. */
 
 import * as assert from 'uvu/assert';
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import type { KvError } from '../../src/errors.ts';
 import type { World } from '../../src/sim/world.ts';
 import { test } from '../suite.ts';

@@ -1,9 +1,13 @@
 /** Quotas and alarms in the workload: they are used under faults, a right store passes, and each checker sees what was spoiled. */
 
 import * as assert from 'uvu/assert';
-import type { OperationRecord } from '../../src/history/observations.ts';
-import { checkUpkeep, timesWithoutExpiry, type UpkeepChange } from '../../src/history/upkeep_check.ts';
-import { storedKey } from '../../src/kv/keyspace.ts';
+import type { OperationRecord } from '../../src/history/events/observations.ts';
+import {
+  checkUpkeep,
+  timesWithoutExpiry,
+  type UpkeepChange,
+} from '../../src/history/guarantees/maintenance_check.ts';
+import { storedKey } from '../../src/kv/model/keyspace.ts';
 import type { QuotaState } from '../../src/kv/quotas.ts';
 import { QuotaLimitsKept } from '../../src/sim/invariants/quota_rules.ts';
 import { type RunResult, runSeed } from '../../src/sim/run.ts';

@@ -2,8 +2,8 @@
 
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
-import { EventHistory } from '../../src/history/event_history.ts';
-import { checkWatches } from '../../src/history/watch_check.ts';
+import { EventHistory } from '../../src/history/events/event_history.ts';
+import { checkWatches } from '../../src/history/guarantees/watch_check.ts';
 import { WORLD_BEGINS_MS } from '../../src/sim/core/sim_process.ts';
 import { judge } from '../../src/sim/judge.ts';
 import { type ClientRecorder, Recorder } from '../../src/sim/load/recorder.ts';

@@ -10,8 +10,8 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
-import { lockDirectory } from '../../src/storage/directory_lock.ts';
-import { DiskError } from '../../src/storage/disk.ts';
+import { lockDirectory } from '../../src/storage/disk/directory_lock.ts';
+import { DiskError } from '../../src/storage/disk/disk.ts';
 import { test } from '../suite.ts';
 
 const SCRIPT = fileURLToPath(new URL('./lock_process.js', import.meta.url));

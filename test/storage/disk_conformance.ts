@@ -1,7 +1,7 @@
 /** What every disk does, whatever it is made of: run by the disk of the operating system and by the one in memory. */
 import type { Test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type Disk, DiskError, type DiskErrorCode } from '../../src/storage/disk.ts';
+import { type Disk, DiskError, type DiskErrorCode } from '../../src/storage/disk/disk.ts';
 
 const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values);
 

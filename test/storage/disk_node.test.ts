@@ -7,11 +7,11 @@ import { constants, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { getSystemErrorName } from 'node:util';
 import * as assert from 'uvu/assert';
-import { lockDirectory } from '../../src/storage/directory_lock.ts';
-import { DiskError } from '../../src/storage/disk.ts';
-import { freeBytes } from '../../src/storage/free_space.ts';
-import { writeFully, writeFullySync } from '../../src/storage/gathered_write.ts';
-import { NodeDisk, toDiskError } from '../../src/storage/node_disk.ts';
+import { lockDirectory } from '../../src/storage/disk/directory_lock.ts';
+import { DiskError } from '../../src/storage/disk/disk.ts';
+import { freeBytes } from '../../src/storage/disk/free_space.ts';
+import { writeFully, writeFullySync } from '../../src/storage/disk/gathered_write.ts';
+import { NodeDisk, toDiskError } from '../../src/storage/disk/node_disk.ts';
 import { test } from '../suite.ts';
 import { diskConformance } from './disk_conformance.ts';
 
@@ -119,7 +119,7 @@ const HOLDER = `
 `;
 
 async function startHolder(root: string): Promise<ChildProcess> {
-  const module = new URL('../../src/storage/node_disk.js', import.meta.url).href;
+  const module = new URL('../../src/storage/disk/node_disk.js', import.meta.url).href;
   const child = spawn(process.execPath, ['--input-type=module', '-e', HOLDER, module, root], {
     stdio: ['ignore', 'pipe', 'inherit'],
   });
@@ -170,7 +170,7 @@ test('a LOCK whose process lives is honoured even where its socket cannot be see
 test('a LOCK whose process was killed is stale even where its parent never asks what became of it', async () => {
   if (process.platform !== 'linux') return;
   const root = newRoot();
-  const module = new URL('../../src/storage/node_disk.js', import.meta.url).href;
+  const module = new URL('../../src/storage/disk/node_disk.js', import.meta.url).href;
   // The shell becomes a program that knows of no child.
   const words = ['-c', '"$@" & exec sleep 1000', 'sh', process.execPath, '--input-type=module', '-e'];
   const parent = spawn('sh', [...words, HOLDER, module, root], { stdio: ['ignore', 'pipe', 'inherit'] });

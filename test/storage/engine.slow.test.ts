@@ -10,9 +10,9 @@ import {
   type ScanRequest,
   type StoredRecord,
 } from '../../src/record.ts';
-import { StorageEngine } from '../../src/storage/engine.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
-import { MemtablePool } from '../../src/storage/memtable_pool.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { StorageEngine } from '../../src/storage/engine/engine.ts';
+import { MemtablePool } from '../../src/storage/memtable/memtable_pool.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import type { Tree } from '../../src/storage/tree.ts';
 import { test } from '../suite.ts';

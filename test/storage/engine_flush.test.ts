@@ -2,10 +2,10 @@
 
 import * as assert from 'uvu/assert';
 import type { StoredRecord } from '../../src/record.ts';
-import { DiskError } from '../../src/storage/disk.ts';
-import { StorageEngine } from '../../src/storage/engine.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
-import { MemtablePool } from '../../src/storage/memtable_pool.ts';
+import { DiskError } from '../../src/storage/disk/disk.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { StorageEngine } from '../../src/storage/engine/engine.ts';
+import { MemtablePool } from '../../src/storage/memtable/memtable_pool.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { test } from '../suite.ts';
 import { LateTree } from './late_tree.ts';

@@ -1,6 +1,6 @@
 /** How much history there is, by revision: what compaction by bytes goes by. */
 import * as assert from 'uvu/assert';
-import { HistoryWeight } from '../../src/storage/history_weight.ts';
+import { HistoryWeight } from '../../src/storage/engine/history_weight.ts';
 import { test } from '../suite.ts';
 
 const MIB = 1024 * 1024;

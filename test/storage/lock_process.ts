@@ -7,7 +7,7 @@ import { createInterface } from 'node:readline';
 
 const [directory = '', platform] = process.argv.slice(2);
 if (platform !== undefined) Object.defineProperty(process, 'platform', { value: platform });
-const { lockDirectory } = await import('../../src/storage/directory_lock.ts');
+const { lockDirectory } = await import('../../src/storage/disk/directory_lock.ts');
 
 let held: { release(): Promise<void> } | undefined;
 console.log('ready');

@@ -5,9 +5,13 @@ import { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { ScanRequest } from '../../src/record.ts';
-import { MAX_STORED_KEY_BYTES, MAX_STORED_VALUE_BYTES, Memtable } from '../../src/storage/memtable.ts';
-import { MAX_STAGED_BYTES } from '../../src/storage/memtable_memory.ts';
-import { MemtablePool } from '../../src/storage/memtable_pool.ts';
+import {
+  MAX_STORED_KEY_BYTES,
+  MAX_STORED_VALUE_BYTES,
+  Memtable,
+} from '../../src/storage/memtable/memtable.ts';
+import { MAX_STAGED_BYTES } from '../../src/storage/memtable/memtable_memory.ts';
+import { MemtablePool } from '../../src/storage/memtable/memtable_pool.ts';
 import { createWasmMemory, instantiateWasm } from '../../src/storage/wasm_module.ts';
 import { test } from '../suite.ts';
 

@@ -1,7 +1,7 @@
 /** A memtable that sorts its keys in batches answers like one that sorts at every put. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { Memtable } from '../../src/storage/memtable.ts';
+import { Memtable } from '../../src/storage/memtable/memtable.ts';
 import { test } from '../suite.ts';
 
 const memtable = (defersOrder: boolean) => new Memtable({ sizeBytes: 1 << 20, build: 'debug', defersOrder });

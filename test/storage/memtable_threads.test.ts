@@ -2,9 +2,9 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
-import { Memtable } from '../../src/storage/memtable.ts';
-import { MemtableMemory } from '../../src/storage/memtable_memory.ts';
-import { MemtableReads } from '../../src/storage/memtable_reads.ts';
+import { Memtable } from '../../src/storage/memtable/memtable.ts';
+import { MemtableMemory } from '../../src/storage/memtable/memtable_memory.ts';
+import { MemtableReads } from '../../src/storage/memtable/memtable_reads.ts';
 import { test } from '../suite.ts';
 
 const encoder = new TextEncoder();

@@ -1,6 +1,6 @@
 /** Calls that fail for want of descriptors, memory or threads are tried again; nothing else is, and a sync never. */
 import * as assert from 'uvu/assert';
-import { patiently } from '../../src/storage/shortage.ts';
+import { patiently } from '../../src/storage/disk/shortage.ts';
 import { test } from '../suite.ts';
 
 function failure(code: string, syscall = 'open'): Error {

@@ -3,8 +3,8 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { copyRecord, type StoredRecord } from '../../src/record.ts';
-import { MemoryDisk } from '../../src/storage/memory_disk.ts';
-import { LOSS_RULES } from '../../src/storage/memory_disk_nodes.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { SnapshotStore } from '../../src/storage/snapshot/snapshot_store.ts';
 import type { TreeSnapshot } from '../../src/storage/tree.ts';
 import { test } from '../suite.ts';

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
-import type { KeyEntry } from '../../src/client/store_types.ts';
+import type { KeyEntry } from '../../src/client/types/store_types.ts';
 import type { ConfigInput } from '../../src/config.ts';
 import { type EmbeddedStore, open } from '../../src/embedded.ts';
 import { KvError } from '../../src/errors.ts';

@@ -3,7 +3,7 @@ import { copyFileSync } from 'node:fs';
 import { createServer, connect as dial } from 'node:net';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import type { Store } from '../../src/client/store_types.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import { type ConnectOptions, connect } from '../../src/index.ts';
 import type { TlsOptions } from '../../src/tls/tls_options.ts';
 import { startOneServer } from '../api/conformance/one_server.ts';

@@ -1,8 +1,8 @@
 /** Nodes, proxies and badly behaved strangers for the tests of the TCP transport. */
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import { parseAddress } from '../../src/address.ts';
+import { parseAddress } from '../../src/foundation/address.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { FrameDecoder } from '../../src/wire/frame.ts';
+import { FrameDecoder } from '../../src/wire/bytes/frame.ts';
 import type { PeerEvent, StreamTransportOptions } from '../../transports/stream_options.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { TcpWay, type TcpWayOptions } from '../../transports/tcp.ts';

@@ -1,8 +1,8 @@
 /** What strangers, impostors and broken peers can do to a node over TCP: lose their own connection, and nothing else. */
 import { connect } from 'node:net';
 import * as assert from 'uvu/assert';
-import { parseAddress } from '../../src/address.ts';
 import { KvError } from '../../src/errors.ts';
+import { parseAddress } from '../../src/foundation/address.ts';
 import { encodeHello, encodeRefusal, encodeWelcome } from '../../transports/peer_handshake.ts';
 import { test } from '../suite.ts';
 import { until } from './conformance.ts';

@@ -3,6 +3,7 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { AuthRequest } from '../../src/service/auth_messages.ts';
+import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import {
   readAuthRequest,
   readAuthStatus,
@@ -16,8 +17,7 @@ import {
   writeNames,
   writeRole,
   writeUser,
-} from '../../src/wire/client_auth_codec.ts';
-import { ByteReader, ByteWriter } from '../../src/wire/varint.ts';
+} from '../../src/wire/client/client_auth_codec.ts';
 import { test } from '../suite.ts';
 import { authChange, authState, mutation, plain, safeInteger, spoil } from './command_arbitraries.ts';
 

@@ -4,6 +4,7 @@ import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { GetRequest, RangeRequest, ScanPageRequest } from '../../src/service/messages.ts';
+import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import {
   readMembers,
   readStatus,
@@ -11,7 +12,7 @@ import {
   writeMembers,
   writeStatus,
   writeStatuses,
-} from '../../src/wire/client_admin_codec.ts';
+} from '../../src/wire/client/client_admin_codec.ts';
 import {
   readBatch,
   readGet,
@@ -34,12 +35,11 @@ import {
   writeScan,
   writeWatch,
   writeWelcome,
-} from '../../src/wire/client_codec.ts';
-import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client_frames.ts';
-import { encodePut } from '../../src/wire/command_codec.ts';
+} from '../../src/wire/client/client_codec.ts';
+import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client/client_frames.ts';
+import { encodePut } from '../../src/wire/commands/command_codec.ts';
+import { encodeResult } from '../../src/wire/commands/result_codec.ts';
 import { encodeError } from '../../src/wire/error_codec.ts';
-import { encodeResult } from '../../src/wire/result_codec.ts';
-import { ByteReader, ByteWriter } from '../../src/wire/varint.ts';
 import { test } from '../suite.ts';
 import { alarms, rangeSelection } from './command_arbitraries.ts';
 

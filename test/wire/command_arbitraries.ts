@@ -3,7 +3,7 @@
  */
 import * as fc from 'fast-check';
 import { compareAlarms } from '../../src/kv/alarms.ts';
-import type { AuthChange, AuthState, Grant } from '../../src/kv/auth_types.ts';
+import type { AuthChange, AuthState, Grant } from '../../src/kv/model/auth_types.ts';
 import type {
   Command,
   CommandResult,
@@ -17,9 +17,9 @@ import type {
   SortTarget,
   TxnOp,
   WriteId,
-} from '../../src/kv/command.ts';
+} from '../../src/kv/model/command.ts';
+import type { Alarm } from '../../src/kv/model/maintenance_command.ts';
 import type { QuotaState } from '../../src/kv/quotas.ts';
-import type { Alarm } from '../../src/kv/upkeep_command.ts';
 import type { StoredRecord } from '../../src/record.ts';
 import { leaseCommands, leaseId } from './lease_arbitraries.ts';
 

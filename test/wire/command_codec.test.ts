@@ -2,10 +2,15 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import type { Command, Operation } from '../../src/kv/command.ts';
-import { USER_SPACE_END, USER_SPACE_START } from '../../src/kv/keyspace.ts';
-import { MAX_TXN_DEPTH } from '../../src/kv/limits.ts';
-import { checkClientCommand, decodeCommand, encodeCommand, encodePut } from '../../src/wire/command_codec.ts';
+import type { Command, Operation } from '../../src/kv/model/command.ts';
+import { USER_SPACE_END, USER_SPACE_START } from '../../src/kv/model/keyspace.ts';
+import { MAX_TXN_DEPTH } from '../../src/kv/model/limits.ts';
+import {
+  checkClientCommand,
+  decodeCommand,
+  encodeCommand,
+  encodePut,
+} from '../../src/wire/commands/command_codec.ts';
 import {
   bytes,
   compare,

@@ -2,8 +2,8 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import { decodeCommand, encodeCommand } from '../../src/wire/command_codec.ts';
-import { decodeEntry, EntryBuilder, EntryReader } from '../../src/wire/entry_codec.ts';
+import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
+import { decodeEntry, EntryBuilder, EntryReader } from '../../src/wire/commands/entry_codec.ts';
 import { test } from '../suite.ts';
 import { command, mutation, plain, spoil } from './command_arbitraries.ts';
 

@@ -1,11 +1,16 @@
 /** The limits that entries of the log name: what they hold for, and what nodes of earlier builds make of them. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import type { Command, PlainCommand } from '../../src/kv/command.ts';
-import type { StateMachineLimits } from '../../src/kv/limits.ts';
-import { decodeCommand, encodeCommand } from '../../src/wire/command_codec.ts';
-import { EntryBuilder, EntryReader, SingleEntry } from '../../src/wire/entry_codec.ts';
-import { decodeLimits, dependsOnLimits, encodeLimits, namesLimits } from '../../src/wire/entry_limits.ts';
+import type { Command, PlainCommand } from '../../src/kv/model/command.ts';
+import type { StateMachineLimits } from '../../src/kv/model/limits.ts';
+import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
+import { EntryBuilder, EntryReader, SingleEntry } from '../../src/wire/commands/entry_codec.ts';
+import {
+  decodeLimits,
+  dependsOnLimits,
+  encodeLimits,
+  namesLimits,
+} from '../../src/wire/commands/entry_limits.ts';
 import { encodeState } from '../../src/wire/state_codec.ts';
 import { LIMITS, NO_ID, put, Store, write } from '../kv/commands.ts';
 import { anyCommand } from '../kv/random_commands.ts';

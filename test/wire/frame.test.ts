@@ -9,7 +9,7 @@ import {
   FrameWriter,
   GATHER_COPY_BYTES,
   type WritableSocket,
-} from '../../src/wire/frame.ts';
+} from '../../src/wire/bytes/frame.ts';
 import { test } from '../suite.ts';
 
 function frame(payload: Uint8Array): Buffer {

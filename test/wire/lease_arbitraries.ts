@@ -1,7 +1,7 @@
 /** Random commands about leases and random states of the lease table. */
 import * as fc from 'fast-check';
-import type { LeaseCommand, WriteId } from '../../src/kv/command.ts';
-import { type LeasesState, leaseRowsOf } from '../../src/kv/lease_state.ts';
+import type { LeaseCommand, WriteId } from '../../src/kv/model/command.ts';
+import { type LeasesState, leaseRowsOf } from '../../src/kv/model/lease_state.ts';
 
 export const leaseId: fc.Arbitrary<bigint> = fc.oneof(
   fc.bigInt(1n, 300n),

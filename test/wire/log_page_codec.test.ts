@@ -1,14 +1,14 @@
 /** Log entries on their way to a continuous backup. */
 import * as assert from 'uvu/assert';
 import type { Entry } from '../../src/raft/types.ts';
+import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import {
   type LogPage,
   readLogPage,
   readLogPageRequest,
   writeLogPage,
   writeLogPageRequest,
-} from '../../src/wire/log_page_codec.ts';
-import { ByteReader, ByteWriter } from '../../src/wire/varint.ts';
+} from '../../src/wire/client/log_page_codec.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 

@@ -2,7 +2,8 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import { MAX_TXN_DEPTH } from '../../src/kv/limits.ts';
+import { MAX_TXN_DEPTH } from '../../src/kv/model/limits.ts';
+import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import {
   decodeEvent,
   decodeRecord,
@@ -10,8 +11,7 @@ import {
   encodeEvent,
   encodeRecord,
   encodeResult,
-} from '../../src/wire/result_codec.ts';
-import { ByteReader, ByteWriter } from '../../src/wire/varint.ts';
+} from '../../src/wire/commands/result_codec.ts';
 import { test } from '../suite.ts';
 import { event, mutation, plain, record, result, spoil } from './command_arbitraries.ts';
 

@@ -1,8 +1,8 @@
 /** Buffers are reused without changing bytes that a socket still holds; fast paths equal the plain ones. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { SocketWriter } from '../../src/wire/socket_writer.ts';
-import { ByteReader, ByteWriter } from '../../src/wire/varint.ts';
+import { SocketWriter } from '../../src/wire/bytes/socket_writer.ts';
+import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { test } from '../suite.ts';
 
 class HoldingSocket {

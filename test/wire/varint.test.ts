@@ -2,7 +2,7 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import { ByteReader, ByteWriter, putVarint, varintBytes } from '../../src/wire/varint.ts';
+import { ByteReader, ByteWriter, putVarint, varintBytes } from '../../src/wire/bytes/varint.ts';
 import { test } from '../suite.ts';
 import { safeInteger, someBytes } from './command_arbitraries.ts';
 

@@ -4,7 +4,7 @@
  *
  * Numbers are big-endian as HTTP/2 has them; varints are Protobuf's.
  */
-import { putVarint } from '../../wire/varint.ts';
+import { putVarint } from '../../wire/bytes/varint.ts';
 
 const MIN_CAPACITY = 1024;
 const NEW_CAPACITY = 16 * 1024;

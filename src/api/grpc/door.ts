@@ -6,12 +6,13 @@
  * Invariants: connections, of all and of each address, and what all of them hold of unfinished requests, are bounded; one timer looks after all; close() stops to accept, tells
  * clients to move on, lets running requests finish within a bound, and leaves no socket open.
  */
-import type { ByteStream, Listen, StreamListener } from '../../byte_stream.ts';
+
 import type { DoorConfig, Limits } from '../../config.ts';
-import { listenTcp, peek } from '../../net_streams.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
 import { callerOf } from '../../service/caller.ts';
 import type { Service } from '../../service/service.ts';
+import type { ByteStream, Listen, StreamListener } from '../../streams/byte_stream.ts';
+import { listenTcp, peek } from '../../streams/net_streams.ts';
 import { AnswerBudget } from '../answer_budget.ts';
 import { ConnectionCounts } from '../connection_counts.ts';
 import type { Http1, Http1Options, HttpHandler } from '../http/exchange.ts';

@@ -21,7 +21,7 @@ export type Asker = () => Identity | undefined;
 export interface CallContext {
   /** The first value of a metadata field (lower case); undefined when there is none. */
   metadata(name: string): string | undefined;
-  /** Set where the client's token was looked at before the method began (services/asker.ts). */
+  /** Set where the client's token was looked at before the method began (services/context/caller_identity.ts). */
   asker?: Asker | undefined;
   /** What the client leaves us; undefined: no deadline. */
   readonly timeoutMs: number | undefined;

@@ -1,9 +1,10 @@
 /** A request over HTTP and its answer, whichever version of HTTP it came with (http1.ts, http2.ts). */
-import type { ByteStream } from '../../byte_stream.ts';
+
 import type { Timers } from '../../ports.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
 import type { RequestContext } from '../../service/request_context.ts';
 import type { AnswerRoom } from '../../service/service.ts';
+import type { ByteStream } from '../../streams/byte_stream.ts';
 import type { AnswerBudget } from '../answer_budget.ts';
 import type { RequestIds } from '../request_contexts.ts';
 

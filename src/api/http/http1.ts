@@ -1,7 +1,7 @@
 /** The gateway over HTTP/1.1: Node's own server, given sockets that were found to speak it. */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { Socket } from 'node:net';
-import type { ByteStream } from '../../byte_stream.ts';
+import type { ByteStream } from '../../streams/byte_stream.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
 import { AnswerTurn } from './answer_turn.ts';
 import { type Http1, type Http1Options, type HttpAnswer, type HttpParts, partsOfUrl } from './exchange.ts';

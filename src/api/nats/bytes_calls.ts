@@ -2,15 +2,15 @@
 
 import { KvError } from '../../errors.ts';
 import { NATS_CALLER } from '../../service/caller.ts';
-import { OPCODE } from '../../wire/client_frames.ts';
+import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
 import { asKvError } from '../../wire/error_codec.ts';
-import { ByteReader, ByteWriter } from '../../wire/varint.ts';
 import { answerRequest } from '../tcp/requests.ts';
 import { streamOf } from '../tcp/streams.ts';
-import { BYTES_FORM } from './answer_form.ts';
 import { type Answer, answerByStream, askerOf, type Call, type CallParts } from './call.ts';
-import { headerOf } from './call_headers.ts';
 import { OPCODE_OF_CALL } from './call_names.ts';
+import { BYTES_FORM } from './replies/answer_form.ts';
+import { headerOf } from './replies/call_headers.ts';
 
 /** undefined: a stream answers. @throws KvError */
 export async function answerBytes(parts: CallParts, call: Call): Promise<Answer | undefined> {

@@ -8,12 +8,12 @@ import type { CallOptions, Service } from '../../service/service.ts';
 import { requestContextOf } from '../request_contexts.ts';
 import { callOptionsOf } from '../rest/sign_in.ts';
 import type { DoorStream, StreamOutput } from '../tcp/stream_output.ts';
-import type { AnswerForm } from './answer_form.ts';
-import type { AnswerOutput } from './answer_output.ts';
-import { type Headers, headerOf } from './call_headers.ts';
 import type { Endpoint } from './endpoint.ts';
-import { FrameOutput } from './frame_output.ts';
-import type { MessageStreams } from './message_streams.ts';
+import type { AnswerForm } from './replies/answer_form.ts';
+import type { AnswerOutput } from './replies/answer_output.ts';
+import { type Headers, headerOf } from './replies/call_headers.ts';
+import { FrameOutput } from './replies/frame_output.ts';
+import type { MessageStreams } from './replies/message_streams.ts';
 
 export interface CallParts {
   readonly service: Service;

@@ -1,5 +1,5 @@
 /** The requests of the client protocol by the names under which they are called over NATS: `lease-keep-alive`. */
-import { OPCODE } from '../../wire/client_frames.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
 
 /** They concern a connection, or a stream on one. */
 const OF_CONNECTIONS: ReadonlySet<number> = new Set([

@@ -11,18 +11,18 @@ import { isInbox, QUEUE_GROUP, type Subjects } from '../../nats/subjects.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
 import type { Service } from '../../service/service.ts';
 import type { AnswerBudget } from '../answer_budget.ts';
-import { JSON_TYPE } from '../rest/route.ts';
+import { JSON_TYPE } from '../rest/routing/route.ts';
 import { maxRunning } from '../tcp/greeting.ts';
-import { type AnswerForm, BYTES_FORM, JSON_FORM } from './answer_form.ts';
-import { AnswerOutput } from './answer_output.ts';
 import { answerBytes } from './bytes_calls.ts';
 import type { Call, CallParts } from './call.ts';
-import { errorHeaders, headerOf } from './call_headers.ts';
 import { OPCODE_OF_CALL } from './call_names.ts';
 import { Endpoint } from './endpoint.ts';
 import { JsonCalls } from './json_calls.ts';
 import { ROUTE_OF_CALL } from './json_routes.ts';
-import { MessageStreams } from './message_streams.ts';
+import { type AnswerForm, BYTES_FORM, JSON_FORM } from './replies/answer_form.ts';
+import { AnswerOutput } from './replies/answer_output.ts';
+import { errorHeaders, headerOf } from './replies/call_headers.ts';
+import { MessageStreams } from './replies/message_streams.ts';
 
 /** How long close() waits for running requests. */
 const CLOSE_TIMEOUT_MS = 5_000;

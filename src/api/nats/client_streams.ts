@@ -3,11 +3,12 @@
  *
  * A client that knows no node asks at the subject for all of them, where one that is ready answers; from then on it talks to that one.
  */
-import type { Listen } from '../../byte_stream.ts';
+
 import { type Bus, type BusMessage, type BusSubscription, isNoResponders } from '../../nats/bus.ts';
 import { BusStreams } from '../../nats/bus_streams.ts';
 import { isInbox, QUEUE_GROUP, type Subjects } from '../../nats/subjects.ts';
 import type { Ports } from '../../ports.ts';
+import type { Listen } from '../../streams/byte_stream.ts';
 
 /** Bytes on their way from one client: many share what a NATS server holds for this node (64 MiB). */
 const WINDOW_BYTES = 1024 * 1024;

@@ -1,9 +1,10 @@
 /** Shows this node to the tools of NATS as an instance of a service: the services protocol (ADR-32 of NATS), `$SRV.PING`, `INFO` and `STATS`. */
+
+import { VERSION } from '../../foundation/version.ts';
 import type { Bus, BusSubscription } from '../../nats/bus.ts';
 import { isInbox, QUEUE_GROUP } from '../../nats/subjects.ts';
 import type { Clock } from '../../ports.ts';
 import type { Service } from '../../service/service.ts';
-import { VERSION } from '../../version.ts';
 import type { Endpoint } from './endpoint.ts';
 
 const NAME = 'kvorum';

@@ -1,18 +1,18 @@
 /** Calls in JSON: the routes of the REST door without HTTP. */
 import { KvError } from '../../errors.ts';
-import { writeWatch } from '../../wire/client_codec.ts';
-import { ByteReader, ByteWriter } from '../../wire/varint.ts';
+import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { writeWatch } from '../../wire/client/client_codec.ts';
 import type { HttpAnswer, HttpHeaders } from '../http/exchange.ts';
-import { DoorCounters } from '../rest/counters.ts';
-import { checked, type DoorParts, type Route } from '../rest/route.ts';
+import { WATCHED, watchRequestOf } from '../rest/routes/watch_route.ts';
+import { DoorCounters } from '../rest/routing/counters.ts';
+import { checked, type DoorParts, type Route } from '../rest/routing/route.ts';
 import { runRoute } from '../rest/run_route.ts';
-import { WATCHED, watchRequestOf } from '../rest/watch_route.ts';
 import { MAX_CREDIT_BYTES } from '../tcp/stream_output.ts';
 import { openWatch } from '../tcp/watch_stream.ts';
-import { JSON_FORM } from './answer_form.ts';
 import { type Answer, answerByStream, askerOf, type Call, type CallParts } from './call.ts';
 import { fieldsOf, type JsonRequest, jsonRequest } from './json_request.ts';
 import { ROUTE_OF_CALL } from './json_routes.ts';
+import { JSON_FORM } from './replies/answer_form.ts';
 
 const OK = 200;
 

@@ -8,9 +8,9 @@ import type { BusMessage } from '../../nats/bus.ts';
 import { bytesOfBase64 } from '../base64.ts';
 import type { HttpRequest } from '../http/exchange.ts';
 import { requestContextOf } from '../request_contexts.ts';
-import { jsonBody } from '../rest/json_body.ts';
-import { JSON_TYPE, type Route } from '../rest/route.ts';
-import { headerOf } from './call_headers.ts';
+import { jsonBody } from '../rest/routing/json_body.ts';
+import { JSON_TYPE, type Route } from '../rest/routing/route.ts';
+import { headerOf } from './replies/call_headers.ts';
 
 const FIELDS = z.record(z.string(), z.union([z.string(), z.number(), z.boolean()]));
 const OBJECT = z.record(z.string(), z.unknown());

@@ -1,6 +1,7 @@
 /** The routes of the REST door by the names under which they are called over NATS. */
-import type { Route } from '../rest/route.ts';
+
 import { ROUTES } from '../rest/routes.ts';
+import type { Route } from '../rest/routing/route.ts';
 
 const PLACES: Readonly<Record<string, string>> = {
   get: 'GET /v1/kv',

@@ -3,7 +3,7 @@
  * that is not ready has to leave.
  */
 import { KvError } from '../../errors.ts';
-import { storedKey } from '../../kv/keyspace.ts';
+import { storedKey } from '../../kv/model/keyspace.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
 import { THE_CLUSTER } from '../../security/identity.ts';
 import type { Service } from '../../service/service.ts';

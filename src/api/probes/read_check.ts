@@ -1,6 +1,6 @@
 /** Whether a node answers reads: the question behind most probes. */
 import { messageOf } from '../../errors.ts';
-import { storedKey } from '../../kv/keyspace.ts';
+import { storedKey } from '../../kv/model/keyspace.ts';
 import { THE_CLUSTER } from '../../security/identity.ts';
 import type { Service } from '../../service/service.ts';
 

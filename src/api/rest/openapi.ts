@@ -4,10 +4,10 @@
  * Invariant: it is made of the routes themselves, so that it says of each what the door checks and answers.
  */
 import * as z from 'zod';
-import { VERSION } from '../../version.ts';
-import { COMPONENTS, Problem } from './components.ts';
-import { KEY_HEADER } from './idempotency_key.ts';
-import { type AnswerForm, BYTES_TYPE, JSON_TYPE, type Route, type Shape } from './route.ts';
+import { VERSION } from '../../foundation/version.ts';
+import { COMPONENTS, Problem } from './routing/components.ts';
+import { KEY_HEADER } from './routing/idempotency_key.ts';
+import { type AnswerForm, BYTES_TYPE, JSON_TYPE, type Route, type Shape } from './routing/route.ts';
 
 type Json = Readonly<Record<string, unknown>>;
 

@@ -1,11 +1,11 @@
 /** `/v1`: the store for programs that speak HTTP and nothing else. routes.ts has what can be asked. */
 import { KvError } from '../../errors.ts';
 import type { HttpAnswer, HttpHandler, HttpRequest } from '../http/exchange.ts';
-import { DoorCounters } from './counters.ts';
-import { HttpProblem, sendProblem } from './problem.ts';
-import type { DoorParts } from './route.ts';
-import { RouteTable } from './route_table.ts';
 import { ROUTES } from './routes.ts';
+import { DoorCounters } from './routing/counters.ts';
+import { HttpProblem, sendProblem } from './routing/problem.ts';
+import type { DoorParts } from './routing/route.ts';
+import { RouteTable } from './routing/route_table.ts';
 import { runRoute } from './run_route.ts';
 
 const PREFIX = '/v1/';

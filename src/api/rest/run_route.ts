@@ -1,9 +1,9 @@
 /** What every door with these routes does around one: who asks, and which write this is. */
 import { callerOf } from '../../service/caller.ts';
 import type { HttpAnswer, HttpRequest } from '../http/exchange.ts';
-import { writeIdIn } from './idempotency_key.ts';
-import type { DoorParts } from './route.ts';
-import type { FoundRoute } from './route_table.ts';
+import { writeIdIn } from './routing/idempotency_key.ts';
+import type { DoorParts } from './routing/route.ts';
+import type { FoundRoute } from './routing/route_table.ts';
 import { callOptionsOf } from './sign_in.ts';
 
 /** @throws KvError, HttpProblem */

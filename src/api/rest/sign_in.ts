@@ -6,8 +6,8 @@ import { certificateUser } from '../../service/certificate_user.ts';
 import type { CallOptions, Service, SignedIn } from '../../service/service.ts';
 import { tokenIn } from '../bearer.ts';
 import type { HttpRequest } from '../http/exchange.ts';
-import { component } from './components.ts';
-import { jsonRoute, type Route } from './route.ts';
+import { component } from './routing/components.ts';
+import { jsonRoute, type Route } from './routing/route.ts';
 
 export const LOGIN_ROUTE: Route = jsonRoute({
   method: 'POST',

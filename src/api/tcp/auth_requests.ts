@@ -1,6 +1,7 @@
 /** Requests of the TCP door about users and rights, and how a connection comes to have a name. */
 import type { Identity } from '../../security/identity.ts';
 import type { CallOptions, Service, SignedIn } from '../../service/service.ts';
+import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   readAuthRequest,
   readCredentials,
@@ -8,9 +9,8 @@ import {
   writeNames,
   writeRole,
   writeUser,
-} from '../../wire/client_auth_codec.ts';
-import { OPCODE } from '../../wire/client_frames.ts';
-import type { ByteReader, ByteWriter } from '../../wire/varint.ts';
+} from '../../wire/client/client_auth_codec.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
 
 export const isAuthOpcode = (opcode: number): boolean =>
   opcode >= OPCODE.AUTHENTICATE && opcode <= OPCODE.ROLE_LIST;

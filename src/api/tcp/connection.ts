@@ -6,10 +6,10 @@
  * completes then is answered with OVERLOADED where it is a read; answers of one turn of the event loop leave in one write; values are copied once,
  * into the output; every request is answered exactly once, or the connection is closed.
  */
-import type { ByteStream } from '../../byte_stream.ts';
+
 import type { DoorConfig, Limits } from '../../config.ts';
 import { KvError } from '../../errors.ts';
-import type { CommandResult } from '../../kv/command.ts';
+import type { CommandResult } from '../../kv/model/command.ts';
 import type { Ports } from '../../ports.ts';
 import type { Identity } from '../../security/identity.ts';
 import { type Caller, callerOf, type DoorName } from '../../service/caller.ts';
@@ -17,7 +17,9 @@ import { certificateUser } from '../../service/certificate_user.ts';
 import type { GetResponse } from '../../service/messages.ts';
 import type { RequestContext } from '../../service/request_context.ts';
 import type { Service } from '../../service/service.ts';
-import { readTrace, writeGot } from '../../wire/client_codec.ts';
+import type { ByteStream } from '../../streams/byte_stream.ts';
+import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
+import { readTrace, writeGot } from '../../wire/client/client_codec.ts';
 import {
   beginFrame,
   endFrame,
@@ -25,10 +27,9 @@ import {
   FrameReader,
   MAX_HELLO_BYTES,
   OPCODE,
-} from '../../wire/client_frames.ts';
+} from '../../wire/client/client_frames.ts';
+import { encodeResult } from '../../wire/commands/result_codec.ts';
 import { asKvError, encodeError } from '../../wire/error_codec.ts';
-import { encodeResult } from '../../wire/result_codec.ts';
-import { ByteReader, type ByteWriter } from '../../wire/varint.ts';
 import type { AnswerBudget, ConnectionAnswers } from '../answer_budget.ts';
 import { CLOSING } from '../leaving_clients.ts';
 import { tracedRequest } from '../request_contexts.ts';

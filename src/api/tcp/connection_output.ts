@@ -5,8 +5,8 @@
  * closed.
  */
 
-import type { ByteStream } from '../../byte_stream.ts';
-import { SocketWriter } from '../../wire/socket_writer.ts';
+import type { ByteStream } from '../../streams/byte_stream.ts';
+import { SocketWriter } from '../../wire/bytes/socket_writer.ts';
 import type { ConnectionAnswers } from '../answer_budget.ts';
 
 /** More than any socket takes without saying when it has room again. */

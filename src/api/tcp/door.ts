@@ -4,16 +4,17 @@
  * Invariants: a connection past a bound, that of all or that of its address, gets an ERROR and is closed without being read; one timer looks after all connections, and has their clients told within MAX_SWEEP_MS when the members
  * change; close() stops to accept, tells clients to move on, lets running requests finish within a bound, and leaves no socket open.
  */
-import type { ByteStream, Listen, StreamListener } from '../../byte_stream.ts';
+
 import type { DoorConfig, Limits } from '../../config.ts';
 import { KvError } from '../../errors.ts';
-import { listenTcp } from '../../net_streams.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
 import type { DoorName } from '../../service/caller.ts';
 import type { Service } from '../../service/service.ts';
-import { beginFrame, endFrame, OPCODE } from '../../wire/client_frames.ts';
+import type { ByteStream, Listen, StreamListener } from '../../streams/byte_stream.ts';
+import { listenTcp } from '../../streams/net_streams.ts';
+import { ByteWriter } from '../../wire/bytes/varint.ts';
+import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
 import { encodeError } from '../../wire/error_codec.ts';
-import { ByteWriter } from '../../wire/varint.ts';
 import { AnswerBudget } from '../answer_budget.ts';
 import { ConnectionCounts } from '../connection_counts.ts';
 import { CERTIFICATES_CHANGED, LeavingClients, showedCertificate } from '../leaving_clients.ts';

@@ -2,15 +2,15 @@
 import type { DoorConfig, Limits } from '../../config.ts';
 import { KvError } from '../../errors.ts';
 import type { Service } from '../../service/service.ts';
+import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   type Hello,
   PROTOCOL_VERSION,
   readHello,
   type Welcome,
   writeWelcome,
-} from '../../wire/client_codec.ts';
-import { beginFrame, endFrame, OPCODE } from '../../wire/client_frames.ts';
-import type { ByteReader, ByteWriter } from '../../wire/varint.ts';
+} from '../../wire/client/client_codec.ts';
+import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
 
 const MIN_CLIENT_FRAME_BYTES = 1024;
 

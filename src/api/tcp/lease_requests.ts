@@ -1,10 +1,10 @@
 /** Requests of the TCP door about leases: keep-alives, and looks at them. They are granted and revoked by WRITE. */
 
 import type { CallOptions, Service } from '../../service/service.ts';
-import { OPCODE } from '../../wire/client_frames.ts';
-import { writeKeptAlive, writeLeases, writeTimeToLive } from '../../wire/client_lease_codec.ts';
-import { readLease } from '../../wire/lease_codec.ts';
-import type { ByteReader, ByteWriter } from '../../wire/varint.ts';
+import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
+import { writeKeptAlive, writeLeases, writeTimeToLive } from '../../wire/client/client_lease_codec.ts';
+import { readLease } from '../../wire/commands/lease_codec.ts';
 
 export const isLeaseOpcode = (opcode: number): boolean =>
   opcode >= OPCODE.LEASE_KEEP_ALIVE && opcode <= OPCODE.LEASES;

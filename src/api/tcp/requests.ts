@@ -1,21 +1,22 @@
 /** Requests of the client protocol that have a single answer, for the doors that speak it; and the check on keys that all share. */
-import { isWildcard, reachedBy } from '../../address.ts';
+
 import { KvError } from '../../errors.ts';
-import type { CommandResult } from '../../kv/command.ts';
-import { SPACE_USER } from '../../kv/keyspace.ts';
+import { isWildcard, reachedBy } from '../../foundation/address.ts';
+import type { CommandResult } from '../../kv/model/command.ts';
+import { SPACE_USER } from '../../kv/model/keyspace.ts';
 import type { MaybePromise } from '../../record.ts';
 import type { Identity } from '../../security/identity.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { GetResponse, NodeStatus } from '../../service/messages.ts';
 import type { RequestContext } from '../../service/request_context.ts';
 import type { AnswerRoom, CallOptions, Service } from '../../service/service.ts';
-import { writeMembers, writeStatus, writeStatuses } from '../../wire/client_admin_codec.ts';
-import { MAX_TIMEOUT_MS, readGet, readRange, writeGot, writeRanged } from '../../wire/client_codec.ts';
-import { OPCODE } from '../../wire/client_frames.ts';
-import { writeUpgradeStatus } from '../../wire/client_upgrade_codec.ts';
-import { readLogPageRequest, writeLogPage } from '../../wire/log_page_codec.ts';
-import { encodeResult } from '../../wire/result_codec.ts';
-import type { ByteReader, ByteWriter } from '../../wire/varint.ts';
+import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { writeMembers, writeStatus, writeStatuses } from '../../wire/client/client_admin_codec.ts';
+import { MAX_TIMEOUT_MS, readGet, readRange, writeGot, writeRanged } from '../../wire/client/client_codec.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
+import { writeUpgradeStatus } from '../../wire/client/client_upgrade_codec.ts';
+import { readLogPageRequest, writeLogPage } from '../../wire/client/log_page_codec.ts';
+import { encodeResult } from '../../wire/commands/result_codec.ts';
 import { answerAuth, isAuthOpcode, type NamedConnection } from './auth_requests.ts';
 import { answerLease, isLeaseOpcode } from './lease_requests.ts';
 import { answerUpkeep } from './upkeep_requests.ts';

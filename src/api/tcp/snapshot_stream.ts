@@ -6,10 +6,10 @@
  */
 import { KvError } from '../../errors.ts';
 import type { CallOptions } from '../../service/service.ts';
-import { beginFrame, endFrame, OPCODE } from '../../wire/client_frames.ts';
-import { writeSnapshotHead } from '../../wire/client_upkeep_codec.ts';
+import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
+import { writeSnapshotHead } from '../../wire/client/client_maintenance_codec.ts';
 import { asKvError } from '../../wire/error_codec.ts';
-import type { ByteReader, ByteWriter } from '../../wire/varint.ts';
 import { callOptionsOf } from './requests.ts';
 import { type DoorStream, MAX_CREDIT_BYTES, type StreamOutput } from './stream_output.ts';
 

@@ -6,7 +6,7 @@ import type { Identity } from '../../security/identity.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { WatchBatch } from '../../service/messages.ts';
 import type { Service } from '../../service/service.ts';
-import type { ByteWriter } from '../../wire/varint.ts';
+import type { ByteWriter } from '../../wire/bytes/varint.ts';
 
 export interface StreamOutput {
   readonly context: { readonly service: Service; readonly ports: Ports };

@@ -1,6 +1,7 @@
 /** Which requests of the TCP door are answered by streams, and what opens each. */
-import { OPCODE } from '../../wire/client_frames.ts';
-import type { ByteReader } from '../../wire/varint.ts';
+
+import type { ByteReader } from '../../wire/bytes/varint.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
 import { openScan } from './scan_stream.ts';
 import { openSnapshot } from './snapshot_stream.ts';
 import type { DoorStream, StreamOutput } from './stream_output.ts';

@@ -1,7 +1,8 @@
 /** Requests of the TCP door about the upkeep of the store: compaction, hashes, alarms, quotas. */
 
 import type { CallOptions, Service } from '../../service/service.ts';
-import { OPCODE } from '../../wire/client_frames.ts';
+import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
 import {
   readCompact,
   readHashRequest,
@@ -10,9 +11,8 @@ import {
   writeClusterHash,
   writeKeyHash,
   writeQuotasAnswer,
-} from '../../wire/client_upkeep_codec.ts';
-import { readAlarm } from '../../wire/upkeep_codec.ts';
-import type { ByteReader, ByteWriter } from '../../wire/varint.ts';
+} from '../../wire/client/client_maintenance_codec.ts';
+import { readAlarm } from '../../wire/commands/maintenance_codec.ts';
 
 /** As answerAdmin, behind the time-out; undefined for another opcode. @throws KvError PROTOCOL for a malformed payload */
 export async function answerUpkeep(

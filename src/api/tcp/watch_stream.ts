@@ -7,10 +7,10 @@
 import { KvError } from '../../errors.ts';
 import type { WatchBatch, WatchRequest } from '../../service/messages.ts';
 import type { WatchHandle } from '../../service/service.ts';
-import { readWatch, writeBatch } from '../../wire/client_codec.ts';
-import { beginFrame, endFrame, OPCODE } from '../../wire/client_frames.ts';
+import type { ByteReader } from '../../wire/bytes/varint.ts';
+import { readWatch, writeBatch } from '../../wire/client/client_codec.ts';
+import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
 import { asKvError } from '../../wire/error_codec.ts';
-import type { ByteReader } from '../../wire/varint.ts';
 import { checkUserEnd, checkUserKey } from './requests.ts';
 import { type BatchForm, type DoorStream, MAX_CREDIT_BYTES, type StreamOutput } from './stream_output.ts';
 

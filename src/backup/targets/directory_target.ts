@@ -8,7 +8,7 @@ import { type FileHandle, link, mkdir, open, readdir, rename, rm, stat } from 'n
 import { dirname, join } from 'node:path';
 import { type ErrorCode, KvError, messageOf } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
-import type { ArchiveObject, ArchiveTarget, ObjectRange } from '../archive_target.ts';
+import type { ArchiveObject, ArchiveTarget, ObjectRange } from '../archive/archive_target.ts';
 
 /** Where objects are written before they get their names. */
 const UNFINISHED = 'unfinished';

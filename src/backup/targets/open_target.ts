@@ -3,7 +3,7 @@ import { resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
-import type { ArchiveTarget } from '../archive_target.ts';
+import type { ArchiveTarget } from '../archive/archive_target.ts';
 import type { Environment } from './credential_types.ts';
 import { DirectoryTarget } from './directory_target.ts';
 

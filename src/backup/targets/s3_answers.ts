@@ -1,6 +1,6 @@
 /** What an object store answers: pages of a listing, and errors, in the XML of S3. */
 import { KvError } from '../../errors.ts';
-import type { ArchiveObject } from '../archive_target.ts';
+import type { ArchiveObject } from '../archive/archive_target.ts';
 
 export interface ListedPage {
   readonly objects: readonly ArchiveObject[];

@@ -8,8 +8,8 @@ import { readFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { join } from 'node:path';
 import { KvError } from '../../errors.ts';
+import { savedText } from '../../foundation/text_file.ts';
 import type { Clock } from '../../ports.ts';
-import { savedText } from '../../saved_text.ts';
 import { type Environment, type S3Credentials, variable, withToken } from './credential_types.ts';
 import { fromContainer, fromWebIdentity } from './service_credentials.ts';
 

@@ -8,7 +8,7 @@ import { createHash } from 'node:crypto';
 import { AwsV4Signer } from 'aws4fetch';
 import { isError, KvError } from '../../errors.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
-import type { ArchiveObject, ArchiveTarget, ObjectRange } from '../archive_target.ts';
+import type { ArchiveObject, ArchiveTarget, ObjectRange } from '../archive/archive_target.ts';
 import type { Environment } from './credential_types.ts';
 import { errorOf, parseListing } from './s3_answers.ts';
 import { CredentialSource, endpointOf, regionOf } from './s3_credentials.ts';

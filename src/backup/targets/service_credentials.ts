@@ -6,7 +6,7 @@
 import { readFileSync } from 'node:fs';
 import * as z from 'zod';
 import { KvError, messageOf } from '../../errors.ts';
-import { savedText } from '../../saved_text.ts';
+import { savedText } from '../../foundation/text_file.ts';
 import { type Environment, type S3Credentials, variable, withToken } from './credential_types.ts';
 import { textIn } from './s3_answers.ts';
 

@@ -1,8 +1,8 @@
 /** How far a running archiver has come, for Prometheus: `GET /metrics`. */
 import { createServer } from 'node:http';
-import type { Archiver } from '../../backup/archiver.ts';
-import { addressSchema } from '../../config_schema.ts';
+import type { Archiver } from '../../backup/archiver/archiver.ts';
 import { KvError } from '../../errors.ts';
+import { addressSchema } from '../../settings/config_schema.ts';
 
 type Row = readonly [name: string, help: string, value: number];
 

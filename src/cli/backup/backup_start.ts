@@ -1,13 +1,13 @@
 /** `kvorum backup start`: archives a cluster until it is stopped. */
 import { createHash } from 'node:crypto';
 import { hostname } from 'node:os';
-import type { Archiver, HeldLock } from '../../backup/archiver.ts';
+import type { Archiver, HeldLock } from '../../backup/archiver/archiver.ts';
 import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { connect, wayTo } from '../../connect.ts';
-import { millisecondsOf } from '../../durations.ts';
+import { millisecondsOf } from '../../foundation/durations.ts';
 import { endpointsOf, type GlobalOptions, tlsOf, userOf } from '../endpoints.ts';
-import { EXIT_FAILED, note } from '../output.ts';
-import { onSignals } from '../signals.ts';
+import { EXIT_FAILED, note } from '../terminal/output.ts';
+import { onSignals } from '../terminal/signals.ts';
 import { openArchive, type TargetFlags } from './target_flags.ts';
 
 export interface StartFlags extends TargetFlags {
@@ -34,8 +34,8 @@ export async function startBackup(globals: GlobalOptions, flags: StartFlags): Pr
   const way = await wayTo({ endpoints: endpointsOf(globals), tls });
   const [{ Archiver: Made }, { ClusterLogSource }, { ClusterClient: Client }, { pinoLogger }] =
     await Promise.all([
-      import('../../backup/archiver.ts'),
-      import('../../backup/cluster_log_source.ts'),
+      import('../../backup/archiver/archiver.ts'),
+      import('../../backup/archiver/cluster_log_source.ts'),
       import('../../client/cluster/cluster_client.ts'),
       import('../../observability/pino_logger.ts'),
     ]);

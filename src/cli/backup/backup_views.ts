@@ -1,14 +1,14 @@
 /** `kvorum backup status`, `list`, `verify` and `prune`: what is in an archive. No node need run. */
 
+import { readArchiveStatus } from '../../backup/archive/archive_lease.ts';
+import { ArchiveReader } from '../../backup/archive/archive_reader.ts';
+import { type ArchivePoint, pointOf, type Stretch } from '../../backup/archive/coverage.ts';
 import { healthOf } from '../../backup/archive_health.ts';
-import { readArchiveStatus } from '../../backup/archive_lease.ts';
-import { ArchiveReader } from '../../backup/archive_reader.ts';
-import { type ArchivePoint, pointOf, type Stretch } from '../../backup/coverage.ts';
-import { pruneArchive } from '../../backup/prune_archive.ts';
+import { pruneArchive } from '../../backup/archiver/prune_archive.ts';
 import { verifyArchive } from '../../backup/verify_archive.ts';
-import { millisecondsOf, shownTime } from '../../durations.ts';
 import { KvError } from '../../errors.ts';
-import { EXIT_FAILED, note, print, printJson, table } from '../output.ts';
+import { millisecondsOf, shownTime } from '../../foundation/durations.ts';
+import { EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 import { openArchive, type TargetFlags } from './target_flags.ts';
 
 export interface StatusFlags extends TargetFlags {

@@ -1,7 +1,7 @@
 /** What all commands of `kvorum backup` have: the place of the archive, and its key. */
 import type { Command } from 'commander';
-import type { ArchiveTarget } from '../../backup/archive_target.ts';
-import type { EncryptionKey } from '../../backup/encryption_key.ts';
+import type { ArchiveTarget } from '../../backup/archive/archive_target.ts';
+import type { EncryptionKey } from '../../backup/archive/encryption_key.ts';
 import type { Ports } from '../../ports.ts';
 
 export interface TargetFlags {
@@ -28,7 +28,7 @@ export async function openArchive(
   // Loaded here: the other commands need nothing of it.
   const [{ openTarget }, { readEncryptionKey }, { realPorts }] = await Promise.all([
     import('../../backup/targets/open_target.ts'),
-    import('../../backup/encryption_key.ts'),
+    import('../../backup/archive/encryption_key.ts'),
     import('../../real_ports.ts'),
   ]);
   const key = encryptKeyFile === undefined ? undefined : readEncryptionKey(encryptKeyFile);

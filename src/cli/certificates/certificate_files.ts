@@ -20,8 +20,8 @@ import {
 import { basename, dirname, join } from 'node:path';
 import { pemBlocks, pemOf } from '../../certificates/pem.ts';
 import { KvError, messageOf } from '../../errors.ts';
-import { savedText } from '../../saved_text.ts';
-import { onSignals } from '../signals.ts';
+import { savedText } from '../../foundation/text_file.ts';
+import { onSignals } from '../terminal/signals.ts';
 
 const MAX_FILE_BYTES = 16 * 1024 * 1024;
 const DER_SEQUENCE = 0x30;

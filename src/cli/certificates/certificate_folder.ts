@@ -7,7 +7,6 @@ import { createHash, X509Certificate } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
-import { isNatsName } from '../../address.ts';
 import {
   type CertificateAndKey,
   type CertificateOptions,
@@ -18,6 +17,7 @@ import { isHost, namesOf } from '../../certificates/names.ts';
 import { pemBlocks } from '../../certificates/pem.ts';
 import { issueRevocationList, readRevocationList } from '../../certificates/revocation_list.ts';
 import { KvError } from '../../errors.ts';
+import { isNatsName } from '../../foundation/address.ts';
 import { OWN_NAME } from '../own_name.ts';
 import { makeFolder, readBytes, readCertificate, writeFiles } from './certificate_files.ts';
 

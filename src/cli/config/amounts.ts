@@ -1,5 +1,5 @@
 /** Numbers of settings as people write them: `64MB`, `5s`, `10000`. */
-import { millisecondsOf } from '../../durations.ts';
+import { millisecondsOf } from '../../foundation/durations.ts';
 
 const SIZE = /^(\d+(?:\.\d+)?)\s*([kmgt])i?b?$/i;
 const SIZE_POWERS = { k: 1, m: 2, g: 3, t: 4 } as const;

@@ -1,7 +1,7 @@
 /** `kvorum config`: checking a file of settings, showing what is in force, and what there is to set. */
 import type { Command } from 'commander';
 import type { GlobalOptions } from '../endpoints.ts';
-import { print, printJson } from '../output.ts';
+import { print, printJson } from '../terminal/output.ts';
 import { readSettings, type SettingOptions, withSettingOptions } from './setting_options.ts';
 
 export function addConfigCommands(program: Command): void {
@@ -43,7 +43,7 @@ export function addConfigCommands(program: Command): void {
     .description('print a page about all settings, as Markdown')
     .option('--errors', 'the page about all error codes instead')
     .action(async ({ errors }: { errors?: boolean }) => {
-      const page = errors === true ? import('../errors_page.ts') : import('./settings_page.ts');
+      const page = errors === true ? import('../terminal/errors_page.ts') : import('./settings_page.ts');
       process.stdout.write((await page).page());
     });
 }

@@ -14,7 +14,7 @@ import {
 } from 'jsonc-parser';
 import { isMap, isPair, isScalar, LineCounter, parseDocument } from 'yaml';
 import { KvError } from '../../errors.ts';
-import { savedText } from '../../saved_text.ts';
+import { savedText } from '../../foundation/text_file.ts';
 import { isSettings, type SettingsSource } from './settings_source.ts';
 
 interface Parsed {

@@ -3,7 +3,7 @@
  *
  * A variable that is empty is not set. One that names no setting is passed over, with a note where it resembles one: others put variables of such names there, too (Kubernetes for a service `kvorum`).
  */
-import { nearestOf } from '../../near_words.ts';
+import { nearestOf } from '../../foundation/did_you_mean.ts';
 import { knownSettings } from './known_settings.ts';
 import type { SettingsSource } from './settings_source.ts';
 import { CLIENT_VARIABLES, CONFIG_VARIABLE, NODE_VARIABLES } from './variables.ts';

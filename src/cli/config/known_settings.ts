@@ -1,6 +1,6 @@
 /** What is known of each setting, for those who read or show them as text. */
 import * as z from 'zod';
-import { configSchema } from '../../config_schema.ts';
+import { configSchema } from '../../settings/config_schema.ts';
 
 export interface KnownSetting {
   readonly section: string;

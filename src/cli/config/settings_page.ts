@@ -1,5 +1,5 @@
 /** docs/configuration.md: every setting, made from the schema. `npm run docs` writes it, a test compares it. */
-import { markdownTable } from '../markdown_table.ts';
+import { markdownTable } from '../terminal/markdown_table.ts';
 import { formatAmount } from './amounts.ts';
 import { variableOf } from './environment.ts';
 import { type KnownSetting, knownSettings } from './known_settings.ts';

@@ -10,8 +10,8 @@ import {
 } from '../../service/call_activity.ts';
 import { conditionOf } from '../../service/member_metrics.ts';
 import type { MemberInfo, MembersResponse, NodeStatus } from '../../service/messages.ts';
-import { alarmText } from '../alarm_text.ts';
-import { conditionTexts } from '../member_conditions.ts';
+import { alarmText } from '../terminal/alarm_text.ts';
+import { conditionTexts } from '../terminal/member_conditions.ts';
 
 export interface ClusterSample {
   /** Those that answer. */

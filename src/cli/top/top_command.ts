@@ -2,11 +2,11 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
 import type { AdminClient } from '../../client/cluster/admin.ts';
-import { millisecondsOf } from '../../durations.ts';
 import { KvError } from '../../errors.ts';
+import { millisecondsOf } from '../../foundation/durations.ts';
 import { type GlobalOptions, withAdmin } from '../endpoints.ts';
-import { note, print, printJson } from '../output.ts';
-import { type EndSignal, onSignals, statusOf } from '../signals.ts';
+import { note, print, printJson } from '../terminal/output.ts';
+import { type EndSignal, onSignals, statusOf } from '../terminal/signals.ts';
 import { type ClusterSample, takeSample, viewOf } from './cluster_sample.ts';
 import { LiveScreen } from './live_screen.ts';
 import { plainTable, topLines } from './top_lines.ts';

@@ -1,6 +1,5 @@
 /** What the command line asks of a cluster: status, membership, leadership. Changes are sent again only when they were certainly refused. */
 
-import type { Dial } from '../../byte_stream.ts';
 import { KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
 import type {
@@ -10,16 +9,17 @@ import type {
   NodeStatus,
 } from '../../service/messages.ts';
 import type { MemberAddresses } from '../../service/service.ts';
-import { readMembers, readStatus, readStatuses } from '../../wire/client_admin_codec.ts';
-import { OPCODE } from '../../wire/client_frames.ts';
-import { readUpgradeStatus } from '../../wire/client_upgrade_codec.ts';
-import type { UpgradeStatus } from '../../wire/upkeep_messages.ts';
-import type { ByteReader, ByteWriter } from '../../wire/varint.ts';
-import type { ChannelOptions } from '../channel.ts';
-import { UpkeepAdmin } from '../upkeep_admin.ts';
-import type { StoreUpkeep } from '../upkeep_types.ts';
+import type { Dial } from '../../streams/byte_stream.ts';
+import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { readMembers, readStatus, readStatuses } from '../../wire/client/client_admin_codec.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
+import { readUpgradeStatus } from '../../wire/client/client_upgrade_codec.ts';
+import type { UpgradeStatus } from '../../wire/client/maintenance_messages.ts';
+import { UpkeepAdmin } from '../maintenance_admin.ts';
+import type { ChannelOptions } from '../types/channel.ts';
+import type { StoreUpkeep } from '../types/maintenance_types.ts';
 import { ClusterClient } from './cluster_client.ts';
-import { ClusterUpkeep } from './cluster_upkeep.ts';
+import { ClusterUpkeep } from './cluster_maintenance.ts';
 import { plainCall } from './plain_call.ts';
 
 export interface AdminOptions {

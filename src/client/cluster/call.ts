@@ -6,9 +6,9 @@
  */
 import { KvError } from '../../errors.ts';
 import type { TraceContext } from '../../observability/tracing/tracer.ts';
+import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { asKvError } from '../../wire/error_codec.ts';
-import type { ByteReader, ByteWriter } from '../../wire/varint.ts';
-import { cancelled } from '../deadline.ts';
+import { cancelled } from '../requests/deadline.ts';
 import type { Renaming } from './credentials.ts';
 import type { ConnectionCall, TcpConnection } from './tcp_connection.ts';
 

@@ -5,15 +5,16 @@
  * unknown outcome and no later one cleared it up; calls that must not be repeated are only sent again when they were certainly refused; calls and bytes in
  * flight are bounded: past that they wait, and past MAX_WAITING they fail as OVERLOADED.
  */
-import type { Dial } from '../../byte_stream.ts';
+
 import { KvError } from '../../errors.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
-import { readMembers } from '../../wire/client_admin_codec.ts';
-import { type Welcome, wireTimeoutMs } from '../../wire/client_codec.ts';
-import { OPCODE } from '../../wire/client_frames.ts';
-import type { ByteReader, ByteWriter } from '../../wire/varint.ts';
-import type { ChannelOptions } from '../channel.ts';
-import { cancelled } from '../deadline.ts';
+import type { Dial } from '../../streams/byte_stream.ts';
+import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { readMembers } from '../../wire/client/client_admin_codec.ts';
+import { type Welcome, wireTimeoutMs } from '../../wire/client/client_codec.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
+import { cancelled } from '../requests/deadline.ts';
+import type { ChannelOptions } from '../types/channel.ts';
 import { type Attempts, Call, type CallOwner, type CallRequest, type PendingCall } from './call.ts';
 import { ClientCredentials, type LoginOptions } from './credentials.ts';
 import { type AddressOf, Endpoints } from './endpoints.ts';

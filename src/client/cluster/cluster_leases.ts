@@ -5,10 +5,15 @@ import type {
   LeasesResponse,
   LeaseTimeToLiveResponse,
 } from '../../service/lease_messages.ts';
-import { OPCODE } from '../../wire/client_frames.ts';
-import { readKeptAlive, readLeases, readTimeToLive, writeLease } from '../../wire/client_lease_codec.ts';
-import type { ByteReader, ByteWriter } from '../../wire/varint.ts';
-import type { ChannelOptions, LeaseCalls } from '../channel.ts';
+import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
+import {
+  readKeptAlive,
+  readLeases,
+  readTimeToLive,
+  writeLease,
+} from '../../wire/client/client_lease_codec.ts';
+import type { ChannelOptions, LeaseCalls } from '../types/channel.ts';
 import type { CallRequest } from './call.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import { plainCall } from './plain_call.ts';

@@ -5,14 +5,14 @@
  * that does not come to its end fails, and never ends quietly.
  */
 import { KvError } from '../../errors.ts';
-import { wireTimeoutMs } from '../../wire/client_codec.ts';
-import { OPCODE } from '../../wire/client_frames.ts';
-import { readSnapshotHead } from '../../wire/client_upkeep_codec.ts';
-import type { SnapshotHead } from '../../wire/upkeep_messages.ts';
-import type { ByteReader, ByteWriter } from '../../wire/varint.ts';
-import type { ChannelOptions } from '../channel.ts';
-import { cancelled } from '../deadline.ts';
-import type { StoreSnapshot } from '../snapshot_types.ts';
+import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { wireTimeoutMs } from '../../wire/client/client_codec.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
+import { readSnapshotHead } from '../../wire/client/client_maintenance_codec.ts';
+import type { SnapshotHead } from '../../wire/client/maintenance_messages.ts';
+import { cancelled } from '../requests/deadline.ts';
+import type { ChannelOptions } from '../types/channel.ts';
+import type { StoreSnapshot } from '../types/snapshot_types.ts';
 import type { Attempts } from './call.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import type { ConnectionStream } from './tcp_connection.ts';

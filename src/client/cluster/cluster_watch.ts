@@ -6,12 +6,12 @@
  * credit.
  */
 import { KvError } from '../../errors.ts';
-import type { KvEvent } from '../../kv/command.ts';
+import type { KvEvent } from '../../kv/model/command.ts';
 import type { WatchBatch, WatchRequest } from '../../service/messages.ts';
-import { readBatch, wireTimeoutMs, writeWatch } from '../../wire/client_codec.ts';
-import { OPCODE } from '../../wire/client_frames.ts';
-import type { ByteReader, ByteWriter } from '../../wire/varint.ts';
-import type { ChannelOptions } from '../channel.ts';
+import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { readBatch, wireTimeoutMs, writeWatch } from '../../wire/client/client_codec.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
+import type { ChannelOptions } from '../types/channel.ts';
 import type { Attempts } from './call.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import type { ConnectionStream } from './tcp_connection.ts';

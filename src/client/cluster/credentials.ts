@@ -7,9 +7,9 @@
  */
 import { KvError } from '../../errors.ts';
 import type { Clock } from '../../ports.ts';
-import { type Credentials, writeCredentials } from '../../wire/client_auth_codec.ts';
-import { wireTimeoutMs } from '../../wire/client_codec.ts';
-import { OPCODE } from '../../wire/client_frames.ts';
+import { type Credentials, writeCredentials } from '../../wire/client/client_auth_codec.ts';
+import { wireTimeoutMs } from '../../wire/client/client_codec.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
 import type { TcpConnection } from './tcp_connection.ts';
 
 /** A connection that is told anew who this client is. */

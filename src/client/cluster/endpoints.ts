@@ -5,10 +5,11 @@
  * connection; one that fails is tried again after a jittered pause that doubles up to MAX_PAUSE_MS; former members are left, and only dialed when nobody else is there to ask (the
  * answer that made them former may be an old one); a connection whose node said goodbye is swept until the last of its calls is over.
  */
-import type { Dial } from '../../byte_stream.ts';
+
 import { type ErrorCode, KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
 import type { MemberInfo, MembersResponse } from '../../service/messages.ts';
+import type { Dial } from '../../streams/byte_stream.ts';
 import { asKvError } from '../../wire/error_codec.ts';
 import type { ClientCredentials } from './credentials.ts';
 import { openConnection, type TcpConnection } from './tcp_connection.ts';

@@ -1,6 +1,7 @@
 /** Calls that are short fields behind a time-out, there and back: all but those of keys. */
-import { wireTimeoutMs } from '../../wire/client_codec.ts';
-import type { ByteReader, ByteWriter } from '../../wire/varint.ts';
+
+import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { wireTimeoutMs } from '../../wire/client/client_codec.ts';
 import type { CallRequest } from './call.ts';
 
 const CALL_BYTES = 200;

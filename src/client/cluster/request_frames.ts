@@ -1,9 +1,9 @@
 /** Writes a request as the node reads it: its frame, and before it the frame that names its trace, for a node that reads such. */
 import { KvError } from '../../errors.ts';
 import type { TraceContext } from '../../observability/tracing/tracer.ts';
-import { type Welcome, writeTrace } from '../../wire/client_codec.ts';
-import { beginFrame, endFrame, FRAME_HEADER_BYTES, OPCODE } from '../../wire/client_frames.ts';
-import type { ByteWriter } from '../../wire/varint.ts';
+import type { ByteWriter } from '../../wire/bytes/varint.ts';
+import { type Welcome, writeTrace } from '../../wire/client/client_codec.ts';
+import { beginFrame, endFrame, FRAME_HEADER_BYTES, OPCODE } from '../../wire/client/client_frames.ts';
 
 export interface WrittenRequest {
   readonly opcode: number;

@@ -5,7 +5,7 @@
  * reconnects; records that come back are private copies.
  */
 import { KvError } from '../../errors.ts';
-import type { CommandResult } from '../../kv/command.ts';
+import type { CommandResult } from '../../kv/model/command.ts';
 import { copyRecord } from '../../record.ts';
 import type {
   GetRequest,
@@ -18,6 +18,7 @@ import type {
   WatchBatch,
   WatchRequest,
 } from '../../service/messages.ts';
+import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   readGot,
   readPage,
@@ -26,18 +27,17 @@ import {
   writeGet,
   writeRange,
   writeScan,
-} from '../../wire/client_codec.ts';
-import { OPCODE } from '../../wire/client_frames.ts';
-import { decodeResult } from '../../wire/result_codec.ts';
-import type { ByteReader, ByteWriter } from '../../wire/varint.ts';
-import type { AuthCalls, Channel, ChannelOptions, LeaseCalls, UpkeepCalls } from '../channel.ts';
-import type { StoreSnapshot } from '../snapshot_types.ts';
+} from '../../wire/client/client_codec.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
+import { decodeResult } from '../../wire/commands/result_codec.ts';
+import type { AuthCalls, Channel, ChannelOptions, LeaseCalls, UpkeepCalls } from '../types/channel.ts';
+import type { StoreSnapshot } from '../types/snapshot_types.ts';
 import type { CallRequest } from './call.ts';
 import { ClusterAuth } from './cluster_auth.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import { ClusterLeases } from './cluster_leases.ts';
+import { ClusterUpkeep } from './cluster_maintenance.ts';
 import { snapshotOfCluster } from './cluster_snapshot.ts';
-import { ClusterUpkeep } from './cluster_upkeep.ts';
 import { watchCluster } from './cluster_watch.ts';
 
 /** What a call holds in memory beside its bytes. */

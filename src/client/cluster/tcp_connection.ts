@@ -6,16 +6,16 @@
  * an answer is due is given up after PING_AFTER_MS + PING_TIMEOUT_MS; no attempt is late while a large frame is on its way, in either direction.
  */
 
-import type { ByteStream, Dial } from '../../byte_stream.ts';
 import { KvError } from '../../errors.ts';
-import { dialTcp } from '../../net_streams.ts';
-import { PendingMap } from '../../pending_map.ts';
+import { PendingMap } from '../../foundation/pending_map.ts';
 import type { Ports } from '../../ports.ts';
-import { PROTOCOL_VERSION, readWelcome, type Welcome, writeHello } from '../../wire/client_codec.ts';
-import { beginFrame, endFrame, FrameReader, OPCODE } from '../../wire/client_frames.ts';
+import type { ByteStream, Dial } from '../../streams/byte_stream.ts';
+import { dialTcp } from '../../streams/net_streams.ts';
+import { SocketWriter } from '../../wire/bytes/socket_writer.ts';
+import { ByteReader } from '../../wire/bytes/varint.ts';
+import { PROTOCOL_VERSION, readWelcome, type Welcome, writeHello } from '../../wire/client/client_codec.ts';
+import { beginFrame, endFrame, FrameReader, OPCODE } from '../../wire/client/client_frames.ts';
 import { asKvError, decodeError } from '../../wire/error_codec.ts';
-import { SocketWriter } from '../../wire/socket_writer.ts';
-import { ByteReader } from '../../wire/varint.ts';
 import { type WrittenRequest, writeRequest } from './request_frames.ts';
 
 /** Silence, while an answer is due, after which the node is asked whether it lives. */

@@ -5,16 +5,16 @@
  * another, as far as this process runs at all (which is what the fence is for).
  */
 import { KvError } from '../../errors.ts';
-import { userKey } from '../../kv/keyspace.ts';
+import { userKey } from '../../kv/model/keyspace.ts';
 import { Contention } from '../../recipes/contention.ts';
-import { checkSignal, type Line, leave, lost, type Place, waitUntilGone } from '../../recipes/line.ts';
-import { Patience } from '../../recipes/patience.ts';
+import { checkSignal, type Line, leave, lost, type Place, waitUntilGone } from '../../recipes/lock_queue.ts';
 import type { RecipeStore } from '../../recipes/recipe_store.ts';
-import type { KeptLease } from '../lease_types.ts';
-import type { ContendOptions, Held } from '../lock_types.ts';
-import { checkTtl } from '../operations.ts';
+import { Patience } from '../../recipes/retry_backoff.ts';
+import { checkTtl } from '../requests/operations.ts';
 import type { LeaseClient, LeaseSource } from '../store_leases.ts';
-import type { CallOptions } from '../store_types.ts';
+import type { KeptLease } from '../types/lease_types.ts';
+import type { ContendOptions, Held } from '../types/lock_types.ts';
+import type { CallOptions } from '../types/store_types.ts';
 import { recipeStore } from './recipe_channel.ts';
 
 const DEFAULT_TTL_MS = 60_000;

@@ -6,9 +6,9 @@
  */
 import { KvError } from '../../errors.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
-import { MAX_TIMER_MS } from '../../recipes/patience.ts';
-import type { LeaseCalls } from '../channel.ts';
-import type { KeptLease } from '../lease_types.ts';
+import { MAX_TIMER_MS } from '../../recipes/retry_backoff.ts';
+import type { LeaseCalls } from '../types/channel.ts';
+import type { KeptLease } from '../types/lease_types.ts';
 
 /** Renewals within one time to live: two may be lost. */
 const RENEWALS_PER_TTL = 3;

@@ -1,13 +1,13 @@
-/** `lock` and `election` of the public store, over the line of contenders (recipes/line.ts). */
+/** `lock` and `election` of the public store, over the line of contenders (recipes/lock_queue.ts). */
 import { KvError } from '../../errors.ts';
-import { userKey } from '../../kv/keyspace.ts';
-import { announce, checkSignal, firstOf, type Line, lineOf } from '../../recipes/line.ts';
+import { userKey } from '../../kv/model/keyspace.ts';
+import { announce, checkSignal, firstOf, type Line, lineOf } from '../../recipes/lock_queue.ts';
 import { observeLine } from '../../recipes/observe.ts';
 import type { StoredRecord } from '../../record.ts';
-import { storedKeyOf } from '../key_range.ts';
-import type { ContendOptions, Election, ElectionLeader, Leadership, Lock } from '../lock_types.ts';
-import { type StoreLimits, type ValueForm, valueBytes } from '../operations.ts';
-import type { CallOptions, Key } from '../store_types.ts';
+import { storedKeyOf } from '../requests/key_range.ts';
+import { type StoreLimits, type ValueForm, valueBytes } from '../requests/operations.ts';
+import type { ContendOptions, Election, ElectionLeader, Leadership, Lock } from '../types/lock_types.ts';
+import type { CallOptions, Key } from '../types/store_types.ts';
 import { type ContenderParts, contend, type HeldPlace } from './contender.ts';
 import { recipeStore } from './recipe_channel.ts';
 

@@ -3,13 +3,13 @@
  *
  * Invariant: a wait outlasts whatever passes, as long as its signal lets it: a leader that is gone, nodes that cannot be reached.
  */
-import type { TxnBody, TxnResult } from '../../kv/command.ts';
-import { pauseAfter } from '../../recipes/patience.ts';
+import type { TxnBody, TxnResult } from '../../kv/model/command.ts';
 import type { RecipeStore } from '../../recipes/recipe_store.ts';
+import { pauseAfter } from '../../recipes/retry_backoff.ts';
 import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../../service/messages.ts';
 import { unexpected } from '../store_core.ts';
 import type { LeaseSource } from '../store_leases.ts';
-import type { CallOptions } from '../store_types.ts';
+import type { CallOptions } from '../types/store_types.ts';
 
 /** @param options for each of the calls */
 export function recipeStore(source: LeaseSource, options: CallOptions): RecipeStore {

@@ -7,7 +7,7 @@
  * Invariant: the hold ends where the log is longer than `maxBytes`; whether room is short is for the caller to know.
  */
 import type { Clock } from '../../ports.ts';
-import { type Disk, DiskError } from '../../storage/disk.ts';
+import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 
 /** An archiver that is started again by then, on another machine perhaps, goes on without a gap. */
 export const HOLD_MS = 15 * 60_000;

@@ -5,7 +5,7 @@
  * that is left, so that history shrinks before the disk is full.
  */
 import type { CompactionRules } from '../../kv/compaction.ts';
-import type { Engine } from '../../storage/engine_port.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
 
 const DEFAULT_BYTES = 128 * 1024 * 1024;
 /** History takes at most this part of the spare room. */

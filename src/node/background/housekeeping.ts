@@ -12,7 +12,7 @@
 import type { StorageConfig } from '../../config.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { AppliedState } from '../../record.ts';
-import type { Engine } from '../../storage/engine_port.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { Applier } from '../replication/applier.ts';
 
 const MAX_FOLLOWER_LOG_BYTES = 1024 * 1024 * 1024;
@@ -31,7 +31,7 @@ export interface HousekeepingOptions {
   readonly log: CuttableLog;
   readonly applier: Applier;
   readonly config: StorageConfig;
-  /** The disk is full, and a reserve is in use to make room (ballast.ts). */
+  /** The disk is full, and a reserve is in use to make room (disk_reserve.ts). */
   readonly isShortOfRoom?: () => boolean;
   /** The lowest index that an active follower has; undefined when nobody depends on this node's log. */
   readonly followersNeedAfter: () => number | undefined;

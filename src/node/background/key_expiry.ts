@@ -4,12 +4,12 @@
  * Invariants: one round at a time; what apply spares (a key that was written anew, an entry of a clock that went back) is looked at again in the next round.
  */
 import { isDamage } from '../../errors.ts';
-import type { CommandResult } from '../../kv/command.ts';
 import { dueKeysRange, parseExpiryRow } from '../../kv/expiry.ts';
+import type { CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
-import type { Engine } from '../../storage/engine_port.ts';
-import { encodeCommand } from '../../wire/command_codec.ts';
-import { checkReadable } from '../replication/readable.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
+import { encodeCommand } from '../../wire/commands/command_codec.ts';
+import { checkReadable } from '../replication/preflight_reads.ts';
 import type { StoreClock } from '../replication/store_clock.ts';
 
 const MAX_EXPIRED_PER_COMMAND = 1_000;

@@ -4,17 +4,17 @@
  * Both go through the log as commands, so that every node does the same at the same index. An expiry is decided in apply by the entry's time: a key
  * that was written anew in the meantime stays.
  *
- * Invariants: at most one compact command is under way; a revision that a scan or a watch here still reads (pins.ts) is not compacted, unless the disk has been full for
+ * Invariants: at most one compact command is under way; a revision that a scan or a watch here still reads (pinned_revisions.ts) is not compacted, unless the disk has been full for
  * PATIENCE_MS: nothing that reads may keep a store from working itself free.
  */
 
-import type { CommandResult } from '../../kv/command.ts';
 import { type CompactionRules, compactTarget, keepsAll } from '../../kv/compaction.ts';
+import type { CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Clock } from '../../ports.ts';
-import type { Engine } from '../../storage/engine_port.ts';
-import { asCluster } from '../../wire/as_user.ts';
-import { encodeCommand } from '../../wire/command_codec.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
+import { asCluster } from '../../wire/commands/as_user.ts';
+import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import type { StoreClock } from '../replication/store_clock.ts';
 import { lowestInRoom } from './history_bound.ts';
 import { KeyExpiry } from './key_expiry.ts';

@@ -8,13 +8,13 @@
  * Invariants: one round of proposals is under way at a time; the keys of a lease go at a revision of their own, unless they came while it was being proposed.
  */
 import { isDamage } from '../../errors.ts';
-import type { CommandResult } from '../../kv/command.ts';
 import type { Lease } from '../../kv/lease_table.ts';
+import type { CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Clock } from '../../ports.ts';
-import type { Engine } from '../../storage/engine_port.ts';
-import { encodeCommand } from '../../wire/command_codec.ts';
-import { checkReadable } from '../replication/readable.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
+import { encodeCommand } from '../../wire/commands/command_codec.ts';
+import { checkReadable } from '../replication/preflight_reads.ts';
 import type { StoreClock } from '../replication/store_clock.ts';
 
 const MAX_LEASES_PER_ROUND = 1_000;

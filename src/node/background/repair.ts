@@ -92,7 +92,7 @@ export class Repair {
     return this.#running;
   }
 
-  /** There is nothing here of what was applied (lost_tree.ts): nothing is read until `noticed`, to be called when peers can be reached, has come to its end. */
+  /** There is nothing here of what was applied (damaged_tree.ts): nothing is read until `noticed`, to be called when peers can be reached, has come to its end. */
   lost(): void {
     if (this.#blocked === undefined) this.#block();
   }

@@ -6,10 +6,11 @@
  *
  * Invariants: one change of an alarm and one comparison are under way at most; alarms that somebody else has raised are left alone.
  */
+
+import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
-import type { Alarm, AlarmCommand } from '../../kv/upkeep_command.ts';
 import type { Clock } from '../../ports.ts';
-import type { ClusterHash } from '../../wire/upkeep_messages.ts';
+import type { ClusterHash } from '../../wire/client/maintenance_messages.ts';
 import type { ClusterRoom } from './cluster_room.ts';
 
 export interface UpkeepDutiesOptions {

@@ -6,21 +6,21 @@
  * Invariant: when a call returns a promise, the caller leaves the command's bytes unchanged.
  */
 import type { Config } from '../../config.ts';
-import type { Command, CommandResult, PlainCommand } from '../../kv/command.ts';
+import type { Command, CommandResult, PlainCommand } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { RaftCore } from '../../raft/types.ts';
 import type { MaybePromise } from '../../record.ts';
 import { type Identity, THE_CLUSTER } from '../../security/identity.ts';
 import type { CallOptions } from '../../service/service.ts';
-import type { Engine } from '../../storage/engine_port.ts';
-import { checkForwardedCommand, encodeAsUser } from '../../wire/as_user.ts';
-import { checkClientCommand, decodeCommand } from '../../wire/command_codec.ts';
-import { assertMakesRoom } from '../directory/ballast.ts';
-import type { LoneWriter } from '../replication/lone_writer.ts';
-import { checkReadable } from '../replication/readable.ts';
-import type { Replica } from '../replication/replica.ts';
-import type { AuthGate } from './auth_gate.ts';
-import { authorizeWrite } from './auth_writes.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
+import { checkForwardedCommand, encodeAsUser } from '../../wire/commands/as_user.ts';
+import { checkClientCommand, decodeCommand } from '../../wire/commands/command_codec.ts';
+import { assertMakesRoom } from '../directory/disk_reserve.ts';
+import { checkReadable } from '../replication/preflight_reads.ts';
+import type { Replica } from '../replication/ready_loop.ts';
+import type { LoneWriter } from '../replication/single_node_writer.ts';
+import type { AuthGate } from './auth/auth_gate.ts';
+import { authorizeWrite } from './auth/auth_writes.ts';
 import type { Forwarding } from './forwarding.ts';
 
 export interface CommandSubmitterOptions {

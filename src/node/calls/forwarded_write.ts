@@ -1,5 +1,5 @@
 /** A write that another node has forwarded together with its trace: a span here, below that of the other node. */
-import type { CommandResult } from '../../kv/command.ts';
+import type { CommandResult } from '../../kv/model/command.ts';
 import { codeOf } from '../../observability/call_metrics.ts';
 import type { TraceContext, Tracer } from '../../observability/tracing/tracer.ts';
 import type { Clock } from '../../ports.ts';

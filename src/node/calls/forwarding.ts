@@ -7,7 +7,7 @@
  */
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
-import type { CommandResult } from '../../kv/command.ts';
+import type { CommandResult } from '../../kv/model/command.ts';
 import type { TraceContext } from '../../observability/tracing/tracer.ts';
 import type { Clock } from '../../ports.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
@@ -19,8 +19,10 @@ import type {
   NodeStatus,
 } from '../../service/messages.ts';
 import type { CallOptions, LeaseService, MemberAddresses, Service } from '../../service/service.ts';
-import { readTrace, writeTrace } from '../../wire/client_codec.ts';
-import { readIds, writeIds } from '../../wire/lease_codec.ts';
+import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { readTrace, writeTrace } from '../../wire/client/client_codec.ts';
+import { readIds, writeIds } from '../../wire/commands/lease_codec.ts';
+import { decodeResult, encodeResult } from '../../wire/commands/result_codec.ts';
 import {
   decodeJson,
   encodeJson,
@@ -40,10 +42,8 @@ import {
   PEER_WRITE,
   type PeerOperation,
 } from '../../wire/peer_codec.ts';
-import { decodeResult, encodeResult } from '../../wire/result_codec.ts';
-import { ByteReader, ByteWriter } from '../../wire/varint.ts';
-import type { Conditions } from '../conditions.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
+import type { Conditions } from '../waiters.ts';
 
 const STATUS_TIMEOUT_MS = 1_000;
 /** How long the answer to a write waits for this node to apply it. */

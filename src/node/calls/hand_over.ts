@@ -1,7 +1,7 @@
 /** The last thing a node does before it stops: hands leadership over and lets the writes under way end, both for a bounded time. */
 import { KvError } from '../../errors.ts';
 import type { Logger } from '../../observability/logger.ts';
-import type { Conditions } from '../conditions.ts';
+import type { Conditions } from '../waiters.ts';
 import type { Membership } from './membership.ts';
 
 export interface HandOverOptions {

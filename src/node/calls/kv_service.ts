@@ -7,7 +7,7 @@
 
 import type { Config } from '../../config.ts';
 import { KvError } from '../../errors.ts';
-import type { Command, CommandResult } from '../../kv/command.ts';
+import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { TraceContext, Tracer } from '../../observability/tracing/tracer.ts';
 import type { Ports } from '../../ports.ts';
@@ -38,34 +38,39 @@ import type {
   WatchHandle,
   WatchSink,
 } from '../../service/service.ts';
-import type { Engine } from '../../storage/engine_port.ts';
-import type { LogPage, LogPageRequest } from '../../wire/log_page_codec.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
+import type { LogPage, LogPageRequest } from '../../wire/client/log_page_codec.ts';
+import type {
+  AlarmsResponse,
+  ClusterHash,
+  HashRequest,
+  KeyHash,
+} from '../../wire/client/maintenance_messages.ts';
 import type { PeerOperation } from '../../wire/peer_codec.ts';
-import type { AlarmsResponse, ClusterHash, HashRequest, KeyHash } from '../../wire/upkeep_messages.ts';
-import type { Conditions } from '../conditions.ts';
 import type { Applier } from '../replication/applier.ts';
-import type { LoneWriter } from '../replication/lone_writer.ts';
-import type { Pins } from '../replication/pins.ts';
+import type { Pins } from '../replication/pinned_revisions.ts';
 import type { ReadBarrier } from '../replication/read_barrier.ts';
-import type { Replica } from '../replication/replica.ts';
+import type { Replica } from '../replication/ready_loop.ts';
+import type { LoneWriter } from '../replication/single_node_writer.ts';
 import type { StoreClock } from '../replication/store_clock.ts';
 import type { FeatureGate } from '../upgrade/feature_gate.ts';
-import { AuthDesk } from './auth_desk.ts';
-import { AuthGate } from './auth_gate.ts';
-import { AuthWatches } from './auth_watches.ts';
-import { whenFresh } from './auth_writes.ts';
+import type { Conditions } from '../waiters.ts';
+import { AuthGate } from './auth/auth_gate.ts';
+import { AuthWatches } from './auth/auth_watches.ts';
+import { whenFresh } from './auth/auth_writes.ts';
+import { AuthDesk } from './auth_service.ts';
 import { CommandSubmitter } from './command_submitter.ts';
 import { tracedWrite } from './forwarded_write.ts';
 import type { Forwarding } from './forwarding.ts';
-import { KeyReads } from './key_reads.ts';
-import { LeaseDesk } from './lease_desk.ts';
+import { LeaseDesk } from './lease_service.ts';
+import type { Upkeep } from './maintenance_service.ts';
 import type { Membership } from './membership.ts';
 import { MembershipCalls } from './membership_calls.ts';
-import { QuotaDesk } from './quota_desk.ts';
-import { readRangePage } from './range_page.ts';
-import { RangeReads } from './range_reads.ts';
-import type { Upkeep } from './upkeep_service.ts';
-import type { Watches } from './watches.ts';
+import { QuotaDesk } from './quota_service.ts';
+import { KeyReads } from './reads/key_reads.ts';
+import { readRangePage } from './reads/range_page.ts';
+import { RangeReads } from './reads/range_reads.ts';
+import type { Watches } from './reads/watches.ts';
 
 export interface KvServiceOptions {
   readonly config: Config;
@@ -98,7 +103,7 @@ export interface KvServiceOptions {
   readonly status: () => NodeStatus;
   /** Throws when the node takes no calls (stopping, failed, removed). */
   readonly checkOpen: () => void;
-  /** The disk is full: only writes that make room are taken (ballast.ts). */
+  /** The disk is full: only writes that make room are taken (disk_reserve.ts). */
   readonly onlyMakesRoom: () => boolean;
   readonly onRemoved: () => void;
   readonly answerRepair: (operation: PeerOperation, body: Uint8Array) => Promise<Uint8Array>;

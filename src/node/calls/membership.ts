@@ -4,9 +4,10 @@
  * Raft does the work (joint consensus, raft/membership.ts); this room waits until a change has been applied and tells what came of it.
  * REQUIRES everywhere: this node leads; other nodes forward (kv_service.ts).
  */
-import { isLoopback, isPeerAddress, isWildcard, reachedBy } from '../../address.ts';
+
 import { isAddress } from '../../config.ts';
 import { KvError } from '../../errors.ts';
+import { isLoopback, isPeerAddress, isWildcard, reachedBy } from '../../foundation/address.ts';
 import type { Clock } from '../../ports.ts';
 import type { ConfigurationChange, Member, NodeId, ProposeResult, RaftCore } from '../../raft/types.ts';
 import type {
@@ -16,8 +17,8 @@ import type {
   MembersResponse,
 } from '../../service/messages.ts';
 import type { MemberAddresses } from '../../service/service.ts';
-import type { Conditions } from '../conditions.ts';
 import type { Applier } from '../replication/applier.ts';
+import type { Conditions } from '../waiters.ts';
 
 /** Longer than an election timeout, in which Raft either carries a transfer out or gives it up. */
 const TRANSFER_ATTEMPT_MS = 2_000;

@@ -1,15 +1,16 @@
 /** Calls about the cluster's members: answered by the leader, here or passed on to it, and only to whom they are allowed. */
-import { isPeerAddress, reachedBy } from '../../address.ts';
+
 import { isAddress } from '../../config.ts';
 import { KvError } from '../../errors.ts';
+import { isPeerAddress, reachedBy } from '../../foundation/address.ts';
 import type { RaftCore } from '../../raft/types.ts';
 import type { Identity } from '../../security/identity.ts';
 import type { AdministrationCall } from '../../service/call_rights.ts';
 import type { MemberAddRequest, MemberAddResponse, MembersResponse } from '../../service/messages.ts';
 import type { CallOptions, MemberAddresses } from '../../service/service.ts';
 import type { FeatureGate } from '../upgrade/feature_gate.ts';
-import { administratorOf } from './administration.ts';
-import type { AuthGate } from './auth_gate.ts';
+import { administratorOf } from './auth/administration.ts';
+import type { AuthGate } from './auth/auth_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 import type { Membership } from './membership.ts';
 

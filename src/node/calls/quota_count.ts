@@ -6,15 +6,15 @@
  *
  * Invariants: at most one count is under way; it reads one revision, which automatic compaction spares meanwhile.
  */
-import type { CommandResult } from '../../kv/command.ts';
-import { prefixEnd } from '../../kv/keyspace.ts';
+import type { CommandResult } from '../../kv/model/command.ts';
+import { prefixEnd } from '../../kv/model/keyspace.ts';
 import { type QuotaState, quotaBytes } from '../../kv/quotas.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Timers } from '../../ports.ts';
 import { keyAfter } from '../../record.ts';
-import type { Engine } from '../../storage/engine_port.ts';
-import { encodeCommand } from '../../wire/command_codec.ts';
-import type { Pins } from '../replication/pins.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
+import { encodeCommand } from '../../wire/commands/command_codec.ts';
+import type { Pins } from '../replication/pinned_revisions.ts';
 
 const PAGE_RECORDS = 1_000;
 const PAGE_BYTES = 1024 * 1024;

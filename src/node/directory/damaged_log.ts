@@ -5,11 +5,11 @@
  * A store of one node has promised nothing to other nodes, but nobody else has its data either.
  */
 import { KvError } from '../../errors.ts';
-import type { Disk } from '../../storage/disk.ts';
+import type { Disk } from '../../storage/disk/disk.ts';
 import { decodeNodeState } from '../node_state.ts';
+import { readKeptState } from './applied_state_backup.ts';
+import { appliedOf } from './damaged_tree.ts';
 import type { Identity } from './identity.ts';
-import { readKeptState } from './kept_state.ts';
-import { appliedOf } from './lost_tree.ts';
 
 /** The names under which damaged logs are set aside (salvage_log.ts). */
 export const LOG_ASIDE = /^log\.damaged-(\d{1,6})$/;

@@ -12,8 +12,8 @@ import * as z from 'zod';
 import { KvError, messageOf } from '../../errors.ts';
 import type { Random } from '../../ports.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';
-import { type Disk, DiskError } from '../../storage/disk.ts';
-import { checksumOf, checksumSchema, refuseNewer, writeSealedJson } from './sealed_json.ts';
+import { type Disk, DiskError } from '../../storage/disk/disk.ts';
+import { checksumOf, checksumSchema, refuseNewer, writeSealedJson } from './checksummed_json.ts';
 
 const FORMAT_VERSION = 1;
 const FILE = 'epochs.json';

@@ -4,7 +4,7 @@
  *     node.json := { formatVersion, clusterId, nodeId, tree, configuration, promote, checksum }
  *
  * `configuration` is the one in force before the first log entry: the founding members, or nobody for a node that joins a running cluster (it learns
- * the members from the log). `promote`: the node asks to become a voter once it has caught up. `checksum` (sealed_json.ts) is missing in files of early releases.
+ * the members from the log). `promote`: the node asks to become a voter once it has caught up. `checksum` (checksummed_json.ts) is missing in files of early releases.
  *
  * Invariants: a directory with a log but without node.json is refused.
  */
@@ -12,9 +12,9 @@ import * as z from 'zod';
 import { type ErrorCode, KvError, messageOf } from '../../errors.ts';
 import { decodeConfiguration, encodeConfiguration } from '../../raft/configuration.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';
-import type { Disk } from '../../storage/disk.ts';
+import type { Disk } from '../../storage/disk/disk.ts';
+import { checksumOf, checksumSchema, refuseNewer, writeSealedJson } from './checksummed_json.ts';
 import { writeFirstRecord } from './epoch_record.ts';
-import { checksumOf, checksumSchema, refuseNewer, writeSealedJson } from './sealed_json.ts';
 
 const FORMAT_VERSION = 1;
 const FILE = 'node.json';

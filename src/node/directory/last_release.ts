@@ -1,16 +1,16 @@
 /**
  * Which release has used a data directory last, so that an earlier one can say who opens what it does not know; and what the release knew that made it (upgrade/features.ts).
  *
- *     release.json := { release, firstLevel, checksum }      as sealed_json.ts has it
+ *     release.json := { release, firstLevel, checksum }      as checksummed_json.ts has it
  *
  * Invariants: the file says nothing about the data; the newest release stays written there, and the first level. Without the file release 0.1.0 has made the directory.
  */
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
-import { type Disk, DiskError } from '../../storage/disk.ts';
-import { VERSION } from '../../version.ts';
+import { VERSION } from '../../foundation/version.ts';
+import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { KNOWN_LEVEL } from '../upgrade/features.ts';
-import { writeSealedJson } from './sealed_json.ts';
+import { writeSealedJson } from './checksummed_json.ts';
 
 const FILE = 'release.json';
 const schema = z.looseObject({

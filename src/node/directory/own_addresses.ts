@@ -5,6 +5,8 @@
  * addresses on record by itself. Any other node cannot know whether the members reach it at the new address: it logs one warning, with both addresses and the
  * command that changes the record.
  */
+
+import { KvError } from '../../errors.ts';
 import {
   formatAddress,
   isSameAddress,
@@ -12,8 +14,7 @@ import {
   natsNameOf,
   parseAddress,
   peerPlaces,
-} from '../../address.ts';
-import { KvError } from '../../errors.ts';
+} from '../../foundation/address.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Ports } from '../../ports.ts';
 import type { Member } from '../../raft/types.ts';

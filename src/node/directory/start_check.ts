@@ -26,7 +26,7 @@ import {
 } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { type Epoch, type EpochRecord, epochSchema } from './epoch_record.ts';
-import { asStorageError } from './replica_storage.ts';
+import { asStorageError } from './storage_error.ts';
 
 const ROUND_MS = 1_000;
 /** An epoch ends after so many rounds if something was written meanwhile: a copy of the directory from before is recognised from then on. */

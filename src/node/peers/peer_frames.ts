@@ -2,8 +2,8 @@
  * What peers send to this node, told apart and handed to whom it is for; and how nodes introduce themselves to each other.
  */
 import type { Transport } from '../../../transports/transport.ts';
-import { isPeerAddress } from '../../address.ts';
 import { KvError } from '../../errors.ts';
+import { isPeerAddress } from '../../foundation/address.ts';
 import { BoundedWarnings } from '../../observability/bounded_warnings.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Tracer } from '../../observability/tracing/tracer.ts';
@@ -18,8 +18,8 @@ import {
   FRAME_TIME,
 } from '../../wire/peer_codec.ts';
 import type { Applier } from '../replication/applier.ts';
-import type { Replica } from '../replication/replica.ts';
-import type { TimeTelling } from '../replication/time_telling.ts';
+import type { TimeTelling } from '../replication/clock_sync.ts';
+import type { Replica } from '../replication/ready_loop.ts';
 import type { PeerRpc } from './peer_rpc.ts';
 
 export interface PeerFramesOptions {

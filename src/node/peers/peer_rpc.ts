@@ -11,7 +11,7 @@
 import * as z from 'zod';
 import type { Transport } from '../../../transports/transport.ts';
 import { KvError } from '../../errors.ts';
-import { PendingMap } from '../../pending_map.ts';
+import { PendingMap } from '../../foundation/pending_map.ts';
 import type { Random } from '../../ports.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { asKvError } from '../../wire/error_codec.ts';

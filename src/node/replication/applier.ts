@@ -7,16 +7,16 @@
  * Invariants: entries are applied in index order with no gap; a failure here ends the node, since an entry can't be skipped.
  */
 import { isDamage } from '../../errors.ts';
-import type { ApplyContext, Command, CommandResult } from '../../kv/command.ts';
-import type { StateMachineLimits } from '../../kv/limits.ts';
+import type { ApplyContext, Command, CommandResult } from '../../kv/model/command.ts';
+import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import { exponentialBounds, Histogram } from '../../observability/metrics/instruments.ts';
 import type { Clock, Timers } from '../../ports.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
 import { type Configuration, ENTRY_COMMAND, ENTRY_CONFIGURATION, type Entry } from '../../raft/types.ts';
-import type { Engine } from '../../storage/engine_port.ts';
-import { decodeCommand } from '../../wire/command_codec.ts';
-import { EntryReader } from '../../wire/entry_codec.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
+import { decodeCommand } from '../../wire/commands/command_codec.ts';
+import { EntryReader } from '../../wire/commands/entry_codec.ts';
 import { readsOf } from './entry_reads.ts';
 import type { Proposals } from './proposals.ts';
 

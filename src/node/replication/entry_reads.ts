@@ -1,10 +1,10 @@
 /** What must be loaded before an entry of the log is applied: the reads of all its commands together. */
-import type { Command } from '../../kv/command.ts';
+import type { Command } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Entry } from '../../raft/types.ts';
-import type { KeyVersion, LoadRange, LoadRequest, NamingRows } from '../../storage/engine_port.ts';
-import { decodeCommand } from '../../wire/command_codec.ts';
-import { EntryReader } from '../../wire/entry_codec.ts';
+import type { KeyVersion, LoadRange, LoadRequest, NamingRows } from '../../storage/engine/engine_port.ts';
+import { decodeCommand } from '../../wire/commands/command_codec.ts';
+import { EntryReader } from '../../wire/commands/entry_codec.ts';
 
 /** REQUIRES: a command entry. */
 export function readsOf(

@@ -7,7 +7,7 @@
  * Invariant: no piece is larger than what was configured, nor smaller than MIN_PIECE_BYTES unless it was configured so.
  */
 import type { Config, StorageConfig } from '../../config.ts';
-import { type Disk, DiskError } from '../../storage/disk.ts';
+import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 
 const MIB = 1024 * 1024;
 const PIECES = 32;

@@ -9,15 +9,15 @@
  */
 
 import { KvError } from '../../errors.ts';
-import type { Command, CommandResult } from '../../kv/command.ts';
-import type { StateMachineLimits } from '../../kv/limits.ts';
-import { PendingMap } from '../../pending_map.ts';
+import { PendingMap } from '../../foundation/pending_map.ts';
+import type { Command, CommandResult } from '../../kv/model/command.ts';
+import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import type { Entry, ProposeResult } from '../../raft/types.ts';
 import type { CallOptions } from '../../service/service.ts';
 import type { Acknowledgement } from '../../service/write_stages.ts';
-import { EntryBuilder } from '../../wire/entry_codec.ts';
-import { dependsOnLimits, encodeLimits } from '../../wire/entry_limits.ts';
-import { STOPPING } from '../ending.ts';
+import { EntryBuilder } from '../../wire/commands/entry_codec.ts';
+import { dependsOnLimits, encodeLimits } from '../../wire/commands/entry_limits.ts';
+import { STOPPING } from '../stop_reason.ts';
 import type { SlowWrites } from './slow_writes.ts';
 
 interface Waiter {

@@ -9,7 +9,7 @@
  */
 import { KvError } from '../../errors.ts';
 import type { ReadState } from '../../raft/types.ts';
-import { STOPPING } from '../ending.ts';
+import { STOPPING } from '../stop_reason.ts';
 
 const MAX_ROUNDS = 2;
 

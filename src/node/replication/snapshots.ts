@@ -3,7 +3,7 @@
  *
  * The order of an install, each step durable before the next: the received file is verified and named; the engine takes its content (atomically); the log
  * starts anew after it; only then does Raft learn of it. A crash in between leaves a tree that is ahead of the log, which opening the node
- * recognises and mends by resetting the log (replica_storage.ts).
+ * recognises and mends by resetting the log (node_storage.ts).
  *
  * Invariants: one snapshot is made and one installed at a time; nothing is applied and no append is taken in while one is being installed; nothing is read
  * between the engine's change to the new content and the state machine's (`replaced`): the two would not fit each other.
@@ -12,7 +12,7 @@ import { isDamage, KvError } from '../../errors.ts';
 import type { TimerHandle, Timers } from '../../ports.ts';
 import type { RaftCore, SnapshotChunk, SnapshotMeta, SnapshotSource } from '../../raft/types.ts';
 import type { StoredRecord } from '../../record.ts';
-import type { Engine } from '../../storage/engine_port.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import type { SnapshotClaim, SnapshotFile, SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
 import { decodeNodeState, type NodeState } from '../node_state.ts';

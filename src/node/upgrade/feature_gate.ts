@@ -9,16 +9,16 @@
  */
 import * as z from 'zod';
 import { KvError, messageOf } from '../../errors.ts';
-import type { Command, CommandResult } from '../../kv/command.ts';
+import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Clock } from '../../ports.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
-import type { Engine } from '../../storage/engine_port.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
+import type { UpgradeStatus } from '../../wire/client/maintenance_messages.ts';
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
-import type { UpgradeStatus } from '../../wire/upkeep_messages.ts';
-import type { Conditions } from '../conditions.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
+import type { Conditions } from '../waiters.ts';
 import { FEATURES, type Feature, KNOWN_LEVEL, rowOf } from './features.ts';
 import type { GuardedTransport } from './guarded_transport.ts';
 import { levelCommand, readLevel } from './level_record.ts';

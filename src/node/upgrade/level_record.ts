@@ -6,11 +6,11 @@
  *
  * It is written by an ordinary put, so every release applies it, copies it in snapshots and restores it; clients cannot name keys of that space. Missing: level 0.
  */
-import type { Command } from '../../kv/command.ts';
-import { SPACE_SYSTEM } from '../../kv/keyspace.ts';
-import type { Engine } from '../../storage/engine_port.ts';
-import { ByteReader, ByteWriter } from '../../wire/varint.ts';
-import { NO_WRITE_ID } from '../../wire/write_id.ts';
+import type { Command } from '../../kv/model/command.ts';
+import { SPACE_SYSTEM } from '../../kv/model/keyspace.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
+import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { NO_WRITE_ID } from '../../wire/commands/write_id.ts';
 
 const LEVEL_KEY: Uint8Array = Uint8Array.of(SPACE_SYSTEM, 0x76);
 

@@ -5,8 +5,8 @@
  * clock.
  */
 import type * as Api from '@opentelemetry/api';
+import { VERSION } from '../../foundation/version.ts';
 import type { Clock } from '../../ports.ts';
-import { VERSION } from '../../version.ts';
 import type { Attributes, Span, SpanOptions, TraceContext, Tracer } from './tracer.ts';
 
 export type OpenTelemetry = Pick<

@@ -6,9 +6,9 @@
  */
 import { createLocalJWKSet, type LocalJWKSet } from 'jose';
 import { asError, KvError } from '../../errors.ts';
+import { savedText } from '../../foundation/text_file.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Ports } from '../../ports.ts';
-import { savedText } from '../../saved_text.ts';
 import { isUrl } from '../../settings/auth_settings.ts';
 import { invalid, KeyFiles } from './key_files.ts';
 

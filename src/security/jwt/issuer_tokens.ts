@@ -7,7 +7,7 @@ import {
   jwtVerify,
   type LocalJWKSet,
 } from 'jose';
-import { ROOT } from '../../kv/auth_types.ts';
+import { ROOT } from '../../kv/model/auth_types.ts';
 import type { Clock } from '../../ports.ts';
 import { type AuthSettings, listIn } from '../../settings/auth_settings.ts';
 import { IssuerKeys, type IssuerKeysOptions } from './issuer_keys.ts';

@@ -6,9 +6,9 @@
 import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { asError, KvError } from '../../errors.ts';
+import { checkPrivateFile } from '../../foundation/private_file.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
-import { checkPrivateFile } from '../../private_file.ts';
 
 const INTERVAL_MS = 1_000;
 /** No key is as long. */

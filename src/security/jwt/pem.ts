@@ -1,7 +1,7 @@
 /** Keys in files: PEM, of any system's editor, and whether a key fits the method that it is for. Errors name the file, never what is in it. */
 import { createPrivateKey, createPublicKey, type KeyObject } from 'node:crypto';
 import { type PemBlock, pemBlocks } from '../../certificates/pem.ts';
-import { savedText } from '../../saved_text.ts';
+import { savedText } from '../../foundation/text_file.ts';
 import { isSecretMethod } from '../../settings/token_words.ts';
 import { invalid } from './key_files.ts';
 

@@ -1,6 +1,6 @@
 /** Metrics of a node as a whole: its health, what it stores, and the replicated state beside keys. */
 import type { X509Certificate } from 'node:crypto';
-import type { AlarmType } from '../../kv/upkeep_command.ts';
+import type { AlarmType } from '../../kv/model/maintenance_command.ts';
 import type { NodeParts } from '../../node/node_parts.ts';
 import type { Metrics, Sample } from '../../observability/metrics/registry.ts';
 import type { NodeStatus } from '../../service/messages.ts';

@@ -4,7 +4,7 @@ import { CallMetrics } from '../../observability/call_metrics.ts';
 import type { Logger } from '../../observability/logger.ts';
 import { MetricsRegistry } from '../../observability/metrics/registry.ts';
 import type { Ports } from '../../ports.ts';
-import type { Guards } from '../guards.ts';
+import type { Guards } from '../security/guards.ts';
 import { addEtcdMetrics } from './etcd_metrics.ts';
 import { addMemberMetrics } from './member_metrics.ts';
 import { addCertificateMetrics, addStateMetrics, addStatusMetrics } from './node_metrics.ts';

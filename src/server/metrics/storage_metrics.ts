@@ -1,8 +1,8 @@
 /** Metrics of memtables, their flushes, and the tree that they are flushed into. */
 import type { Histogram } from '../../observability/metrics/instruments.ts';
 import type { Metrics, Sample } from '../../observability/metrics/registry.ts';
-import type { EngineStats } from '../../storage/engine_port.ts';
-import { LEVEL_COUNT } from '../../storage/tables/levels.ts';
+import type { EngineStats } from '../../storage/engine/engine_port.ts';
+import { LEVEL_COUNT } from '../../storage/tables/format/levels.ts';
 
 type Kind = 'counter' | 'gauge';
 

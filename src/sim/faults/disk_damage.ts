@@ -6,9 +6,9 @@
  * the offline check can tell it; anywhere else any byte may be hit.
  */
 
-import type { Damage } from '../../node/directory/check_directory.ts';
-import { DiskError } from '../../storage/disk.ts';
-import type { MemoryDisk } from '../../storage/memory_disk.ts';
+import type { Damage } from '../../node/offline/check_directory.ts';
+import { DiskError } from '../../storage/disk/disk.ts';
+import type { MemoryDisk } from '../../storage/disk/memory_disk.ts';
 import { damagesOn, describeDamages } from '../invariants/directory_check.ts';
 import type { DamageArea, FaultStep } from './fault_plan.ts';
 

@@ -4,8 +4,8 @@
  * REQUIRES: nobody runs on the disk, and it has no delay for whoever is nobody.
  */
 import * as z from 'zod';
-import { DiskError } from '../../storage/disk.ts';
-import type { MemoryDisk } from '../../storage/memory_disk.ts';
+import { DiskError } from '../../storage/disk/disk.ts';
+import type { MemoryDisk } from '../../storage/disk/memory_disk.ts';
 
 export async function emptyDirectory(disk: MemoryDisk, path: string): Promise<void> {
   await disk.removeTree(path);

@@ -4,7 +4,7 @@
  *
  * Invariants: looking changes nothing in the world; stretches are in the recorder's milliseconds, in the order in which they began.
  */
-import type { Disturbance } from '../../history/lease_check.ts';
+import type { Disturbance } from '../../history/guarantees/lease_check.ts';
 import type { World } from '../world.ts';
 import type { FaultPlan } from './fault_plan.ts';
 

@@ -5,7 +5,7 @@
  * fault at once mostly shows that nothing works then; bugs hide in runs where one thing goes wrong often and the rest is well.
  */
 import type { Random } from '../../ports.ts';
-import { LOSS_RULES, type LossRule } from '../../storage/memory_disk_nodes.ts';
+import { LOSS_RULES, type LossRule } from '../../storage/disk/memory_disk_nodes.ts';
 import { BROKER_KINDS } from './broker_faults.ts';
 import {
   type DamageArea,

@@ -12,7 +12,7 @@
 import * as z from 'zod';
 import type { ConfigInput } from '../../config.ts';
 import { KvError } from '../../errors.ts';
-import type { LOSS_RULES } from '../../storage/memory_disk_nodes.ts';
+import type { LOSS_RULES } from '../../storage/disk/memory_disk_nodes.ts';
 import { isSimConfig } from '../machines/sim_config.ts';
 
 const MAX_STEPS = 10_000;

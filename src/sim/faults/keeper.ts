@@ -7,7 +7,7 @@
  */
 import { asError, isError, KvError } from '../../errors.ts';
 import type { NodeId } from '../../raft/types.ts';
-import type { LossRule } from '../../storage/memory_disk.ts';
+import type { LossRule } from '../../storage/disk/memory_disk.ts';
 import type { Checks } from '../invariants/checks.ts';
 import { damagesOn, describeDamages } from '../invariants/directory_check.ts';
 import type { SimNode } from '../machines/sim_node.ts';

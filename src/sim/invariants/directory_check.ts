@@ -3,8 +3,8 @@
  * the disk was damaged on purpose.
  */
 import { KvError } from '../../errors.ts';
-import { checkDirectory, type Damage } from '../../node/directory/check_directory.ts';
-import type { MemoryDisk } from '../../storage/memory_disk.ts';
+import { checkDirectory, type Damage } from '../../node/offline/check_directory.ts';
+import type { MemoryDisk } from '../../storage/disk/memory_disk.ts';
 
 /**
  * What is damaged; nothing in a directory that holds no node yet. The disk is not touched.

@@ -7,7 +7,7 @@
 import type { NodeId } from '../../raft/types.ts';
 import type { StoredRecord } from '../../record.ts';
 import { crc32 } from '../../storage/crc32.ts';
-import type { Engine } from '../../storage/engine_port.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { Report } from './violation.ts';
 
 const PAGE_RECORDS = 500;

@@ -5,12 +5,12 @@
  * few comparisons.
  */
 import type { Config } from '../../config.ts';
-import { TOTAL_QUEUES } from '../../node/calls/watches.ts';
+import { TOTAL_QUEUES } from '../../node/calls/reads/watches.ts';
 import type { NodeParts } from '../../node/node_parts.ts';
-import { ENTRY_OVERHEAD_BYTES } from '../../raft/raft_log_view.ts';
+import { ENTRY_OVERHEAD_BYTES } from '../../raft/state/raft_log_view.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { crc32 } from '../../storage/crc32.ts';
-import { SOFT_QUEUE_BYTES } from '../../storage/log/log_writer.ts';
+import { SOFT_QUEUE_BYTES } from '../../storage/log/writer/log_writer.ts';
 import { encodeState } from '../../wire/state_codec.ts';
 import { MAX_QUEUED_BYTES } from '../machines/peer_network.ts';
 import type { AppliedState } from './applied_state.ts';

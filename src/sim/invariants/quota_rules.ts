@@ -6,7 +6,7 @@
 import type { QuotaState } from '../../kv/quotas.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { NodeId } from '../../raft/types.ts';
-import type { Engine } from '../../storage/engine_port.ts';
+import type { Engine } from '../../storage/engine/engine_port.ts';
 import { eachRecord } from './full_state.ts';
 import type { Report } from './violation.ts';
 

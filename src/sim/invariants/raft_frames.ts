@@ -3,9 +3,10 @@
  *
  *     payload := FRAME_RAFT version:u8 type:u8 from:varint to:varint term:varint …      (wire/raft_codec.ts)
  */
+
+import { ByteReader } from '../../wire/bytes/varint.ts';
 import { FRAME_RAFT } from '../../wire/peer_codec.ts';
 import { TYPE_NUMBERS } from '../../wire/raft_codec.ts';
-import { ByteReader } from '../../wire/varint.ts';
 
 /** What a node promises with a frame: a vote, that it leads, or that its disk holds a log up to an index. */
 export type Promised =

@@ -1,6 +1,6 @@
 /** Changes that somebody makes to the store beside the work of the clients, and calls that may fail: what is known of them for the judges. */
 import { KvError } from '../../errors.ts';
-import type { Change, Outcome } from '../../history/observations.ts';
+import type { Change, Outcome } from '../../history/events/observations.ts';
 
 /** A change that is being asked for. */
 export function asked(invokedMs: number): Change {

@@ -9,7 +9,7 @@
  * Invariants: a value is put by one operation only; a key of r/ has at most MAX_UNKNOWN writes that are under way or of unknown outcome: then the slot goes on
  * under a new name (unknown outcomes are what makes the search for a linearization long).
  */
-import type { CompareStep, OperationRecord, Step, WatcherRecord } from '../../history/observations.ts';
+import type { CompareStep, OperationRecord, Step, WatcherRecord } from '../../history/events/observations.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { Call } from './recorder.ts';
 import { valueToken } from './values.ts';

@@ -6,18 +6,18 @@
  *
  * Invariants: everybody waits with a time limit; whoever has died does nothing any more; whatever is written to g/ is compared with its token's place.
  */
-import type { Held } from '../../client/lock_types.ts';
-import type { Store } from '../../client/store_types.ts';
+import type { Held } from '../../client/types/lock_types.ts';
+import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
+import { LINES } from '../../history/events/observations.ts';
+import type { TxnAsked } from '../../history/events/reference_txn.ts';
 import type {
   ContentionRecord,
   HoldSeen,
   LeaderLook,
   LeaderSeen,
   LeadersSeen,
-} from '../../history/contention_check.ts';
-import { LINES } from '../../history/observations.ts';
-import type { TxnAsked } from '../../history/reference_txn.ts';
+} from '../../history/guarantees/contention_check.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { attempt } from './changes.ts';
 import { writesOf } from './direct_calls.ts';

@@ -2,10 +2,11 @@
  * Calls that the Store has no words for: leases, nested transactions, ranges with all their options, compaction. They go past it over the same channel, with a session of their own, as
  * commands of the store.
  */
-import type { Channel } from '../../client/channel.ts';
+
 import type { StoreCore } from '../../client/store_core.ts';
+import type { Channel } from '../../client/types/channel.ts';
 import { KvError } from '../../errors.ts';
-import type { OperationRecord, Step, StepResult } from '../../history/observations.ts';
+import type { OperationRecord, Step, StepResult } from '../../history/events/observations.ts';
 import type {
   CompareAsked,
   Entry,
@@ -14,7 +15,7 @@ import type {
   TxnAsked,
   TxnStepAnswer,
   TxnStepAsked,
-} from '../../history/reference_txn.ts';
+} from '../../history/events/reference_txn.ts';
 import type {
   Command,
   CommandResult,
@@ -23,10 +24,10 @@ import type {
   OperationResult,
   RangeSelection,
   WriteId,
-} from '../../kv/command.ts';
-import { storedKey, userKey } from '../../kv/keyspace.ts';
+} from '../../kv/model/command.ts';
+import { storedKey, userKey } from '../../kv/model/keyspace.ts';
 import type { StoredRecord } from '../../record.ts';
-import { encodeCommand } from '../../wire/command_codec.ts';
+import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import { tokenOf, valueBytes } from './values.ts';
 
 const encoder = new TextEncoder();

@@ -3,8 +3,9 @@
  *
  * Only keys of the room r/ (choices.ts), which nothing but single-key calls touches, and only linearizable reads. Lines stand in the order in which things happened.
  */
-import type { HistoryEvent } from '../../history/history.ts';
-import type { OperationRecord } from '../../history/observations.ts';
+
+import type { OperationRecord } from '../../history/events/observations.ts';
+import type { HistoryEvent } from '../../history/model/history.ts';
 import type { JournalLine } from './recorder.ts';
 
 type Shape = Pick<HistoryEvent, 'f' | 'key' | 'value'>;

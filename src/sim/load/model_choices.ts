@@ -5,8 +5,8 @@
  *
  * Invariants: a value is put by one step only; a key is attached by a put that names the lease and by nothing else (no touch keeps it); leases are named by the ids that grants gave.
  */
-import type { OperationRecord, Step } from '../../history/observations.ts';
-import type { CompareAsked, RangeAsked, TxnAsked, TxnStepAsked } from '../../history/reference_txn.ts';
+import type { OperationRecord, Step } from '../../history/events/observations.ts';
+import type { CompareAsked, RangeAsked, TxnAsked, TxnStepAsked } from '../../history/events/reference_txn.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { CallSource, WatchWish } from './choices.ts';
 import { writesOf } from './direct_calls.ts';

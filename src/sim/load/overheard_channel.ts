@@ -1,7 +1,7 @@
 /** The channel below a Store, overheard: what the Store keeps to itself is told to the client's recorder. */
-import type { Channel, ChannelOptions } from '../../client/channel.ts';
-import type { OperationRecord, StepResult, WatcherRecord } from '../../history/observations.ts';
-import type { CommandResult } from '../../kv/command.ts';
+import type { Channel, ChannelOptions } from '../../client/types/channel.ts';
+import type { OperationRecord, StepResult, WatcherRecord } from '../../history/events/observations.ts';
+import type { CommandResult } from '../../kv/model/command.ts';
 import type { MaybePromise } from '../../record.ts';
 import type {
   GetRequest,

@@ -6,7 +6,7 @@
  *
  * Invariants: each client has one operation under way at a time; everything is noted in the order in which it happens; an operation that never settles stays `info`.
  */
-import type { Channel } from '../../client/channel.ts';
+import type { Channel } from '../../client/types/channel.ts';
 import type {
   BatchOperation,
   KeyEntry,
@@ -14,9 +14,8 @@ import type {
   TxnCompare,
   TxnOperation,
   WatchEvent,
-} from '../../client/store_types.ts';
+} from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
-import type { ContentionRecord } from '../../history/contention_check.ts';
 import type {
   CompareStep,
   EntrySeen,
@@ -25,12 +24,13 @@ import type {
   Step,
   StepResult,
   WatcherRecord,
-} from '../../history/observations.ts';
-import type { TxnAsked } from '../../history/reference_txn.ts';
-import type { RightsRecord } from '../../history/rights_check.ts';
-import type { UpkeepRecord } from '../../history/upkeep_check.ts';
+} from '../../history/events/observations.ts';
+import type { TxnAsked } from '../../history/events/reference_txn.ts';
+import type { ContentionRecord } from '../../history/guarantees/contention_check.ts';
+import type { UpkeepRecord } from '../../history/guarantees/maintenance_check.ts';
+import type { RightsRecord } from '../../history/guarantees/rights_check.ts';
 import type { WatchBatch } from '../../service/messages.ts';
-import { decodeCommand } from '../../wire/command_codec.ts';
+import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import type { DirectCalls } from './direct_calls.ts';
 import { type Listener, OverheardChannel } from './overheard_channel.ts';
 import { tokenOf, valueBytes } from './values.ts';

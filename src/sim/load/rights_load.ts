@@ -3,10 +3,10 @@
  *
  * The administrator makes one change after the other. An area of keys whose change had an unknown outcome is given up for a new one: else anything would be possible there from then on.
  */
-import type { Store } from '../../client/store_types.ts';
+import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
-import type { OperationRecord, Step } from '../../history/observations.ts';
-import type { Permission, RightsChange, RightsRecord } from '../../history/rights_check.ts';
+import type { OperationRecord, Step } from '../../history/events/observations.ts';
+import type { Permission, RightsChange, RightsRecord } from '../../history/guarantees/rights_check.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { asked, settle } from './changes.ts';
 import type { CallSource, WatchWish } from './choices.ts';

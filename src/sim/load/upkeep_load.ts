@@ -3,8 +3,8 @@
  *
  * Invariants: one change after the other; an alarm that was raised is cleared, whatever becomes of the call, before the next is raised; no limit is set on what the simulator itself writes in the end.
  */
-import type { StoreUpkeep } from '../../client/upkeep_types.ts';
-import type { UpkeepChange, UpkeepRecord } from '../../history/upkeep_check.ts';
+import type { StoreUpkeep } from '../../client/types/maintenance_types.ts';
+import type { UpkeepChange, UpkeepRecord } from '../../history/guarantees/maintenance_check.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { asked, attempt, settle } from './changes.ts';
 

@@ -6,12 +6,12 @@
  *
  * Invariants: at most `ops` calls; everything is written down (recorder.ts); `pause`, `settle` and `judge` may be called in this order only, once each.
  */
-import type { Channel } from '../../client/channel.ts';
-import type { Store } from '../../client/store_types.ts';
-import type { StoreUpkeep } from '../../client/upkeep_types.ts';
+import type { Channel } from '../../client/types/channel.ts';
+import type { StoreUpkeep } from '../../client/types/maintenance_types.ts';
+import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
-import { lastCovered } from '../../history/event_history.ts';
-import type { WatcherRecord } from '../../history/observations.ts';
+import { lastCovered } from '../../history/events/event_history.ts';
+import type { WatcherRecord } from '../../history/events/observations.ts';
 import type { Ports } from '../../ports.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { type CallSource, Choices, SharedKeys } from './choices.ts';

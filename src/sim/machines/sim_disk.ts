@@ -4,8 +4,8 @@
  * Invariants: the answer to an operation is an event of the process that asked: a paused process does not see it, a dead one never does; what a dead life had asked
  * for and was not done yet is never done. Losses, failures and damage are those of MemoryDisk (`memory`).
  */
-import { type Disk, DiskError, type DiskFile } from '../../storage/disk.ts';
-import { type DiskOperation, type LossRule, MemoryDisk } from '../../storage/memory_disk.ts';
+import { type Disk, DiskError, type DiskFile } from '../../storage/disk/disk.ts';
+import { type DiskOperation, type LossRule, MemoryDisk } from '../../storage/disk/memory_disk.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { Trace } from '../core/trace.ts';

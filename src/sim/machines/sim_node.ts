@@ -6,15 +6,15 @@
 import { startTcpDoor, type TcpDoor } from '../../api/tcp/door.ts';
 import type { Config } from '../../config.ts';
 import { asError, isError, type KvError } from '../../errors.ts';
+import { VERSION } from '../../foundation/version.ts';
 import type { Identity } from '../../node/directory/identity.ts';
 import { keepPromoting } from '../../node/directory/joining.ts';
 import { KvorumNode } from '../../node/node.ts';
 import type { Facts, Logger } from '../../observability/logger.ts';
 import type { Configuration, Member } from '../../raft/types.ts';
 import { ScryptPasswords } from '../../security/passwords.ts';
-import type { Disk } from '../../storage/disk.ts';
-import type { LossRule } from '../../storage/memory_disk.ts';
-import { VERSION } from '../../version.ts';
+import type { Disk } from '../../storage/disk/disk.ts';
+import type { LossRule } from '../../storage/disk/memory_disk.ts';
 import type { Scheduler } from '../core/scheduler.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { MachineClock, SimProcess } from '../core/sim_process.ts';

@@ -7,9 +7,9 @@
  * silent until it is up again and answers with a reset. Events reach a stream only as events of its process.
  */
 import { crc32 } from 'node:zlib';
-import type { ByteStream, Dial, Listen, ListenEvents } from '../../byte_stream.ts';
 import { KvError } from '../../errors.ts';
-import { StreamEvents } from '../../stream_events.ts';
+import type { ByteStream, Dial, Listen, ListenEvents } from '../../streams/byte_stream.ts';
+import { StreamEvents } from '../../streams/stream_events.ts';
 import type { Scheduler } from '../core/scheduler.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';

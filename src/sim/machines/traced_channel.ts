@@ -1,7 +1,7 @@
 /** A store's channel that tells the trace of every call and its outcome. Invariant: calls and answers pass through as they are. */
-import type { AuthCalls, Channel, ChannelOptions, LeaseCalls } from '../../client/channel.ts';
+import type { AuthCalls, Channel, ChannelOptions, LeaseCalls } from '../../client/types/channel.ts';
 import { KvError } from '../../errors.ts';
-import type { CommandResult } from '../../kv/command.ts';
+import type { CommandResult } from '../../kv/model/command.ts';
 import type { MaybePromise } from '../../record.ts';
 import type {
   GetRequest,

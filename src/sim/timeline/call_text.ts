@@ -1,6 +1,6 @@
 /** Calls of clients and their answers in a few words, for timelines. Invariants: bounded, whatever keys and values hold; only called where a run is recorded. */
-import type { CommandResult, Compare, Operation, TxnBody } from '../../kv/command.ts';
-import { USER_SPACE_END, userKey } from '../../kv/keyspace.ts';
+import type { CommandResult, Compare, Operation, TxnBody } from '../../kv/model/command.ts';
+import { USER_SPACE_END, userKey } from '../../kv/model/keyspace.ts';
 import type { StoredRecord } from '../../record.ts';
 import type {
   GetRequest,
@@ -10,7 +10,7 @@ import type {
   ScanPageRequest,
   ScanPageResponse,
 } from '../../service/messages.ts';
-import { decodeCommand } from '../../wire/command_codec.ts';
+import { decodeCommand } from '../../wire/commands/command_codec.ts';
 
 const MAX_SHOWN_BYTES = 24;
 const MAX_SHOWN_ITEMS = 8;

@@ -11,10 +11,10 @@ import {
   type Entry,
   type EntryKind,
 } from '../../raft/types.ts';
-import type { EntryPositions } from './entry_positions.ts';
-import { RECORD_HEADER_BYTES, readRecordHeader, recordBytes, recordIsValid } from './format.ts';
-import { corrupt } from './recovery.ts';
-import type { Segment } from './segment.ts';
+import { corrupt } from './recovery/recovery.ts';
+import type { EntryPositions } from './segments/entry_positions.ts';
+import { RECORD_HEADER_BYTES, readRecordHeader, recordBytes, recordIsValid } from './segments/format.ts';
+import type { Segment } from './segments/segment.ts';
 
 const KINDS: readonly (EntryKind | undefined)[] = [undefined, ENTRY_COMMAND, ENTRY_NOOP, ENTRY_CONFIGURATION];
 /** More than this between two entries (superseded ones, marks) is not read along. */

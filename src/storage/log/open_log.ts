@@ -1,13 +1,13 @@
 /** Opens a log's directory: begins a new log, or reads back and repairs the one that is there. */
 import type { Ports } from '../../ports.ts';
-import type { Disk } from '../disk.ts';
-import { parentOf } from '../durable_directory.ts';
-import { DurableMark } from './durable_mark.ts';
-import { encodeHeader } from './format.ts';
-import { closeAll, openSegmentFiles, readLog, repairLog } from './recovery.ts';
-import { Replay } from './replay.ts';
-import type { Segment } from './segment.ts';
-import { createSegmentFile } from './segment_space.ts';
+import type { Disk } from '../disk/disk.ts';
+import { parentOf } from '../disk/durable_directory.ts';
+import { closeAll, openSegmentFiles, readLog, repairLog } from './recovery/recovery.ts';
+import { Replay } from './recovery/replay.ts';
+import { DurableMark } from './segments/durable_mark.ts';
+import { encodeHeader } from './segments/format.ts';
+import type { Segment } from './segments/segment.ts';
+import { createSegmentFile } from './writer/segment_space.ts';
 
 export interface OpenedLog {
   readonly replay: Replay;

@@ -4,9 +4,9 @@
  * Damage splits a log into runs of entries that follow each other. Only a run that goes on from a known state is of use, and of those the one that was written last.
  */
 import type { Entry, HardState } from '../../raft/types.ts';
-import type { Disk } from '../disk.ts';
+import type { Disk } from '../disk/disk.ts';
 import { readEntries } from './entry_reader.ts';
-import { closeAll, openSegmentFiles, Scan, type SegmentFile } from './recovery.ts';
+import { closeAll, openSegmentFiles, Scan, type SegmentFile } from './recovery/recovery.ts';
 
 const PAGE_BYTES = 1024 * 1024;
 

@@ -10,15 +10,15 @@ import type { Histogram } from '../../observability/metrics/instruments.ts';
 import type { Ports } from '../../ports.ts';
 import type { Entry, HardState, RaftLog } from '../../raft/types.ts';
 import type { MaybePromise } from '../../record.ts';
-import type { Disk } from '../disk.ts';
-import type { Durability, LogStart, WriterState } from './batch.ts';
+import type { Disk } from '../disk/disk.ts';
 import { EntryCache } from './entry_cache.ts';
 import { readEntries } from './entry_reader.ts';
-import { KIND_CUT, recordBytes, writeU64 } from './format.ts';
-import { LogWriter } from './log_writer.ts';
 import { openLog } from './open_log.ts';
-import { asOpenError } from './storage_failure.ts';
-import type { TermRuns } from './term_runs.ts';
+import { KIND_CUT, recordBytes, writeU64 } from './segments/format.ts';
+import { asOpenError } from './segments/storage_failure.ts';
+import type { TermRuns } from './segments/term_runs.ts';
+import type { Durability, LogStart, WriterState } from './writer/batch.ts';
+import { LogWriter } from './writer/log_writer.ts';
 
 /** The newest entries stay cached for backups and for the next leader. */
 const MIN_CACHED_BYTES = 1024 * 1024;

@@ -10,7 +10,7 @@
  * reader is done, also when another one counts by then.
  */
 import { KvError } from '../../errors.ts';
-import type { Disk } from '../disk.ts';
+import type { Disk } from '../disk/disk.ts';
 import { type LevelDatabase, type LevelOpen, rocksDbError } from './level_binding.ts';
 import { decodeState, STATE_KEY, type TreeState } from './row_codec.ts';
 

@@ -13,7 +13,7 @@
 import { KvError } from '../../errors.ts';
 import type { Ports, Timers } from '../../ports.ts';
 import type { AppliedState, ScanPage, ScanRequest, StoredRecord, VersionsRequest } from '../../record.ts';
-import type { Disk } from '../disk.ts';
+import type { Disk } from '../disk/disk.ts';
 import { SerialLock } from '../serial_lock.ts';
 import { TimeSlice } from '../time_slice.ts';
 import type { Run, Tree, TreeSnapshot, TreeStats } from '../tree.ts';

@@ -4,8 +4,8 @@
  * Invariants: what `find` gives is valid between `enter` and `leave` only; nothing here waits for the engine's thread.
  */
 import { KvError } from '../../errors.ts';
-import { MemtableMemory } from '../memtable_memory.ts';
-import { MemtableReads } from '../memtable_reads.ts';
+import { MemtableMemory } from '../memtable/memtable_memory.ts';
+import { MemtableReads } from '../memtable/memtable_reads.ts';
 import { ControlReader, epochsOf } from './control_block.ts';
 import { EpochReader } from './epochs.ts';
 import type { MemoryMessage, SharedAttachment } from './shared_reads.ts';

@@ -7,7 +7,7 @@
  * sender to send again; nothing in it is believed before `finish` has checked all of it (bytes that a crash lost show there).
  */
 import { KvError } from '../../errors.ts';
-import { type Disk, DiskError, type DiskFile } from '../disk.ts';
+import { type Disk, DiskError, type DiskFile } from '../disk/disk.ts';
 import { openSnapshot, readThrough } from './snapshot_reader.ts';
 
 const NAME = /^incoming-(\d{1,16})-(\d{1,16})-(\d{1,16})$/;

@@ -5,7 +5,7 @@
  * nothing behind.
  */
 import { KvError } from '../../errors.ts';
-import { type Disk, DiskError } from '../disk.ts';
+import { type Disk, DiskError } from '../disk/disk.ts';
 import { openPortable } from './trailer.ts';
 
 export interface SavedSnapshot {

@@ -6,7 +6,7 @@
  */
 import { KvError } from '../../errors.ts';
 import { type AppliedState, compareKeys, type StoredRecord } from '../../record.ts';
-import type { Disk, DiskFile } from '../disk.ts';
+import type { Disk, DiskFile } from '../disk/disk.ts';
 import { newerFormat } from '../newer_format.ts';
 import { RecordReader } from './record_codec.ts';
 import {

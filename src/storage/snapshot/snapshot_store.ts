@@ -11,8 +11,8 @@
  * thrown away if so, or the others would be sent it for ever.
  */
 import { isDamage, KvError } from '../../errors.ts';
-import { type Disk, DiskError, type DiskFile } from '../disk.ts';
-import { makeDurableDirectory } from '../durable_directory.ts';
+import { type Disk, DiskError, type DiskFile } from '../disk/disk.ts';
+import { makeDurableDirectory } from '../disk/durable_directory.ts';
 import { SerialLock } from '../serial_lock.ts';
 import type { TreeSnapshot } from '../tree.ts';
 import { IncomingSnapshot, type SnapshotKey } from './incoming_snapshot.ts';

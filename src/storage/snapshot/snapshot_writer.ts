@@ -6,7 +6,7 @@
  */
 import { isError, KvError } from '../../errors.ts';
 import { type AppliedState, compareKeys, type MaybePromise, type StoredRecord } from '../../record.ts';
-import type { Disk, DiskFile } from '../disk.ts';
+import type { Disk, DiskFile } from '../disk/disk.ts';
 import { encodeRecord, recordSizeBound } from './record_codec.ts';
 import {
   BLOCK_HEADER_BYTES,

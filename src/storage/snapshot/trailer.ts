@@ -9,7 +9,7 @@
  */
 import { createHash } from 'node:crypto';
 import { KvError } from '../../errors.ts';
-import type { Disk, DiskFile } from '../disk.ts';
+import type { Disk, DiskFile } from '../disk/disk.ts';
 import { BLOCK_HEADER_BYTES, decodeBlockHeader, FOOTER_BYTES } from './snapshot_format.ts';
 import { headerLength, SnapshotReader } from './snapshot_reader.ts';
 

@@ -7,7 +7,7 @@
  */
 import { KvError } from '../../errors.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
-import { type Disk, DiskError } from '../disk.ts';
+import { type Disk, DiskError } from '../disk/disk.ts';
 import {
   type Compaction,
   type CompactionOptions,
@@ -16,13 +16,13 @@ import {
   pendingCompactionBytes,
   pickCompaction,
   pickGarbage,
-} from './compaction_picker.ts';
-import { fitToRoom } from './fitting_compaction.ts';
-import { parseTableName, type TableInfo, type TableOptions } from './format.ts';
-import { garbageBytes } from './garbage.ts';
-import type { FileNumbers, JobRunner, MergeControl } from './job_runner.ts';
-import { bytesOfTables, type PlacedTable } from './levels.ts';
-import { compactionRate, RateLimiter } from './rate_limiter.ts';
+} from './compaction/compaction_picker.ts';
+import { fitToRoom } from './compaction/fitting_compaction.ts';
+import { garbageBytes } from './compaction/garbage.ts';
+import { compactionRate, RateLimiter } from './compaction/rate_limiter.ts';
+import { parseTableName, type TableInfo, type TableOptions } from './format/format.ts';
+import { bytesOfTables, type PlacedTable } from './format/levels.ts';
+import type { FileNumbers, JobRunner, MergeControl } from './jobs/job_runner.ts';
 import type { TableStore } from './table_store.ts';
 
 const RETRY_MS = 5_000;

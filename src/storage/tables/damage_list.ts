@@ -4,8 +4,8 @@
  * Invariants: one entry for a table, the first that was met; a table that is no longer part of the tree is not on the list.
  */
 import type { KvError } from '../../errors.ts';
-import { parseTableName } from './format.ts';
-import type { Levels } from './levels.ts';
+import { parseTableName } from './format/format.ts';
+import type { Levels } from './format/levels.ts';
 
 export interface DamagedTable {
   readonly file: string;

@@ -3,8 +3,8 @@
  *
  * Invariant: files that are not named like a table are nobody's business here.
  */
-import { type Disk, DiskError } from '../disk.ts';
-import { parseTableName } from './format.ts';
+import { type Disk, DiskError } from '../disk/disk.ts';
+import { parseTableName } from './format/format.ts';
 
 /**
  * Removes the table files, finished or not, that `isOrphan` picks by their number. Gives how many.

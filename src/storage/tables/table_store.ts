@@ -12,21 +12,21 @@ import { KvError, messageOf } from '../../errors.ts';
 import { Histogram, SYNC_BOUNDS } from '../../observability/metrics/instruments.ts';
 import type { Clock, Ports } from '../../ports.ts';
 import type { AppliedState } from '../../record.ts';
-import { type Disk, DiskError } from '../disk.ts';
-import { makeDurableDirectory } from '../durable_directory.ts';
+import { type Disk, DiskError } from '../disk/disk.ts';
+import { makeDurableDirectory } from '../disk/durable_directory.ts';
 import { SerialLock } from '../serial_lock.ts';
-import { type TableInfo, tablePath } from './format.ts';
-import type { FileNumbers } from './job_runner.ts';
-import { Levels } from './levels.ts';
+import { type TableInfo, tablePath } from './format/format.ts';
+import { Levels } from './format/levels.ts';
 import {
   MANIFEST_NAME,
   MANIFEST_TEMPORARY_NAME,
   type Manifest,
   readManifest,
   replaceManifest,
-} from './manifest.ts';
+} from './format/manifest.ts';
+import type { FileNumbers } from './jobs/job_runner.ts';
+import { TableSet } from './lookup/table_set.ts';
 import { removeIfThere, removeOrphans } from './orphan_files.ts';
-import { TableSet } from './table_set.ts';
 
 export const TABLES_DIRECTORY = 'tables';
 /** Tables that are opened at a time at the start. */

@@ -23,23 +23,23 @@ import {
   type StoredRecord,
   type VersionsRequest,
 } from '../../record.ts';
-import type { Disk } from '../disk.ts';
+import type { Disk } from '../disk/disk.ts';
 import { SerialLock } from '../serial_lock.ts';
 import type { Run, Tree, TreeSnapshot, TreeStats } from '../tree.ts';
-import type { CompactionOptions } from './compaction_picker.ts';
-import { lastLevelFor } from './compaction_picker.ts';
+import type { CompactionOptions } from './compaction/compaction_picker.ts';
+import { lastLevelFor } from './compaction/compaction_picker.ts';
 import { Compactor } from './compactor.ts';
 import { type DamagedTable, DamageList } from './damage_list.ts';
-import type { TableInfo, TableOptions } from './format.ts';
-import { type FileNumbers, InlineRunner, type JobRunner, numberSource } from './job_runner.ts';
-import { LEVEL_COUNT, Levels, type PlacedTable } from './levels.ts';
-import { RunPins } from './pinned_runs.ts';
-import { buildTables } from './record_table_builder.ts';
-import { TableScanner } from './scan.ts';
-import { SharedTables } from './shared_tables.ts';
+import type { TableInfo, TableOptions } from './format/format.ts';
+import { LEVEL_COUNT, Levels, type PlacedTable } from './format/levels.ts';
+import { type FileNumbers, InlineRunner, type JobRunner, numberSource } from './jobs/job_runner.ts';
+import { SharedTables } from './lookup/shared_tables.ts';
+import { RunPins } from './merge/pinned_runs.ts';
+import { TableScanner } from './merge/scan.ts';
+import { TablesSnapshot } from './merge/tables_snapshot.ts';
 import { TableStore } from './table_store.ts';
-import { TablesSnapshot } from './tables_snapshot.ts';
 import { liveBytesOf, type TablesTreeStats, treeMetrics, treeStats } from './tree_stats.ts';
+import { buildTables } from './writer/record_table_builder.ts';
 
 const MIB = 1024 * 1024;
 const BITS_PER_KEY = 10;

@@ -1,7 +1,7 @@
 /** What a tree of tables tells of itself. */
 import type { Compactor } from './compactor.ts';
-import { bytesOfTables, type Levels, overlaps } from './levels.ts';
-import type { TableSetStats } from './table_set.ts';
+import { bytesOfTables, type Levels, overlaps } from './format/levels.ts';
+import type { TableSetStats } from './lookup/table_set.ts';
 import type { TableStore } from './table_store.ts';
 
 export interface LevelStats {

@@ -16,9 +16,9 @@ import {
   MAX_ENTRY_KEY_BYTES,
   SLACK_BYTES,
   TRAILER_BYTES,
-} from './block_layout.ts';
-import { STORED_LZ4, STORED_PLAIN } from './format.ts';
-import type { IndexView } from './index_section.ts';
+} from './format/block_layout.ts';
+import { STORED_LZ4, STORED_PLAIN } from './format/format.ts';
+import type { IndexView } from './format/index_section.ts';
 
 const START = 8192;
 const SUMMARY_BYTES = 64;

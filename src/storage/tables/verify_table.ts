@@ -6,7 +6,7 @@
  */
 
 import { compareKeys, type KeyRange, keyAfter } from '../../record.ts';
-import { type Disk, DiskError, type DiskFile } from '../disk.ts';
+import { type Disk, DiskError, type DiskFile } from '../disk/disk.ts';
 import type { WasmBuild } from '../wasm_module.ts';
 import {
   type Decoded,
@@ -20,11 +20,11 @@ import {
   type TableFooter,
   type TableInfo,
   type TableProperties,
-} from './format.ts';
-import { decodeIndex, type IndexView } from './index_section.ts';
-import { decodedOrThrow } from './table_damage.ts';
-import type { Pace } from './table_output.ts';
+} from './format/format.ts';
+import { decodeIndex, type IndexView } from './format/index_section.ts';
+import { decodedOrThrow } from './format/table_damage.ts';
 import { BlockChecker, type BlockSummary } from './verify_block.ts';
+import type { Pace } from './writer/table_output.ts';
 
 export interface TableDamage {
   readonly file: string;

@@ -6,9 +6,9 @@
  */
 import { KvError } from '../../errors.ts';
 import type { AppliedState, KeyRange } from '../../record.ts';
-import { type Disk, DiskError } from '../disk.ts';
-import { parseTableName, tablePath } from './format.ts';
-import { MANIFEST_NAME, MANIFEST_TEMPORARY_NAME, type Manifest, readManifest } from './manifest.ts';
+import { type Disk, DiskError } from '../disk/disk.ts';
+import { parseTableName, tablePath } from './format/format.ts';
+import { MANIFEST_NAME, MANIFEST_TEMPORARY_NAME, type Manifest, readManifest } from './format/manifest.ts';
 import { TABLES_DIRECTORY } from './table_store.ts';
 import { type VerifyOptions, verifyTable } from './verify_table.ts';
 

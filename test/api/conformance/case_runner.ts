@@ -3,8 +3,9 @@
  *
  * Keys in cases are without the prefix that each run gives them; revisions are relative: 1 is that of the first write of the run; leases are small numbers.
  */
-import type { KeySelection, RangeView } from '../../../src/client/store_types.ts';
-import type { QuotaSettings } from '../../../src/client/upkeep_types.ts';
+
+import type { QuotaSettings } from '../../../src/client/types/maintenance_types.ts';
+import type { KeySelection, RangeView } from '../../../src/client/types/store_types.ts';
 import type { ErrorCode } from '../../../src/errors.ts';
 import {
   type Answer,

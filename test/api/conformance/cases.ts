@@ -1,5 +1,5 @@
 /** The cases of the suite: what is asked, and what every door must answer. See case_runner.ts for how answers read. */
-import type { KeySelection, RangeView } from '../../../src/client/store_types.ts';
+import type { KeySelection, RangeView } from '../../../src/client/types/store_types.ts';
 import type { Case, Step } from './case_runner.ts';
 import type { DoorCompare, DoorDelete, DoorOperation, DoorPut, DoorRange, DoorTxn } from './door.ts';
 

@@ -3,8 +3,9 @@
  *
  * The shape is that of the public store, as far as all doors can say it. Keys and values are text.
  */
-import type { KeySelection, RangeView } from '../../../src/client/store_types.ts';
-import type { Quota, QuotaSettings } from '../../../src/client/upkeep_types.ts';
+
+import type { Quota, QuotaSettings } from '../../../src/client/types/maintenance_types.ts';
+import type { KeySelection, RangeView } from '../../../src/client/types/store_types.ts';
 import type { ErrorCode } from '../../../src/errors.ts';
 
 export type Relation = '=' | '!=' | '>' | '<';

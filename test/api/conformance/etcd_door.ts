@@ -33,9 +33,9 @@ import {
 } from '../../../src/api/grpc/messages/lease.ts';
 import { WatchCreateRequest, WatchRequest, WatchResponse } from '../../../src/api/grpc/messages/watch.ts';
 import type { MessageType } from '../../../src/api/grpc/protobuf/message_type.ts';
-import type { KeySelection } from '../../../src/client/store_types.ts';
+import type { KeySelection } from '../../../src/client/types/store_types.ts';
 import { type ErrorCode, KvError } from '../../../src/errors.ts';
-import { prefixEnd } from '../../../src/kv/keyspace.ts';
+import { prefixEnd } from '../../../src/kv/model/keyspace.ts';
 import {
   type Answer,
   type Door,

@@ -1,7 +1,7 @@
 /** `fetch` for clients of the REST door that asks over a NATS server: each route is the call that has its name, with the parameters as fields. */
 import { createInbox, headers, type Msg, type NatsConnection } from '@nats-io/transport-node';
 import { ROUTE_OF_CALL } from '../../../src/api/nats/json_routes.ts';
-import { RouteTable } from '../../../src/api/rest/route_table.ts';
+import { RouteTable } from '../../../src/api/rest/routing/route_table.ts';
 import { subjectsOf } from '../../../src/nats/subjects.ts';
 
 export type Fetch = (

@@ -1,7 +1,7 @@
 /** The REST door, asked with `fetch`: by the plain route where there is one, else by a transaction of one operation. */
-import type { KeySelection } from '../../../src/client/store_types.ts';
+import type { KeySelection } from '../../../src/client/types/store_types.ts';
 import type { ErrorCode } from '../../../src/errors.ts';
-import { leaseText } from '../../../src/wire/lease_codec.ts';
+import { leaseText } from '../../../src/wire/commands/lease_codec.ts';
 import {
   type Answer,
   type Door,

@@ -5,7 +5,7 @@ import type {
   TxnCompare,
   TxnOperation,
   TxnOperationResult,
-} from '../../../src/client/store_types.ts';
+} from '../../../src/client/types/store_types.ts';
 import { type ErrorCode, KvError } from '../../../src/errors.ts';
 import {
   type Answer,

@@ -4,9 +4,9 @@ import { AnswerBudget } from '../../../src/api/answer_budget.ts';
 import { Http2Connection, type Http2Options } from '../../../src/api/grpc/http2/connection.ts';
 import type { RequestHead } from '../../../src/api/grpc/http2/request_head.ts';
 import type { Http2Stream } from '../../../src/api/grpc/http2/stream.ts';
-import type { ByteStream } from '../../../src/byte_stream.ts';
-import { listenTcp } from '../../../src/net_streams.ts';
 import { realPorts } from '../../../src/real_ports.ts';
+import type { ByteStream } from '../../../src/streams/byte_stream.ts';
+import { listenTcp } from '../../../src/streams/net_streams.ts';
 
 export interface TestRequest {
   readonly stream: Http2Stream;

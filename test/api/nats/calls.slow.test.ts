@@ -3,11 +3,11 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
-import { storedKey } from '../../../src/kv/keyspace.ts';
+import { storedKey } from '../../../src/kv/model/keyspace.ts';
 import { encodeOpen } from '../../../src/nats/packet.ts';
-import { readMembers, readStatus } from '../../../src/wire/client_admin_codec.ts';
-import { readGot, readPage, writeScan } from '../../../src/wire/client_codec.ts';
-import { ByteWriter } from '../../../src/wire/varint.ts';
+import { ByteWriter } from '../../../src/wire/bytes/varint.ts';
+import { readMembers, readStatus } from '../../../src/wire/client/client_admin_codec.ts';
+import { readGot, readPage, writeScan } from '../../../src/wire/client/client_codec.ts';
 import { requireBinaries } from '../../binaries.ts';
 import { test } from '../../suite.ts';
 import { getPayload, NatsLab, SUBJECTS, timeoutOnly } from './nats_lab.ts';

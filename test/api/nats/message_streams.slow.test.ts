@@ -1,9 +1,9 @@
 /** How streams over NATS go on and end while time passes. */
 import * as assert from 'uvu/assert';
 import { AnswerBudget } from '../../../src/api/answer_budget.ts';
-import { AnswerOutput } from '../../../src/api/nats/answer_output.ts';
-import type { MessageStream } from '../../../src/api/nats/message_stream.ts';
-import { MessageStreams } from '../../../src/api/nats/message_streams.ts';
+import { AnswerOutput } from '../../../src/api/nats/replies/answer_output.ts';
+import type { MessageStream } from '../../../src/api/nats/replies/message_stream.ts';
+import { MessageStreams } from '../../../src/api/nats/replies/message_streams.ts';
 import type { KvError } from '../../../src/errors.ts';
 import type { BusMessage, BusSubscription } from '../../../src/nats/bus.ts';
 import { subjectsOf } from '../../../src/nats/subjects.ts';

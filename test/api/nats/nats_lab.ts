@@ -2,13 +2,13 @@
 import { connect, createInbox, headers, type Msg, type NatsConnection } from '@nats-io/transport-node';
 import type { ConfigInput } from '../../../src/config.ts';
 import { KvError } from '../../../src/errors.ts';
-import { storedKey } from '../../../src/kv/keyspace.ts';
+import { storedKey } from '../../../src/kv/model/keyspace.ts';
 import { subjectsOf } from '../../../src/nats/subjects.ts';
-import { writeGet } from '../../../src/wire/client_codec.ts';
-import { encodePut } from '../../../src/wire/command_codec.ts';
+import { ByteReader, ByteWriter } from '../../../src/wire/bytes/varint.ts';
+import { writeGet } from '../../../src/wire/client/client_codec.ts';
+import { encodePut } from '../../../src/wire/commands/command_codec.ts';
+import { decodeResult } from '../../../src/wire/commands/result_codec.ts';
 import { decodeError } from '../../../src/wire/error_codec.ts';
-import { decodeResult } from '../../../src/wire/result_codec.ts';
-import { ByteReader, ByteWriter } from '../../../src/wire/varint.ts';
 import { NatsServer } from '../../nats/nats_server.ts';
 import { type OneServer, startOneServer } from '../conformance/one_server.ts';
 

@@ -3,7 +3,7 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
-import { readGot } from '../../../src/wire/client_codec.ts';
+import { readGot } from '../../../src/wire/client/client_codec.ts';
 import { requireBinaries } from '../../binaries.ts';
 import { test } from '../../suite.ts';
 import { getPayload, NatsLab, timeoutOnly } from './nats_lab.ts';

@@ -4,11 +4,11 @@
 import { createInbox, type Msg } from '@nats-io/transport-node';
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../../src/errors.ts';
-import { prefixEnd, storedKey } from '../../../src/kv/keyspace.ts';
-import { readBatch, readPage, writeScan, writeWatch } from '../../../src/wire/client_codec.ts';
-import { readSnapshotHead } from '../../../src/wire/client_upkeep_codec.ts';
+import { prefixEnd, storedKey } from '../../../src/kv/model/keyspace.ts';
+import { ByteReader, ByteWriter } from '../../../src/wire/bytes/varint.ts';
+import { readBatch, readPage, writeScan, writeWatch } from '../../../src/wire/client/client_codec.ts';
+import { readSnapshotHead } from '../../../src/wire/client/client_maintenance_codec.ts';
 import { decodeError } from '../../../src/wire/error_codec.ts';
-import { ByteReader, ByteWriter } from '../../../src/wire/varint.ts';
 import { requireBinaries } from '../../binaries.ts';
 import { test } from '../../suite.ts';
 import { until } from '../../transports/conformance.ts';

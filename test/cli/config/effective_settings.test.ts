@@ -10,7 +10,7 @@ import { knownSettings } from '../../../src/cli/config/known_settings.ts';
 import { readSettings } from '../../../src/cli/config/setting_options.ts';
 import { page as settingsPage } from '../../../src/cli/config/settings_page.ts';
 import { settingsAsJson, settingsAsYaml } from '../../../src/cli/config/shown_settings.ts';
-import { page as errorsPage } from '../../../src/cli/errors_page.ts';
+import { page as errorsPage } from '../../../src/cli/terminal/errors_page.ts';
 import { parseConfig } from '../../../src/config.ts';
 import { KvError } from '../../../src/errors.ts';
 import { test } from '../../suite.ts';

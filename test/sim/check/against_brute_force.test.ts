@@ -1,10 +1,10 @@
 /** The checker against the plainest one there is, on thousands of small histories that nobody chose. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { type HistoryEvent, type Operation, operationsOf } from '../../../src/history/history.ts';
-import { canonical, type JsonValue } from '../../../src/history/json_value.ts';
 import { checkHistory } from '../../../src/history/linearizability.ts';
-import { CAS_REGISTER, KV, type Model, REGISTER } from '../../../src/history/models.ts';
+import { type HistoryEvent, type Operation, operationsOf } from '../../../src/history/model/history.ts';
+import { canonical, type JsonValue } from '../../../src/history/model/json_value.ts';
+import { CAS_REGISTER, KV, type Model, REGISTER } from '../../../src/history/model/models.ts';
 import { test } from '../../suite.ts';
 import { bruteForce, seeded, simulate } from './histories.ts';
 

@@ -1,12 +1,12 @@
 /** All checkers over one run, for tests. */
-import { ClockBounds } from '../../../src/history/clock_bounds.ts';
-import { EventHistory } from '../../../src/history/event_history.ts';
-import { checkLives, checkStoreTime, ttlLives } from '../../../src/history/lease_check.ts';
-import type { Violation } from '../../../src/history/observations.ts';
-import { checkReadLevels } from '../../../src/history/read_level_check.ts';
-import { checkRevisions } from '../../../src/history/revision_check.ts';
-import { checkSessions } from '../../../src/history/session_check.ts';
-import { checkWatches } from '../../../src/history/watch_check.ts';
+import { ClockBounds } from '../../../src/history/events/clock_bounds.ts';
+import { EventHistory } from '../../../src/history/events/event_history.ts';
+import type { Violation } from '../../../src/history/events/observations.ts';
+import { checkLives, checkStoreTime, ttlLives } from '../../../src/history/guarantees/lease_check.ts';
+import { checkReadLevels } from '../../../src/history/guarantees/read_level_check.ts';
+import { checkRevisions } from '../../../src/history/guarantees/revision_check.ts';
+import { checkSessions } from '../../../src/history/guarantees/session_check.ts';
+import { checkWatches } from '../../../src/history/guarantees/watch_check.ts';
 import type { PerfectRun } from './perfect_store.ts';
 
 export function allViolations(run: PerfectRun): readonly Violation[] {

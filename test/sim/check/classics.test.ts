@@ -1,10 +1,10 @@
 /** Histories by hand: what every checker must accept, and the mistakes that stores have really made. */
 
 import * as assert from 'uvu/assert';
-import type { HistoryEvent } from '../../../src/history/history.ts';
-import type { JsonValue } from '../../../src/history/json_value.ts';
 import { checkHistory } from '../../../src/history/linearizability.ts';
-import type { Model } from '../../../src/history/models.ts';
+import type { HistoryEvent } from '../../../src/history/model/history.ts';
+import type { JsonValue } from '../../../src/history/model/json_value.ts';
+import type { Model } from '../../../src/history/model/models.ts';
 import { test } from '../../suite.ts';
 import { seeded, simulate } from './histories.ts';
 

@@ -1,9 +1,9 @@
 /**
  * Histories for the tests of the checkers: at random, out of a correct store, and by hand; and the slowest and plainest checker there is, to compare with.
  */
-import type { HistoryEvent, Operation } from '../../../src/history/history.ts';
-import type { JsonValue } from '../../../src/history/json_value.ts';
-import type { Model } from '../../../src/history/models.ts';
+import type { HistoryEvent, Operation } from '../../../src/history/model/history.ts';
+import type { JsonValue } from '../../../src/history/model/json_value.ts';
+import type { Model } from '../../../src/history/model/models.ts';
 
 /** Tries every order of every choice of operations: no memory, no shortcuts. For up to eight operations or so. */
 export function bruteForce(operations: readonly Operation[], model: Model): boolean {

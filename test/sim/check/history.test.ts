@@ -2,9 +2,9 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
-import { parseHistory } from '../../../src/history/history.ts';
 import { checkHistory } from '../../../src/history/linearizability.ts';
-import { detectModel } from '../../../src/history/models.ts';
+import { parseHistory } from '../../../src/history/model/history.ts';
+import { detectModel } from '../../../src/history/model/models.ts';
 import { test } from '../../suite.ts';
 
 /** What is said about a history that can't be read; the model is checked too. */

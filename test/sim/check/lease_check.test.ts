@@ -1,8 +1,8 @@
 /** Lives that end early or late, under right and wrong clocks. */
 
 import * as assert from 'uvu/assert';
-import { ClockBounds } from '../../../src/history/clock_bounds.ts';
-import { checkLives, type Life } from '../../../src/history/lease_check.ts';
+import { ClockBounds } from '../../../src/history/events/clock_bounds.ts';
+import { checkLives, type Life } from '../../../src/history/guarantees/lease_check.ts';
 import { test } from '../../suite.ts';
 
 const RIGHT = new ClockBounds([1, 2, 3], []);

@@ -1,13 +1,13 @@
 /** What shrinking leaves out must never make a linearizable history into one that is not: else it would show a violation where there is none. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { isIdle } from '../../../src/history/compiled.ts';
-import { dependents } from '../../../src/history/dependents.ts';
-import { type Operation, operationsOf } from '../../../src/history/history.ts';
-import type { JsonValue } from '../../../src/history/json_value.ts';
 import { checkHistory } from '../../../src/history/linearizability.ts';
-import { KV } from '../../../src/history/models.ts';
-import { operationsFrom, valuesBefore } from '../../../src/history/window.ts';
+import { isIdle } from '../../../src/history/model/compiled.ts';
+import { type Operation, operationsOf } from '../../../src/history/model/history.ts';
+import type { JsonValue } from '../../../src/history/model/json_value.ts';
+import { KV } from '../../../src/history/model/models.ts';
+import { dependents } from '../../../src/history/search/dependents.ts';
+import { operationsFrom, valuesBefore } from '../../../src/history/search/window.ts';
 import { test } from '../../suite.ts';
 import { bruteForce, type Simulated, seeded, simulate } from './histories.ts';
 

@@ -12,7 +12,7 @@ import type {
   Step,
   StepResult,
   WatcherRecord,
-} from '../../../src/history/observations.ts';
+} from '../../../src/history/events/observations.ts';
 
 export interface PerfectRun {
   readonly operations: OperationRecord[];

@@ -5,8 +5,8 @@
  */
 
 import * as assert from 'uvu/assert';
-import { type HistoryEvent, operationsOf } from '../../../src/history/history.ts';
 import { checkHistory } from '../../../src/history/linearizability.ts';
+import { type HistoryEvent, operationsOf } from '../../../src/history/model/history.ts';
 import { test } from '../../suite.ts';
 import { type Simulated, seeded, simulate } from './histories.ts';
 

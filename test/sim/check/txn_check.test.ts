@@ -1,11 +1,11 @@
 /** Transactions: against brute force on small histories that nobody chose, against a store that is correct, and the anomalies that have names. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { type HistoryEvent, type Operation, operationsOf } from '../../../src/history/history.ts';
-import type { JsonValue } from '../../../src/history/json_value.ts';
 import { checkHistory } from '../../../src/history/linearizability.ts';
-import type { Model } from '../../../src/history/models.ts';
-import { transactionsOf, txnModel } from '../../../src/history/txn_history.ts';
+import { type HistoryEvent, type Operation, operationsOf } from '../../../src/history/model/history.ts';
+import type { JsonValue } from '../../../src/history/model/json_value.ts';
+import type { Model } from '../../../src/history/model/models.ts';
+import { transactionsOf, txnModel } from '../../../src/history/transactions/txn_history.ts';
 import { test } from '../../suite.ts';
 import { bruteForce, seeded } from './histories.ts';
 

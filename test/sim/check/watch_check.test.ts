@@ -1,9 +1,9 @@
 /** Watches by hand: gaps, seams, ends. */
 
 import * as assert from 'uvu/assert';
-import { EventHistory } from '../../../src/history/event_history.ts';
-import type { EventSeen, WatcherRecord } from '../../../src/history/observations.ts';
-import { checkWatches } from '../../../src/history/watch_check.ts';
+import { EventHistory } from '../../../src/history/events/event_history.ts';
+import type { EventSeen, WatcherRecord } from '../../../src/history/events/observations.ts';
+import { checkWatches } from '../../../src/history/guarantees/watch_check.ts';
 import { test } from '../../suite.ts';
 
 type Batch = readonly [revision: number, ...events: (readonly [revision: number, key: string])[]];

@@ -5,9 +5,9 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
-import { storedKey } from '../../../src/kv/keyspace.ts';
+import { storedKey } from '../../../src/kv/model/keyspace.ts';
 import { World } from '../../../src/sim/world.ts';
-import { encodePut } from '../../../src/wire/command_codec.ts';
+import { encodePut } from '../../../src/wire/commands/command_codec.ts';
 import { test } from '../../suite.ts';
 
 test('a transfer of leadership ends when its node does', async () => {

@@ -6,11 +6,11 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import { ENTRY_CONFIGURATION, ENTRY_NOOP, type Entry } from '../../../src/raft/types.ts';
-import type { Durability } from '../../../src/storage/log/batch.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
+import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
+import { verifyLog } from '../../../src/storage/log/recovery/verify.ts';
 import { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
-import { verifyLog } from '../../../src/storage/log/verify.ts';
-import { MemoryDisk } from '../../../src/storage/memory_disk.ts';
-import { NodeDisk } from '../../../src/storage/node_disk.ts';
+import type { Durability } from '../../../src/storage/log/writer/batch.ts';
 import { test } from '../../suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';
 

@@ -3,7 +3,7 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import { ENTRY_COMMAND, type Entry } from '../../../src/raft/types.ts';
-import { MemoryDisk } from '../../../src/storage/memory_disk.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { test } from '../../suite.ts';
 import { contents, entries, entry, openLog, settle } from './log_fixture.ts';
 

@@ -6,9 +6,9 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import type { Entry, HardState } from '../../../src/raft/types.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
+import { LOSS_RULES, type LossRule } from '../../../src/storage/disk/memory_disk_nodes.ts';
 import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
-import { MemoryDisk } from '../../../src/storage/memory_disk.ts';
-import { LOSS_RULES, type LossRule } from '../../../src/storage/memory_disk_nodes.ts';
 import { test } from '../../suite.ts';
 import { entries, LOG_PATH, openLog, seededRandom, settle, VirtualPorts } from './log_fixture.ts';
 

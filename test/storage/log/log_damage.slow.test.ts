@@ -6,10 +6,10 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import { ENTRY_COMMAND, type Entry } from '../../../src/raft/types.ts';
-import { HEADER_BYTES, recordBytes } from '../../../src/storage/log/format.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
+import { verifyLog } from '../../../src/storage/log/recovery/verify.ts';
 import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
-import { verifyLog } from '../../../src/storage/log/verify.ts';
-import { MemoryDisk } from '../../../src/storage/memory_disk.ts';
+import { HEADER_BYTES, recordBytes } from '../../../src/storage/log/segments/format.ts';
 import { test } from '../../suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog, VirtualPorts } from './log_fixture.ts';
 

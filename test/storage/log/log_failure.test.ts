@@ -2,10 +2,10 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
-import type { DiskFile } from '../../../src/storage/disk.ts';
-import type { Durability } from '../../../src/storage/log/batch.ts';
+import type { DiskFile } from '../../../src/storage/disk/disk.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
-import { MemoryDisk } from '../../../src/storage/memory_disk.ts';
+import type { Durability } from '../../../src/storage/log/writer/batch.ts';
 import { test } from '../../suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';
 

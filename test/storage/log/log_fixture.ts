@@ -1,7 +1,7 @@
 /** What the log's tests share: virtual time, seeded chance, entries, and a log on a disk in memory. */
 import type { Ports, TimerHandle } from '../../../src/ports.ts';
 import { ENTRY_COMMAND, type Entry } from '../../../src/raft/types.ts';
-import type { Disk } from '../../../src/storage/disk.ts';
+import type { Disk } from '../../../src/storage/disk/disk.ts';
 import { SegmentedLog, type SegmentedLogOptions } from '../../../src/storage/log/segmented_log.ts';
 
 export const LOG_PATH = '/data/log';

@@ -3,8 +3,9 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import { crc32 } from '../../../src/storage/crc32.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { EntryCache } from '../../../src/storage/log/entry_cache.ts';
-import { EntryPositions } from '../../../src/storage/log/entry_positions.ts';
+import { EntryPositions } from '../../../src/storage/log/segments/entry_positions.ts';
 import {
   decodeHeader,
   encodeHeader,
@@ -17,10 +18,9 @@ import {
   type SegmentHeader,
   segmentName,
   writeU64,
-} from '../../../src/storage/log/format.ts';
-import { RecordEncoder } from '../../../src/storage/log/record_encoder.ts';
-import { TermRuns } from '../../../src/storage/log/term_runs.ts';
-import { MemoryDisk } from '../../../src/storage/memory_disk.ts';
+} from '../../../src/storage/log/segments/format.ts';
+import { RecordEncoder } from '../../../src/storage/log/segments/record_encoder.ts';
+import { TermRuns } from '../../../src/storage/log/segments/term_runs.ts';
 import { test } from '../../suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog } from './log_fixture.ts';
 

@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { MemoryDisk } from '../../../src/storage/memory_disk.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { test } from '../../suite.ts';
 import { entry, openLog, settle, VirtualPorts } from './log_fixture.ts';
 

@@ -2,8 +2,8 @@
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import * as assert from 'uvu/assert';
-import { BlockChecksum, CHECKSUM_SCRATCH_BYTES } from '../../../src/storage/tables/block_checksum.ts';
-import { MergeMemory } from '../../../src/storage/tables/merge_memory.ts';
+import { BlockChecksum, CHECKSUM_SCRATCH_BYTES } from '../../../src/storage/tables/format/block_checksum.ts';
+import { MergeMemory } from '../../../src/storage/tables/merge/merge_memory.ts';
 import { test } from '../../suite.ts';
 
 const data = createHash('shake128', { outputLength: 3_000_000 }).update('seed').digest();

@@ -2,9 +2,9 @@
 
 import * as assert from 'uvu/assert';
 import { automaticCache, processMemory } from '../../../src/storage/process_memory.ts';
-import { BlockCache, ENTRY_BYTES } from '../../../src/storage/tables/block_cache.ts';
-import { ReadBudget } from '../../../src/storage/tables/read_budget.ts';
-import { TableMemory, UNIT_BYTES } from '../../../src/storage/tables/table_memory.ts';
+import { BlockCache, ENTRY_BYTES } from '../../../src/storage/tables/lookup/block_cache.ts';
+import { ReadBudget } from '../../../src/storage/tables/lookup/read_budget.ts';
+import { TableMemory, UNIT_BYTES } from '../../../src/storage/tables/lookup/table_memory.ts';
 import { test } from '../../suite.ts';
 import { seededRandom } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';

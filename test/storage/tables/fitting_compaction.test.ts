@@ -1,9 +1,9 @@
 /** Compaction on a disk that is nearly full: what does not fit as a whole is done in parts, and ends in the same state. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import type { Compaction, Merge } from '../../../src/storage/tables/compaction_picker.ts';
-import { fitToRoom } from '../../../src/storage/tables/fitting_compaction.ts';
-import { bytesOfTables } from '../../../src/storage/tables/levels.ts';
+import type { Compaction, Merge } from '../../../src/storage/tables/compaction/compaction_picker.ts';
+import { fitToRoom } from '../../../src/storage/tables/compaction/fitting_compaction.ts';
+import { bytesOfTables } from '../../../src/storage/tables/format/levels.ts';
 import { test } from '../../suite.ts';
 import { seededRandom } from '../record_model.ts';
 import { type Cell, OPTIONS, PaperStore } from './paper_store.ts';

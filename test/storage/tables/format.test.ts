@@ -2,7 +2,6 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { compareKeys } from '../../../src/record.ts';
-import { BlockBuilder } from '../../../src/storage/tables/block_builder.ts';
 import {
   type Decoded,
   decodeFilter,
@@ -16,13 +15,14 @@ import {
   sealSection,
   tablePath,
   temporaryTablePath,
-} from '../../../src/storage/tables/format.ts';
+} from '../../../src/storage/tables/format/format.ts';
 import {
   decodeIndex,
   INDEX_ENTRY,
   IndexBuilder,
   shortSeparator,
-} from '../../../src/storage/tables/index_section.ts';
+} from '../../../src/storage/tables/format/index_section.ts';
+import { BlockBuilder } from '../../../src/storage/tables/writer/block_builder.ts';
 import { createWasmMemory, instantiateWasm } from '../../../src/storage/wasm_module.ts';
 import { test } from '../../suite.ts';
 import { anyKey } from '../memtable_model.ts';

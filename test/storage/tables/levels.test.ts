@@ -10,7 +10,7 @@ import {
   overlaps,
   type PlacedTable,
   spanOf,
-} from '../../../src/storage/tables/levels.ts';
+} from '../../../src/storage/tables/format/levels.ts';
 import { test } from '../../suite.ts';
 import { bytesOf } from '../record_model.ts';
 import { placed, tableInfo } from './placed_tables.ts';

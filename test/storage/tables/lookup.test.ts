@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import { compareRecords, type StoredRecord } from '../../../src/record.ts';
-import type { TableSet } from '../../../src/storage/tables/table_set.ts';
+import type { TableSet } from '../../../src/storage/tables/lookup/table_set.ts';
 import { test } from '../../suite.ts';
 import { seededRandom, show } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';

@@ -13,7 +13,7 @@ import {
   sectionsCrc,
   type TableFooter,
   tablePath,
-} from '../../../src/storage/tables/format.ts';
+} from '../../../src/storage/tables/format/format.ts';
 import { test } from '../../suite.ts';
 import { seededRandom } from '../record_model.ts';
 import { keyName, makeDisk, makeSet, recordOf, writeTable } from './set_lab.ts';

@@ -3,10 +3,10 @@ import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import { crc32 } from '../../../src/storage/crc32.ts';
-import { DiskError } from '../../../src/storage/disk.ts';
-import { MemoryDisk } from '../../../src/storage/memory_disk.ts';
-import { LOSS_RULES } from '../../../src/storage/memory_disk_nodes.ts';
-import { LEVEL_COUNT, Levels, type PlacedTable } from '../../../src/storage/tables/levels.ts';
+import { DiskError } from '../../../src/storage/disk/disk.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
+import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
+import { LEVEL_COUNT, Levels, type PlacedTable } from '../../../src/storage/tables/format/levels.ts';
 import {
   decodeManifest,
   encodeManifest,
@@ -14,7 +14,7 @@ import {
   type Manifest,
   readManifest,
   replaceManifest,
-} from '../../../src/storage/tables/manifest.ts';
+} from '../../../src/storage/tables/format/manifest.ts';
 import { test } from '../../suite.ts';
 import { bytesOf, seededRandom } from '../record_model.ts';
 import { placed } from './placed_tables.ts';

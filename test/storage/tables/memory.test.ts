@@ -2,14 +2,14 @@
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
-import { BuddyAllocator } from '../../../src/storage/tables/buddy_allocator.ts';
+import { BuddyAllocator } from '../../../src/storage/tables/lookup/buddy_allocator.ts';
 import {
   MAX_READERS,
   SCRATCH_BYTES,
   TableMemory,
   TableViews,
   UNIT_BYTES,
-} from '../../../src/storage/tables/table_memory.ts';
+} from '../../../src/storage/tables/lookup/table_memory.ts';
 import { test } from '../../suite.ts';
 
 const MIB = 1024 * 1024;

@@ -2,10 +2,10 @@
 
 import * as assert from 'uvu/assert';
 import type { StoredRecord } from '../../../src/record.ts';
-import { DONE, MergeCursor, MORE } from '../../../src/storage/tables/merge_cursor.ts';
-import type { MergeBounds, TableSource } from '../../../src/storage/tables/merge_input.ts';
-import { MergeMemory, MergeMemoryPool } from '../../../src/storage/tables/merge_memory.ts';
-import { runsOf } from '../../../src/storage/tables/pinned_runs.ts';
+import { DONE, MergeCursor, MORE } from '../../../src/storage/tables/merge/merge_cursor.ts';
+import type { MergeBounds, TableSource } from '../../../src/storage/tables/merge/merge_input.ts';
+import { MergeMemory, MergeMemoryPool } from '../../../src/storage/tables/merge/merge_memory.ts';
+import { runsOf } from '../../../src/storage/tables/merge/pinned_runs.ts';
 import { test } from '../../suite.ts';
 import { plainRecord, seededRandom, showAll } from '../record_model.ts';
 import { compacted, MergeLab, randomHistory } from './merge_lab.ts';

@@ -1,16 +1,16 @@
 /** Tables on a disk in memory for merges and scans: random histories, cut into runs as flushes and compactions would. */
 
 import { compareKeys, compareRecords, FLAG_TOMBSTONE, type StoredRecord } from '../../../src/record.ts';
-import { MemoryDisk, type MemoryDiskOptions } from '../../../src/storage/memory_disk.ts';
-import { BlockBuilder } from '../../../src/storage/tables/block_builder.ts';
-import { FULL } from '../../../src/storage/tables/block_layout.ts';
-import { type TableInfo, type TableOptions, tablePath } from '../../../src/storage/tables/format.ts';
-import { InputTable } from '../../../src/storage/tables/input_table.ts';
-import type { ReadableTable, TableSource } from '../../../src/storage/tables/merge_input.ts';
-import { MergeMemory } from '../../../src/storage/tables/merge_memory.ts';
-import type { PinnedRuns } from '../../../src/storage/tables/open_scan.ts';
-import type { ScanTables } from '../../../src/storage/tables/scan.ts';
-import { TableWriter } from '../../../src/storage/tables/table_writer.ts';
+import { MemoryDisk, type MemoryDiskOptions } from '../../../src/storage/disk/memory_disk.ts';
+import { FULL } from '../../../src/storage/tables/format/block_layout.ts';
+import { type TableInfo, type TableOptions, tablePath } from '../../../src/storage/tables/format/format.ts';
+import { InputTable } from '../../../src/storage/tables/merge/input_table.ts';
+import type { ReadableTable, TableSource } from '../../../src/storage/tables/merge/merge_input.ts';
+import { MergeMemory } from '../../../src/storage/tables/merge/merge_memory.ts';
+import type { PinnedRuns } from '../../../src/storage/tables/merge/open_scan.ts';
+import type { ScanTables } from '../../../src/storage/tables/merge/scan.ts';
+import { BlockBuilder } from '../../../src/storage/tables/writer/block_builder.ts';
+import { TableWriter } from '../../../src/storage/tables/writer/table_writer.ts';
 import { RecordModel, tombstone } from '../record_model.ts';
 
 export const DIRECTORY = 'tables';

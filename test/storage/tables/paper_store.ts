@@ -5,9 +5,9 @@ import {
   type Compaction,
   type CompactionOptions,
   pickCompaction,
-} from '../../../src/storage/tables/compaction_picker.ts';
-import type { TableInfo } from '../../../src/storage/tables/format.ts';
-import { bytesOfTables, Levels, overlaps, spanOf } from '../../../src/storage/tables/levels.ts';
+} from '../../../src/storage/tables/compaction/compaction_picker.ts';
+import type { TableInfo } from '../../../src/storage/tables/format/format.ts';
+import { bytesOfTables, Levels, overlaps, spanOf } from '../../../src/storage/tables/format/levels.ts';
 import { bytesOf } from '../record_model.ts';
 import { tableInfo } from './placed_tables.ts';
 

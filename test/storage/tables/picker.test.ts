@@ -9,9 +9,14 @@ import {
   type Merge,
   pendingCompactionBytes,
   pickCompaction,
-} from '../../../src/storage/tables/compaction_picker.ts';
-import { garbageShare } from '../../../src/storage/tables/garbage.ts';
-import { bytesOfTables, LEVEL_COUNT, Levels, type PlacedTable } from '../../../src/storage/tables/levels.ts';
+} from '../../../src/storage/tables/compaction/compaction_picker.ts';
+import { garbageShare } from '../../../src/storage/tables/compaction/garbage.ts';
+import {
+  bytesOfTables,
+  LEVEL_COUNT,
+  Levels,
+  type PlacedTable,
+} from '../../../src/storage/tables/format/levels.ts';
 import { test } from '../../suite.ts';
 import { seededRandom } from '../record_model.ts';
 import { type Cell, OPTIONS, PaperStore } from './paper_store.ts';

@@ -1,6 +1,6 @@
 /** Tables that exist on paper only, for tests of levels, manifest and picker. */
-import type { TableInfo } from '../../../src/storage/tables/format.ts';
-import type { PlacedTable } from '../../../src/storage/tables/levels.ts';
+import type { TableInfo } from '../../../src/storage/tables/format/format.ts';
+import type { PlacedTable } from '../../../src/storage/tables/format/levels.ts';
 import { bytesOf } from '../record_model.ts';
 
 let lastNumber = 0;

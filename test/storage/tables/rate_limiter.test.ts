@@ -1,7 +1,7 @@
 /** The rate of compaction, under a clock that stands still until the test moves it. */
 
 import * as assert from 'uvu/assert';
-import { compactionRate, RateLimiter } from '../../../src/storage/tables/rate_limiter.ts';
+import { compactionRate, RateLimiter } from '../../../src/storage/tables/compaction/rate_limiter.ts';
 import { test } from '../../suite.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 

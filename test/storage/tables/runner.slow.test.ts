@@ -7,12 +7,12 @@ import { fileURLToPath, pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import { realPorts } from '../../../src/real_ports.ts';
-import { DiskError } from '../../../src/storage/disk.ts';
-import { MemoryDisk } from '../../../src/storage/memory_disk.ts';
-import { Memtable } from '../../../src/storage/memtable.ts';
-import { NodeDisk } from '../../../src/storage/node_disk.ts';
-import type { TableInfo } from '../../../src/storage/tables/format.ts';
-import { errorOf, plainError } from '../../../src/storage/tables/job_messages.ts';
+import { DiskError } from '../../../src/storage/disk/disk.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
+import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
+import { Memtable } from '../../../src/storage/memtable/memtable.ts';
+import type { TableInfo } from '../../../src/storage/tables/format/format.ts';
+import { errorOf, plainError } from '../../../src/storage/tables/jobs/job_messages.ts';
 import {
   type FlushJob,
   InlineRunner,
@@ -20,10 +20,10 @@ import {
   type MergeControl,
   type MergeJob,
   numberSource,
-} from '../../../src/storage/tables/job_runner.ts';
+} from '../../../src/storage/tables/jobs/job_runner.ts';
+import { WorkerRunner } from '../../../src/storage/tables/jobs/worker_runner.ts';
 import { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
-import { WorkerRunner } from '../../../src/storage/tables/worker_runner.ts';
 import { test } from '../../suite.ts';
 import { flushMemtable, keyOf, NEWEST, outcome, records, SMALL, stateAt } from './tree_lab.ts';
 
@@ -304,8 +304,8 @@ test('what the thread says comes out on stderr', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-test-'));
   const thread = join(directory, 'thread.mjs');
   const program = join(directory, 'program.mjs');
-  const module = new URL('../../../src/storage/tables/worker_runner.js', import.meta.url).href;
-  const output = new URL('../../../src/storage/tables/thread_output.js', import.meta.url).href;
+  const module = new URL('../../../src/storage/tables/jobs/worker_runner.js', import.meta.url).href;
+  const output = new URL('../../../src/storage/tables/jobs/thread_output.js', import.meta.url).href;
   writeFileSync(thread, `import ${JSON.stringify(output)}; console.log('said'); console.error('warned');`);
   writeFileSync(
     program,

@@ -9,7 +9,7 @@ import {
   type StoredRecord,
   type VersionsRequest,
 } from '../../../src/record.ts';
-import { TableScanner } from '../../../src/storage/tables/scan.ts';
+import { TableScanner } from '../../../src/storage/tables/merge/scan.ts';
 import { test } from '../../suite.ts';
 import { bytesOf, plainRecord, randomScan, randomVersions, seededRandom, showAll } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';

@@ -1,13 +1,13 @@
 /** Table files in levels from random records, the plain model of what they hold, and a set that has them open. */
 
 import { compareKeys, compareRecords, type StoredRecord } from '../../../src/record.ts';
-import { type Disk, DiskError, type DiskFile } from '../../../src/storage/disk.ts';
-import { MemoryDisk } from '../../../src/storage/memory_disk.ts';
-import { BlockBuilder } from '../../../src/storage/tables/block_builder.ts';
-import { ADDED } from '../../../src/storage/tables/block_layout.ts';
-import type { TableInfo, TableOptions } from '../../../src/storage/tables/format.ts';
-import { TableSet } from '../../../src/storage/tables/table_set.ts';
-import { TableWriter } from '../../../src/storage/tables/table_writer.ts';
+import { type Disk, DiskError, type DiskFile } from '../../../src/storage/disk/disk.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
+import { ADDED } from '../../../src/storage/tables/format/block_layout.ts';
+import type { TableInfo, TableOptions } from '../../../src/storage/tables/format/format.ts';
+import { TableSet } from '../../../src/storage/tables/lookup/table_set.ts';
+import { BlockBuilder } from '../../../src/storage/tables/writer/block_builder.ts';
+import { TableWriter } from '../../../src/storage/tables/writer/table_writer.ts';
 import { createWasmMemory, instantiateWasm, type WasmBuild } from '../../../src/storage/wasm_module.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 

@@ -1,8 +1,12 @@
 /** Random records that are hard for tables, and a plain reader of table files: whole file in memory, every block decoded. */
 
 import { compareRecords, FLAG_TOMBSTONE, type StoredRecord } from '../../../src/record.ts';
-import type { Disk } from '../../../src/storage/disk.ts';
-import { DESCRIPTOR, DESCRIPTOR_BYTES, TRAILER_BYTES } from '../../../src/storage/tables/block_layout.ts';
+import type { Disk } from '../../../src/storage/disk/disk.ts';
+import {
+  DESCRIPTOR,
+  DESCRIPTOR_BYTES,
+  TRAILER_BYTES,
+} from '../../../src/storage/tables/format/block_layout.ts';
 import {
   type Decoded,
   decodeFilter,
@@ -12,8 +16,8 @@ import {
   STORED_LZ4,
   type TableFooter,
   type TableProperties,
-} from '../../../src/storage/tables/format.ts';
-import { decodeIndex, type IndexView } from '../../../src/storage/tables/index_section.ts';
+} from '../../../src/storage/tables/format/format.ts';
+import { decodeIndex, type IndexView } from '../../../src/storage/tables/format/index_section.ts';
 import { createWasmMemory, instantiateWasm, type WasmExports } from '../../../src/storage/wasm_module.ts';
 
 export function must<T>(decoded: Decoded<T>): T {

@@ -3,13 +3,18 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import { compareRecords, type StoredRecord } from '../../../src/record.ts';
-import { DiskError } from '../../../src/storage/disk.ts';
-import type { MemoryDisk } from '../../../src/storage/memory_disk.ts';
-import { decodeFooter, FOOTER_BYTES, type TableInfo, tablePath } from '../../../src/storage/tables/format.ts';
-import { LookupScratch } from '../../../src/storage/tables/lookup_scratch.ts';
-import type { TableDamage } from '../../../src/storage/tables/open_table.ts';
-import { TableViews } from '../../../src/storage/tables/table_memory.ts';
-import type { TableSet } from '../../../src/storage/tables/table_set.ts';
+import { DiskError } from '../../../src/storage/disk/disk.ts';
+import type { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
+import {
+  decodeFooter,
+  FOOTER_BYTES,
+  type TableInfo,
+  tablePath,
+} from '../../../src/storage/tables/format/format.ts';
+import { LookupScratch } from '../../../src/storage/tables/lookup/lookup_scratch.ts';
+import type { TableDamage } from '../../../src/storage/tables/lookup/open_table.ts';
+import { TableViews } from '../../../src/storage/tables/lookup/table_memory.ts';
+import type { TableSet } from '../../../src/storage/tables/lookup/table_set.ts';
 import { test } from '../../suite.ts';
 import { seededRandom, show } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';

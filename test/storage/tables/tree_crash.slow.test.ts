@@ -2,8 +2,8 @@
 
 import * as assert from 'uvu/assert';
 import type { StoredRecord } from '../../../src/record.ts';
-import { MemoryDisk } from '../../../src/storage/memory_disk.ts';
-import { LOSS_RULES } from '../../../src/storage/memory_disk_nodes.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
+import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
 import { test } from '../../suite.ts';
 import { seededRandom, showAll } from '../record_model.ts';

@@ -6,9 +6,9 @@ import { crc32 } from 'node:zlib';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import { compareKeys, type StoredRecord } from '../../../src/record.ts';
-import type { Disk } from '../../../src/storage/disk.ts';
-import { MemoryDisk } from '../../../src/storage/memory_disk.ts';
-import { NodeDisk } from '../../../src/storage/node_disk.ts';
+import type { Disk } from '../../../src/storage/disk/disk.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
+import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import {
   decodeFooter,
   decodeProperties,
@@ -22,10 +22,10 @@ import {
   type TableInfo,
   type TableOptions,
   tablePath,
-} from '../../../src/storage/tables/format.ts';
-import { decodeIndex, IndexBuilder } from '../../../src/storage/tables/index_section.ts';
-import { buildTables } from '../../../src/storage/tables/record_table_builder.ts';
+} from '../../../src/storage/tables/format/format.ts';
+import { decodeIndex, IndexBuilder } from '../../../src/storage/tables/format/index_section.ts';
 import { type TableDamage, verifyTable } from '../../../src/storage/tables/verify_table.ts';
+import { buildTables } from '../../../src/storage/tables/writer/record_table_builder.ts';
 import { test } from '../../suite.ts';
 import { seededRandom } from '../record_model.ts';
 import { BlockDecoder, hardRecords, must, readTable } from './table_kit.ts';

@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import { compareKeys } from '../../../src/record.ts';
-import { MemoryDisk } from '../../../src/storage/memory_disk.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
 import { test } from '../../suite.ts';
 import { Workload } from '../trees/crash_workload.ts';

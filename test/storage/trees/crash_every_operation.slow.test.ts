@@ -5,7 +5,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { LOSS_RULES } from '../../../src/storage/memory_disk_nodes.ts';
+import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
 import { timeBudgetMs } from '../../budget.ts';
 import { test } from '../../suite.ts';
 import { checkCut, checkFault, cutsOf, spreadOrder } from './crash_harness.ts';

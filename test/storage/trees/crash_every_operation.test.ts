@@ -6,8 +6,8 @@
  */
 
 import * as assert from 'uvu/assert';
-import type { Disk } from '../../../src/storage/disk.ts';
-import { LOSS_RULES } from '../../../src/storage/memory_disk_nodes.ts';
+import type { Disk } from '../../../src/storage/disk/disk.ts';
+import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
 import { test } from '../../suite.ts';
 import { checkCut, checkFault, cutsOf, spreadOrder } from './crash_harness.ts';
 import { Workload } from './crash_workload.ts';

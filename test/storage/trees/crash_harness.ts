@@ -6,9 +6,9 @@
  */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
-import { DiskError } from '../../../src/storage/disk.ts';
-import { MemoryDisk } from '../../../src/storage/memory_disk.ts';
-import { LOSS_RULES, type LossRule } from '../../../src/storage/memory_disk_nodes.ts';
+import { DiskError } from '../../../src/storage/disk/disk.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
+import { LOSS_RULES, type LossRule } from '../../../src/storage/disk/memory_disk_nodes.ts';
 import type { RecordModel } from '../record_model.ts';
 import { seededRandom } from '../record_model.ts';
 import type { Progress, Workload } from './crash_workload.ts';

@@ -5,8 +5,8 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import { copyRecord, type StoredRecord } from '../../../src/record.ts';
-import type { Disk } from '../../../src/storage/disk.ts';
-import { MemoryDisk } from '../../../src/storage/memory_disk.ts';
+import type { Disk } from '../../../src/storage/disk/disk.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import type { Tree } from '../../../src/storage/tree.ts';
 import { type RecordModel, seededRandom, show } from '../record_model.ts';
 import type { Progress, Workload } from './crash_workload.ts';

@@ -1,9 +1,9 @@
 /** Records as a tree gets them: from a list, or lying in the memory of a frozen memtable, which is used for something else as soon as the flush has ended. */
 
 import type { AppliedState, StoredRecord } from '../../../src/record.ts';
-import { CompactedRun } from '../../../src/storage/engine_flush.ts';
-import type { Memtable } from '../../../src/storage/memtable.ts';
-import { MemtablePool } from '../../../src/storage/memtable_pool.ts';
+import { CompactedRun } from '../../../src/storage/engine/engine_flush.ts';
+import type { Memtable } from '../../../src/storage/memtable/memtable.ts';
+import { MemtablePool } from '../../../src/storage/memtable/memtable_pool.ts';
 import type { Tree } from '../../../src/storage/tree.ts';
 import { runOf } from '../record_model.ts';
 

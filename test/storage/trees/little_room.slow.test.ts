@@ -2,7 +2,7 @@
  * A tree whose disk never has room for a whole merge: it compacts in parts, and must answer, survive power cuts and come to order as any other.
  */
 import * as assert from 'uvu/assert';
-import { LOSS_RULES } from '../../../src/storage/memory_disk_nodes.ts';
+import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
 import { test } from '../../suite.ts';
 import { checkCut, cutsOf, spreadOrder } from './crash_harness.ts';
 import { Workload } from './crash_workload.ts';

@@ -1,6 +1,6 @@
 /** The tree on Kvorum's own tables, as a subject of the random, crash and damage tests. */
-import { parseTableName } from '../../../src/storage/tables/format.ts';
-import { MANIFEST_NAME, readManifest } from '../../../src/storage/tables/manifest.ts';
+import { parseTableName } from '../../../src/storage/tables/format/format.ts';
+import { MANIFEST_NAME, readManifest } from '../../../src/storage/tables/format/manifest.ts';
 import { TABLES_DIRECTORY } from '../../../src/storage/tables/table_store.ts';
 import { TablesTree, type TablesTreeSettings } from '../../../src/storage/tables/tables_tree.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';

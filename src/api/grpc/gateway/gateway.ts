@@ -20,7 +20,7 @@ import { LongAnswer, sendLongJson } from '../long_answer.ts';
 import type { CallContext, Method, StreamCall, StreamHandler, StreamMethod, UnaryMethod } from '../method.ts';
 import { fromJson, toJson, writeJson } from '../protobuf/json.ts';
 import type { GenericMessage } from '../protobuf/message_type.ts';
-import { ETCD_VERSION } from '../services/etcd_version.ts';
+import { ETCD_VERSION } from '../services/context/etcd_version.ts';
 import { CODE, type Code, type GrpcError } from '../status.ts';
 import { parseExactJson } from './exact_json.ts';
 import { healthPage } from './health_pages.ts';

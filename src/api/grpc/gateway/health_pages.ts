@@ -1,5 +1,5 @@
 /** etcd's page `/health`: whether the node has an alarm, and answers reads. Kubernetes asks other pages (api/probes/). */
-import type { Alarm } from '../../../kv/upkeep_command.ts';
+import type { Alarm } from '../../../kv/model/maintenance_command.ts';
 import type { Service } from '../../../service/service.ts';
 import type { Page } from '../../probes/probe_pages.ts';
 import { readFailure } from '../../probes/read_check.ts';

@@ -8,10 +8,10 @@
  * everything written in one turn of the event loop leaves in one write.
  */
 
-import type { ByteStream } from '../../../byte_stream.ts';
-import { PendingMap } from '../../../pending_map.ts';
+import { PendingMap } from '../../../foundation/pending_map.ts';
 import type { Ports } from '../../../ports.ts';
 import type { RemoteEnd } from '../../../service/caller.ts';
+import type { ByteStream } from '../../../streams/byte_stream.ts';
 import type { ConnectionAnswers } from '../../answer_budget.ts';
 import { CLOSING } from '../../leaving_clients.ts';
 import { Allowance } from './allowance.ts';

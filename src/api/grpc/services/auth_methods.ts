@@ -1,15 +1,15 @@
 /** etcd's Auth: users, roles, and the tokens that calls carry in their metadata. */
-import type { Grant, PermissionKind } from '../../../kv/auth_types.ts';
-import { storedKey, userKey } from '../../../kv/keyspace.ts';
+import type { Grant, PermissionKind } from '../../../kv/model/auth_types.ts';
+import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { AuthRequest } from '../../../service/auth_messages.ts';
-import { actionOf } from '../../../wire/actions.ts';
+import { actionOf } from '../../../wire/commands/actions.ts';
 import { etcdError } from '../etcd_errors.ts';
 import * as messages from '../messages/auth.ts';
 import type { ResponseHeader } from '../messages/kv.ts';
 import { type CallContext, type ServiceTable, type UnaryMethod, unary } from '../method.ts';
 import type { MessageType } from '../protobuf/message_type.ts';
 import { CODE, GrpcError } from '../status.ts';
-import { callOptionsOf, type EtcdContext, Headers, shownEndOf, storedEndOf } from './etcd_context.ts';
+import { callOptionsOf, type EtcdContext, Headers, shownEndOf, storedEndOf } from './context/etcd_context.ts';
 
 /** By number. */
 const KINDS: readonly PermissionKind[] = ['read', 'write', 'readwrite'];

@@ -3,7 +3,7 @@
  *
  * A member's client URL is the address of its door for clients, which takes gRPC as well as Kvorum's own protocol (docs/decisions/0017).
  */
-import { natsNameOf, peerPlaces } from '../../../address.ts';
+import { natsNameOf, peerPlaces } from '../../../foundation/address.ts';
 import type { Caller } from '../../../service/caller.ts';
 import type { MemberInfo } from '../../../service/messages.ts';
 import type { CallOptions } from '../../../service/service.ts';
@@ -22,7 +22,7 @@ import {
   MemberUpdateResponse,
 } from '../messages/cluster.ts';
 import { type CallContext, type ServiceTable, unary } from '../method.ts';
-import { callOptionsOf, type EtcdContext, Headers } from './etcd_context.ts';
+import { callOptionsOf, type EtcdContext, Headers } from './context/etcd_context.ts';
 
 export function clusterService({ service }: EtcdContext): ServiceTable {
   const headers = new Headers(service);

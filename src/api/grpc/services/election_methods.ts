@@ -1,7 +1,7 @@
 /** etcd's Election: the recipe of its clients, run by the server. The client keeps its lease alive itself. */
-import { storedKey, userKey } from '../../../kv/keyspace.ts';
+import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { Ports } from '../../../ports.ts';
-import { announce, firstOf, leave, lineOf, type Place } from '../../../recipes/line.ts';
+import { announce, firstOf, leave, lineOf, type Place } from '../../../recipes/lock_queue.ts';
 import { observeLine } from '../../../recipes/observe.ts';
 import type { StoredRecord } from '../../../record.ts';
 import { type Contender, recipeStoreOf } from '../../contender.ts';
@@ -28,8 +28,8 @@ import {
   unary,
 } from '../method.ts';
 import { CODE, GrpcError } from '../status.ts';
-import { type EtcdContext, Headers, keyValueOf, laterCallOptionsOf } from './etcd_context.ts';
-import { LeaderCheck } from './leader_check.ts';
+import { type EtcdContext, Headers, keyValueOf, laterCallOptionsOf } from './context/etcd_context.ts';
+import { LeaderCheck } from './context/leader_check.ts';
 import { contenderOf, recipeError } from './recipe_calls.ts';
 
 type Leader = ReturnType<typeof LeaderKey.create>;

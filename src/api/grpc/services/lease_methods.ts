@@ -1,9 +1,9 @@
 /** etcd's Lease. Seconds there, milliseconds here: what is left is told rounded down, what was granted rounded up. */
-import { userKey } from '../../../kv/keyspace.ts';
+import { userKey } from '../../../kv/model/keyspace.ts';
 import type { Ports } from '../../../ports.ts';
 import { THE_CLUSTER } from '../../../security/identity.ts';
 import type { Service } from '../../../service/service.ts';
-import { NO_WRITE_ID } from '../../../wire/write_id.ts';
+import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
 import { write } from '../../write.ts';
 import { etcdError } from '../etcd_errors.ts';
 import {
@@ -26,8 +26,8 @@ import {
   streaming,
   unary,
 } from '../method.ts';
-import { callOptionsOf, type EtcdContext, Headers } from './etcd_context.ts';
-import { LeaderCheck } from './leader_check.ts';
+import { callOptionsOf, type EtcdContext, Headers } from './context/etcd_context.ts';
+import { LeaderCheck } from './context/leader_check.ts';
 
 const MAX_TTL_SECONDS = 9_000_000_000;
 /** A lease of less is over before its holder has heard of it. */

@@ -1,12 +1,12 @@
 /** etcd's Lock: the recipe of its clients, run by the server. The client keeps its lease alive itself. */
 
-import { userKey } from '../../../kv/keyspace.ts';
+import { userKey } from '../../../kv/model/keyspace.ts';
 import type { Ports } from '../../../ports.ts';
-import { NO_WRITE_ID } from '../../../wire/write_id.ts';
+import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
 import { write } from '../../write.ts';
 import { LockRequest, LockResponse, UnlockRequest, UnlockResponse } from '../messages/lease.ts';
 import { type ServiceTable, unary } from '../method.ts';
-import { callOptionsOf, type EtcdContext, Headers, storedKeyOf } from './etcd_context.ts';
+import { callOptionsOf, type EtcdContext, Headers, storedKeyOf } from './context/etcd_context.ts';
 import { contenderOf, recipeError } from './recipe_calls.ts';
 
 const NO_BYTES = new Uint8Array(0);

@@ -1,6 +1,6 @@
 /** etcd's Maintenance, as far as Kvorum has what it is about. */
-import type { Alarm } from '../../../kv/upkeep_command.ts';
-import type { KeyHash } from '../../../wire/upkeep_messages.ts';
+import type { Alarm } from '../../../kv/model/maintenance_command.ts';
+import type { KeyHash } from '../../../wire/client/maintenance_messages.ts';
 import { etcdError } from '../etcd_errors.ts';
 import {
   AlarmAction,
@@ -23,8 +23,8 @@ import {
 } from '../messages/cluster.ts';
 import { type ServiceTable, type UnaryMethod, unary } from '../method.ts';
 import { CODE, GrpcError } from '../status.ts';
-import { callOptionsOf, type EtcdContext, Headers } from './etcd_context.ts';
-import { ETCD_VERSION } from './etcd_version.ts';
+import { callOptionsOf, type EtcdContext, Headers } from './context/etcd_context.ts';
+import { ETCD_VERSION } from './context/etcd_version.ts';
 import { snapshotMethod } from './snapshot_method.ts';
 
 export function maintenanceService(context: EtcdContext): ServiceTable {

@@ -1,19 +1,19 @@
 /** Every method of the door, by its path. */
 import type { Ports } from '../../../ports.ts';
 import type { Method, ServiceTable } from '../method.ts';
-import { withAskers } from './asker.ts';
 import { authService } from './auth_methods.ts';
 import { clusterService } from './cluster_methods.ts';
+import { withAskers } from './context/caller_identity.ts';
+import type { EtcdContext } from './context/etcd_context.ts';
+import { patientService } from './context/retry_without_leader.ts';
 import { electionService } from './election_methods.ts';
-import type { EtcdContext } from './etcd_context.ts';
 import { healthService } from './health_methods.ts';
-import { kvService } from './kv_methods.ts';
+import { kvService } from './kv/kv_methods.ts';
 import { leaseService } from './lease_methods.ts';
 import { lockService } from './lock_methods.ts';
 import { maintenanceService } from './maintenance_methods.ts';
-import { patientService } from './patient_method.ts';
 import { reflectionServices } from './reflection_methods.ts';
-import { watchService } from './watch_methods.ts';
+import { watchService } from './watch/watch_methods.ts';
 
 export function etcdServices(context: EtcdContext, ports: Ports): ServiceTable[] {
   const known = (service: ServiceTable): ServiceTable => withAskers(service, context.service);

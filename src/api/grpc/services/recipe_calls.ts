@@ -5,7 +5,7 @@ import type { Service } from '../../../service/service.ts';
 import { Contender } from '../../contender.ts';
 import type { CallContext } from '../method.ts';
 import { CODE, GrpcError } from '../status.ts';
-import { callOptionsOf } from './etcd_context.ts';
+import { callOptionsOf } from './context/etcd_context.ts';
 
 export function contenderOf(service: Service, ports: Ports, call: CallContext): Contender {
   return new Contender(service, ports, callOptionsOf(service, call), call);

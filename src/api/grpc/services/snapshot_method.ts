@@ -7,7 +7,7 @@ import type { SnapshotStream } from '../../../service/service.ts';
 import { Turnstile } from '../../turnstile.ts';
 import { SnapshotRequest, SnapshotResponse } from '../messages/cluster.ts';
 import { type StreamCall, type StreamHandler, type StreamMethod, streaming } from '../method.ts';
-import { type EtcdContext, Headers, laterCallOptionsOf } from './etcd_context.ts';
+import { type EtcdContext, Headers, laterCallOptionsOf } from './context/etcd_context.ts';
 
 export function snapshotMethod(context: EtcdContext): StreamMethod {
   return streaming(

@@ -1,0 +1,92 @@
+/**
+ * Ranges that are too large to be held: read twice, page by page, at one revision. The first time they are measured and counted, the second time they are sent.
+ *
+ * Only in the order of their keys: any other sort has to see everything before it knows what comes first.
+ */
+import type { Ports } from '../../../../ports.ts';
+import type { RangePageRequest, RangePageResponse } from '../../../../service/messages.ts';
+import type { CallOptions, Service } from '../../../../service/service.ts';
+import { ByteOutput } from '../../byte_output.ts';
+import { etcdError } from '../../etcd_errors.ts';
+import { LongAnswer, MAX_MESSAGE_BYTES } from '../../long_answer.ts';
+import { RangeResponse, type ResponseHeader } from '../../messages/kv.ts';
+import { keyValueOf } from '../context/etcd_context.ts';
+
+const SCRATCH_BYTES = 512 * 1024;
+
+/** What is known of the range already. */
+export interface KnownOfRange {
+  /** The one that it was read at. */
+  readonly revision: number;
+  /** The one that the client is told. */
+  readonly told: number;
+  readonly count: number;
+}
+
+export class LongRange {
+  readonly #service: Service;
+  readonly #ports: Ports;
+  readonly #request: RangePageRequest;
+  readonly #options: CallOptions;
+
+  constructor(service: Service, ports: Ports, request: RangePageRequest, options: CallOptions) {
+    this.#service = service;
+    this.#ports = ports;
+    this.#request = request;
+    this.#options = options;
+  }
+
+  /** @throws GrpcError RequestTooLarge, and what any read throws */
+  async answer(header: (revision: number) => ResponseHeader, known?: KnownOfRange): Promise<LongAnswer> {
+    const { revision, limit } = this.#request;
+    const most = limit === 0 ? Number.POSITIVE_INFINITY : limit;
+    const scratch = new ByteOutput(SCRATCH_BYTES);
+    let shown = 0;
+    let seen = 0;
+    let passed = 0;
+    let listBytes = 0;
+    for await (const page of this.#pages(known?.revision)) {
+      shown = page.revision;
+      seen += page.seen;
+      scratch.reset();
+      RangeResponse.encode(scratch, partOf(page, most - passed));
+      listBytes += scratch.length;
+      passed += page.records.length;
+      if (passed > most && known !== undefined) break;
+    }
+    if (listBytes > MAX_MESSAGE_BYTES - SCRATCH_BYTES) throw etcdError('RequestTooLarge');
+    const told = known?.told ?? (revision === 0 ? shown : this.#service.standing().revision);
+    return new LongAnswer({
+      head: RangeResponse.create({ header: header(told), more: passed > most, count: known?.count ?? seen }),
+      list: 'kvs',
+      listBytes,
+      pages: () => this.#parts(shown, most),
+    });
+  }
+
+  async *#parts(revision: number, most: number): AsyncGenerator<RangeResponse, void, void> {
+    let left = most;
+    for await (const page of this.#pages(revision)) {
+      yield partOf(page, left);
+      left -= page.records.length;
+      if (left <= 0) return;
+    }
+  }
+
+  /** `revision`: one that this node has shown of the range before. */
+  async *#pages(revision: number | undefined): AsyncGenerator<RangePageResponse, void, void> {
+    const shown = { level: 'eventual', minRevision: 0, atTimeMs: undefined } as const;
+    let request = { ...this.#request, limit: 0, ...(revision !== undefined && { ...shown, revision }) };
+    for (;;) {
+      const page = await this.#service.rangePage(request, this.#options);
+      yield page;
+      if (page.rest === undefined) return;
+      request = { ...request, ...shown, ...page.rest, revision: page.revision };
+      await new Promise<void>((resolve) => this.#ports.timers.afterIo(resolve));
+    }
+  }
+}
+
+function partOf({ records }: RangePageResponse, most: number): RangeResponse {
+  return RangeResponse.create({ kvs: records.slice(0, most).map((record) => keyValueOf(record)) });
+}

@@ -1,0 +1,97 @@
+/**
+ * The open streams of a node's calls over NATS, by the subjects at which clients acknowledge their messages.
+ *
+ * Invariant: a stream ends when its client is gone, when it owes an acknowledgement for too long, and when the connection to the server was lost, because messages may have been lost with it. Then the
+ * client may have lost its own connection, too: it is told a little later.
+ */
+import { KvError } from '../../../errors.ts';
+import { type Bus, type BusMessage, type BusSubscription, isNoResponders } from '../../../nats/bus.ts';
+import type { Subjects } from '../../../nats/subjects.ts';
+import type { Ports, TimerHandle } from '../../../ports.ts';
+import type { AnswerOutput } from './answer_output.ts';
+import { HEARTBEAT_MS, MessageStream } from './message_stream.ts';
+
+const ID_BYTES = 8;
+
+export interface MessageStreamsOptions {
+  readonly bus: Bus;
+  readonly subjects: Subjects;
+  readonly nodeId: number;
+  readonly ports: Ports;
+  readonly maxStreams: number;
+}
+
+export class MessageStreams {
+  readonly #options: MessageStreamsOptions;
+  readonly #open = new Map<string, MessageStream>();
+  readonly #subscription: BusSubscription;
+  readonly #timer: TimerHandle;
+  readonly #forget: () => void;
+  /** Tells clients that their streams are broken. */
+  #telling: TimerHandle | undefined;
+
+  constructor(options: MessageStreamsOptions) {
+    const { bus, subjects, nodeId, ports } = options;
+    this.#options = options;
+    this.#subscription = bus.subscribe(subjects.acknowledgement(nodeId, '*', '*'), (message) =>
+      this.#receive(message),
+    );
+    this.#timer = ports.timers.every(HEARTBEAT_MS / 2, () => {
+      for (const stream of [...this.#open.values()]) stream.check();
+    });
+    this.#forget = bus.onChange((connected) => this.#cutOff(connected));
+  }
+
+  /** @throws KvError OVERLOADED */
+  open(to: string, output: AnswerOutput, over: (error: unknown) => void): MessageStream {
+    const { subjects, nodeId, ports, maxStreams } = this.#options;
+    if (this.#open.size >= maxStreams)
+      throw new KvError('OVERLOADED', `all ${maxStreams} streams over NATS are in use`);
+    const id = Buffer.from(ports.random.bytes(ID_BYTES)).toString('hex');
+    const stream = new MessageStream({
+      output,
+      to,
+      acknowledgeAt: (message) => subjects.acknowledgement(nodeId, id, message),
+      nowMs: () => ports.clock.monotonicMs(),
+      over: (error) => {
+        this.#open.delete(id);
+        over(error);
+      },
+    });
+    this.#open.set(id, stream);
+    return stream;
+  }
+
+  roomAgain(): void {
+    for (const stream of [...this.#open.values()]) stream.roomAgain();
+  }
+
+  stopAll(error: KvError): void {
+    for (const stream of [...this.#open.values()]) stream.stop(error);
+  }
+
+  close(): void {
+    this.#timer.cancel();
+    this.#telling?.cancel();
+    this.#forget();
+    this.stopAll(new KvError('UNAVAILABLE', 'the node is closing'));
+    this.#subscription.close();
+  }
+
+  #cutOff(isBack: boolean): void {
+    for (const stream of this.#open.values()) stream.mute();
+    this.#telling?.cancel();
+    if (!isBack || this.#open.size === 0) return;
+    const error = new KvError('UNAVAILABLE', 'the connection to the NATS server was lost');
+    this.#telling = this.#options.ports.timers.after(HEARTBEAT_MS, () => {
+      for (const stream of [...this.#open.values()]) if (stream.isMuted) stream.stop(error);
+    });
+  }
+
+  #receive(message: BusMessage): void {
+    const [id = '', number] = message.subject.split('.').slice(-2);
+    const stream = this.#open.get(id);
+    if (isNoResponders(message)) stream?.abandon();
+    else stream?.acknowledged(Number(number));
+  }
+}

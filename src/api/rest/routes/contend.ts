@@ -1,0 +1,82 @@
+/** What locks and elections over HTTP share: a request that waits for its turn, and who has given it up. */
+import * as z from 'zod';
+import { KvError } from '../../../errors.ts';
+import { userKey } from '../../../kv/model/keyspace.ts';
+import { lineOf, placeKey } from '../../../recipes/lock_queue.ts';
+import { Patience } from '../../../recipes/retry_backoff.ts';
+import { leaseText as textOf } from '../../../wire/commands/lease_codec.ts';
+import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
+import { Contender, untilLate } from '../../contender.ts';
+import { LazySignal } from '../../lazy_signal.ts';
+import { write } from '../../write.ts';
+import { component, KeyName, leaseText, revision } from '../routing/components.ts';
+import { keyJson } from '../routing/entry_json.ts';
+import { duration, leaseId } from '../routing/parameters.ts';
+import type { Checked, Incoming } from '../routing/route.ts';
+
+export const TURN = {
+  ttl: duration('ttl').optional().describe('Of the lease that the place is held with; missing: a minute.'),
+  lease: leaseId.optional().describe('A lease to hold the place with, in place of a new one.'),
+  wait: duration('wait', 0)
+    .optional()
+    .describe('While others hold it; 0: not at all; missing: as long as the client waits.'),
+};
+
+export const Place = component(
+  'Place',
+  z.object({
+    lease: leaseText.describe('Keep it alive, or the place is lost.'),
+    ...KeyName.shape,
+    revision: revision.describe('Grows with every holder: a fencing token.'),
+  }),
+);
+
+type Request = Omit<Incoming, 'path'>;
+
+/** Waits until the client's place is the first of a name. @throws KvError TIMEOUT, LEASE_EXPIRED, LEASE_NOT_FOUND; the place is given up then */
+export async function takeTurn(
+  call: Request,
+  name: Uint8Array,
+  { ttl, lease, wait }: Checked<typeof TURN>,
+  value: Uint8Array,
+): Promise<z.input<typeof Place>> {
+  if (ttl !== undefined && lease !== undefined)
+    throw new KvError('INVALID_ARGUMENT', 'a place has either a lease, or a ttl for a new one');
+  const life = new LazySignal();
+  call.answer.onAborted(() => life.clientGone());
+  call.answer.onGoingAway(() => life.closing());
+  const contender = contenderOf(call, life.signal);
+  const patience = new Patience(call.door.ports, wait, undefined);
+  try {
+    const store = untilLate(contender.store, patience.signal);
+    const place = await contender.win(name, lease ?? 0n, value, { ttlMs: ttl, store });
+    return { lease: textOf(place.lease), ...keyJson(userKey(place.key)), revision: place.createRevision };
+  } finally {
+    patience.end();
+  }
+}
+
+export function contenderOf(
+  { door, options }: Request,
+  signal: AbortSignal = new AbortController().signal,
+): Contender {
+  return new Contender(door.service, door.ports, options, { signal, timeoutMs: undefined });
+}
+
+/** Gives up the place of a lease, whether it is the first or not. @throws KvError NOT_FOUND */
+export async function giveUp(
+  { door, options }: Request,
+  name: Uint8Array,
+  lease: bigint,
+): Promise<{ revision: number }> {
+  const key = placeKey(lineOf(name), lease);
+  const operation = { type: 'delete', key, end: undefined, prevKv: false } as const;
+  const { revision, deleted } = await write(
+    door.service,
+    { type: 'write', id: NO_WRITE_ID, operation },
+    'delete',
+    options,
+  );
+  if (deleted > 0) return { revision };
+  throw new KvError('NOT_FOUND', `the lease ${textOf(lease)} has no place there`);
+}

@@ -1,0 +1,79 @@
+/**
+ * Keys in order, page by page: `GET /v1/kv?prefix=...`.
+ *
+ * Invariant: all pages of one walk show one revision: the cursor carries it.
+ */
+import * as z from 'zod';
+import { KvError } from '../../../errors.ts';
+import { keyAfter } from '../../../record.ts';
+import type { CallOptions, Service } from '../../../service/service.ts';
+import { component, Entry, revision } from '../routing/components.ts';
+import { entryJson } from '../routing/entry_json.ts';
+import {
+  flag,
+  type KeyRange,
+  RANGE,
+  READ,
+  rangeOf,
+  readOptionsOf,
+  wholeNumber,
+} from '../routing/parameters.ts';
+import type { Checked } from '../routing/route.ts';
+
+const PAGE_RECORDS = 1_000;
+const PAGE_BYTES = 1024 * 1024;
+
+export const PAGE = {
+  ...RANGE,
+  ...READ,
+  limit: wholeNumber.optional().describe(`Entries of a page, at most ${PAGE_RECORDS}.`),
+  reverse: flag,
+  keysOnly: flag,
+  cursor: z.string().optional().describe('That of the page before.'),
+};
+
+export const Page = component(
+  'Page',
+  z.object({
+    revision: revision.describe('The one that all pages show.'),
+    entries: z.array(Entry),
+    cursor: z.string().optional().describe('Gives the next page; missing on the last.'),
+  }),
+);
+
+export async function pageOf(
+  service: Service,
+  query: Checked<typeof PAGE>,
+  options: CallOptions,
+): Promise<z.input<typeof Page>> {
+  const { reverse = false, keysOnly = false, cursor } = query;
+  const limit = Math.min(query.limit || PAGE_RECORDS, PAGE_RECORDS);
+  const from = cursor === undefined ? undefined : cursorOf(cursor);
+  const range = rangeFrom(rangeOf(query), from?.key, reverse);
+  const read = from === undefined ? readOptionsOf(query) : pinned(from.revision);
+  const page = await service.scan(
+    { ...range, ...read, reverse, keysOnly, limit, maxBytes: PAGE_BYTES },
+    options,
+  );
+  const last = page.records.at(-1);
+  const entries = page.records.map((record) => entryJson(record, keysOnly));
+  if (!page.more || last === undefined) return { revision: page.revision, entries };
+  return { revision: page.revision, entries, cursor: `${page.revision}.${base64Of(last.key)}` };
+}
+
+const base64Of = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64url');
+
+/** What lies behind the last key of the page before. */
+function rangeFrom({ start, end }: KeyRange, last: Uint8Array | undefined, reverse: boolean): KeyRange {
+  if (last === undefined) return { start, end };
+  return reverse ? { start, end: last } : { start: keyAfter(last), end };
+}
+
+const pinned = (revision: number) => ({ level: 'sequential', minRevision: revision, revision }) as const;
+
+function cursorOf(text: string): { readonly revision: number; readonly key: Uint8Array } {
+  const [, revision, key] = /^(\d{1,15})\.([\w-]+)$/.exec(text) ?? [];
+  if (revision === undefined || key === undefined)
+    throw new KvError('INVALID_ARGUMENT', 'the cursor is none that this store gave');
+  return { revision: Number(revision), key: Buffer.from(key, 'base64url') };
+}

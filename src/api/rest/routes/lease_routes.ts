@@ -1,0 +1,90 @@
+/** Leases over HTTP, below `/v1/leases`: keys that go together when their time is over. */
+import * as z from 'zod';
+import { KvError } from '../../../errors.ts';
+import { userKey } from '../../../kv/model/keyspace.ts';
+import { leaseText as textOf } from '../../../wire/commands/lease_codec.ts';
+import { write } from '../../write.ts';
+import { component, count, KeyName, leaseText, revision, Written } from '../routing/components.ts';
+import { keyJson } from '../routing/entry_json.ts';
+import { duration, leaseId } from '../routing/parameters.ts';
+import { jsonRoute, type Route } from '../routing/route.ts';
+
+const LEASES = '/v1/leases';
+const LEASE = `${LEASES}/{lease}`;
+const ONE = { lease: leaseId };
+
+const Lease = component('Lease', z.object({ lease: leaseText, ttlMs: count.describe('All of its time.') }));
+
+export const LEASE_ROUTES: readonly Route[] = [
+  jsonRoute({
+    method: 'GET',
+    path: LEASES,
+    summary: 'Lists all leases.',
+    answer: component('Leases', z.object({ revision, leases: z.array(leaseText) })),
+    async handle({ door, options }) {
+      const { revision, leases } = await door.service.leases.list(options);
+      return { revision, leases: leases.map(textOf) };
+    },
+  }),
+  jsonRoute({
+    method: 'POST',
+    path: LEASES,
+    summary: 'Grants a lease.',
+    isKeyed: true,
+    query: {
+      ttl: duration('ttl'),
+      id: leaseId.optional().describe('The id that it is to have; missing: the store chooses one.'),
+    },
+    answer: Lease,
+    async handle({ door, options, id, query }) {
+      const command = {
+        type: 'leaseGrant',
+        id,
+        lease: query.id ?? 0n,
+        ttlMs: query.ttl,
+      } as const;
+      const { lease, ttlMs } = await write(door.service, command, 'lease', options);
+      return { lease: textOf(lease), ttlMs };
+    },
+  }),
+  jsonRoute({
+    method: 'GET',
+    path: LEASE,
+    summary: 'Shows what is left of a lease, and its keys.',
+    inPath: ONE,
+    answer: component('LeaseState', z.object({ ...Lease.shape, remainingMs: count, keys: z.array(KeyName) })),
+    async handle({ door, options, path: { lease } }) {
+      const { ttlMs, remainingMs, keys } = await door.service.leases.timeToLive(lease, true, options);
+      if (remainingMs < 0) throw missing(lease);
+      return { lease: textOf(lease), ttlMs, remainingMs, keys: keys.map((key) => keyJson(userKey(key))) };
+    },
+  }),
+  jsonRoute({
+    method: 'DELETE',
+    path: LEASE,
+    summary: 'Ends a lease and deletes its keys.',
+    isKeyed: true,
+    inPath: ONE,
+    answer: Written,
+    async handle({ door, options, id, path: { lease } }) {
+      const command = { type: 'leaseRevoke', id, lease } as const;
+      const { revision } = await write(door.service, command, 'done', options);
+      return { revision };
+    },
+  }),
+  jsonRoute({
+    method: 'POST',
+    path: `${LEASE}/keep-alive`,
+    summary: 'Gives a lease its whole time again.',
+    inPath: ONE,
+    answer: Lease,
+    async handle({ door, options, path: { lease } }) {
+      const { ttlMs } = await door.service.leases.keepAlive(lease, options);
+      if (ttlMs === 0) throw missing(lease);
+      return { lease: textOf(lease), ttlMs };
+    },
+  }),
+];
+
+const missing = (lease: bigint): KvError =>
+  new KvError('LEASE_NOT_FOUND', `there is no lease ${textOf(lease)}`);

@@ -1,0 +1,89 @@
+/** Members of the cluster over HTTP, below `/v1/members`, and who leads them. docs/members.md says when to change what. */
+import * as z from 'zod';
+import { isAddress } from '../../../config.ts';
+import { isPeerAddress } from '../../../foundation/address.ts';
+import { component, count } from '../routing/components.ts';
+import { wholeNumber } from '../routing/parameters.ts';
+import { jsonRoute, type Route } from '../routing/route.ts';
+
+const MEMBERS = '/v1/members';
+const MEMBER = `${MEMBERS}/{id}`;
+const ONE = { id: wholeNumber };
+
+const PEER_PLACES = 'HOST:PORT or nats://NAME, several separated by commas';
+const peerAddress = z
+  .string()
+  .refine(isPeerAddress, PEER_PLACES)
+  .describe(`${PEER_PLACES}, for the other members.`);
+const clientAddress = z.string().refine(isAddress, 'HOST:PORT').describe('HOST:PORT, for clients.');
+const leader = count.describe('0: not known.');
+
+const Member = component(
+  'Member',
+  z.object({
+    id: count,
+    peerAddress: z.string(),
+    clientAddress: z.string(),
+    role: z.enum(['voter', 'learner']),
+    leader: z.boolean(),
+    matchIndex: count.optional().describe('How far its log is; only the leader knows.'),
+  }),
+);
+const clusterId = z.string().describe('Decimal, 64 bits.');
+const Members = component('Members', z.object({ clusterId, leader, members: z.array(Member) }));
+
+export const MEMBER_ROUTES: readonly Route[] = [
+  jsonRoute({
+    method: 'GET',
+    path: MEMBERS,
+    summary: 'Lists the members of the cluster.',
+    answer: Members,
+    handle: ({ door, options }) => door.service.members(options),
+  }),
+  jsonRoute({
+    method: 'POST',
+    path: MEMBERS,
+    summary: 'Adds a member that has no vote yet.',
+    body: component('NewMember', z.strictObject({ peerAddress, clientAddress })),
+    answer: component('AddedMember', z.object({ id: count, clusterId, members: z.array(Member) })),
+    handle: ({ door, options, body }) => door.service.memberAdd(body, options),
+  }),
+  jsonRoute({
+    method: 'POST',
+    path: `${MEMBER}/promote`,
+    summary: 'Gives a member a vote, once it has caught up.',
+    inPath: ONE,
+    answer: Members,
+    handle: ({ door, options, path }) => door.service.memberPromote(path.id, options),
+  }),
+  jsonRoute({
+    method: 'PUT',
+    path: MEMBER,
+    summary: 'Tells the others where a member is reached from now on.',
+    inPath: ONE,
+    body: component(
+      'MovedMember',
+      z.strictObject({ peerAddress: peerAddress.optional(), clientAddress: clientAddress.optional() }),
+    ),
+    answer: Members,
+    handle: ({ door, options, path, body }) => door.service.memberUpdate(path.id, body, options),
+  }),
+  jsonRoute({
+    method: 'DELETE',
+    path: MEMBER,
+    summary: 'Removes a member.',
+    inPath: ONE,
+    answer: Members,
+    handle: ({ door, options, path }) => door.service.memberRemove(path.id, options),
+  }),
+  jsonRoute({
+    method: 'POST',
+    path: '/v1/leader',
+    summary: 'Hands leadership over.',
+    query: { to: wholeNumber.optional().describe('A member; missing: the leader chooses.') },
+    answer: component('Leader', z.object({ leader })),
+    handle: async ({ door, options, query }) => ({
+      leader: await door.service.moveLeader(query.to ?? 0, options),
+    }),
+  }),
+];

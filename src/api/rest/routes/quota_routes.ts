@@ -1,0 +1,72 @@
+/** Quotas over HTTP, below `/v1/quotas`: what may lie under a prefix, and how often it may be asked for. */
+import * as z from 'zod';
+import { KvError } from '../../../errors.ts';
+import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
+import { component, count, encoding, revision, Written } from '../routing/components.ts';
+import { keyJson } from '../routing/entry_json.ts';
+import { RANGE, wholeNumber } from '../routing/parameters.ts';
+import { type Checked, jsonRoute, type Route } from '../routing/route.ts';
+
+const PATH = '/v1/quotas';
+const PREFIX = {
+  prefix: RANGE.prefix.describe('Empty: all keys.'),
+  prefixBase64: RANGE.prefixBase64,
+};
+const limit = wholeNumber.optional();
+
+const Quota = z.object({
+  prefix: z.string(),
+  prefixEncoding: encoding,
+  maxBytes: count,
+  maxKeys: count,
+  maxRequestsPerSecond: count.describe('At each node.'),
+  counted: z.boolean().describe('false: what lies there is being counted, and the limits do not hold yet.'),
+  bytes: count,
+  keys: count,
+});
+
+export const QUOTA_ROUTES: readonly Route[] = [
+  jsonRoute({
+    method: 'GET',
+    path: PATH,
+    summary: 'Lists quotas with what they hold; a limit of 0 is none.',
+    answer: component('Quotas', z.object({ revision, quotas: z.array(Quota) })),
+    async handle({ door, options }) {
+      const { revision, quotas } = await door.service.quotas.list(options);
+      const shown = quotas.map(({ prefix: stored, ...quota }) => {
+        const { key: prefix, keyEncoding: prefixEncoding } = keyJson(userKey(stored));
+        return { prefix, prefixEncoding, ...quota };
+      });
+      return { revision, quotas: shown };
+    },
+  }),
+  jsonRoute({
+    method: 'PUT',
+    path: PATH,
+    summary: 'Sets the limits of a prefix; those that are missing are none.',
+    query: { ...PREFIX, maxBytes: limit, maxKeys: limit, maxRequestsPerSecond: limit },
+    answer: Written,
+    async handle({ door, options, query }) {
+      const { maxBytes = 0, maxKeys = 0, maxRequestsPerSecond = 0 } = query;
+      const limits = { maxBytes, maxKeys, maxRequestsPerSecond };
+      return { revision: await door.service.quotas.set(prefixOf(query), limits, options) };
+    },
+  }),
+  jsonRoute({
+    method: 'DELETE',
+    path: PATH,
+    summary: 'Removes the limits of a prefix.',
+    query: PREFIX,
+    answer: Written,
+    async handle({ door, options, query }) {
+      return { revision: await door.service.quotas.remove(prefixOf(query), options) };
+    },
+  }),
+];
+
+/** @throws KvError INVALID_ARGUMENT: a limit for all keys is asked for by name */
+function prefixOf({ prefix, prefixBase64 }: Checked<typeof PREFIX>): Uint8Array {
+  const given = prefix ?? prefixBase64;
+  if (given === undefined) throw new KvError('INVALID_ARGUMENT', 'a quota needs a prefix: ?prefix=user/');
+  return storedKey(given);
+}

@@ -1,0 +1,32 @@
+/** Sessions of writes over HTTP: the first half of an `Idempotency-Key`. */
+import * as z from 'zod';
+import { write } from '../../write.ts';
+import { component, count, Written } from '../routing/components.ts';
+import { wholeNumber } from '../routing/parameters.ts';
+import { jsonRoute, type Route } from '../routing/route.ts';
+
+const SESSIONS = '/v1/sessions';
+
+export const SESSION_ROUTES: readonly Route[] = [
+  jsonRoute({
+    method: 'POST',
+    path: SESSIONS,
+    summary: 'Opens a session for writes that may be repeated.',
+    answer: component('Session', z.object({ session: count })),
+    async handle({ door, options }) {
+      const { session } = await write(door.service, { type: 'openSession' }, 'session', options);
+      return { session };
+    },
+  }),
+  jsonRoute({
+    method: 'DELETE',
+    path: `${SESSIONS}/{session}`,
+    summary: 'Closes a session; its answers are forgotten.',
+    inPath: { session: wholeNumber },
+    answer: Written,
+    async handle({ door, options, path: { session } }) {
+      const { revision } = await write(door.service, { type: 'closeSession', session }, 'done', options);
+      return { revision };
+    },
+  }),
+];

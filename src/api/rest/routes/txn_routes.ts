@@ -1,0 +1,57 @@
+/** Several writes at one revision: `POST /v1/txn`, and `POST /v1/batch` without conditions. txn_schema.ts has their JSON. */
+import { BYTES, batchOperations } from '../../../client/requests/operations.ts';
+import { txnBody } from '../../../client/requests/txn_form.ts';
+import type { OperationResult, TxnBody } from '../../../kv/model/command.ts';
+import { write } from '../../write.ts';
+import { entryJson } from '../routing/entry_json.ts';
+import { type Incoming, jsonRoute, type Route } from '../routing/route.ts';
+import { Batch, type ResultJson, Txn, TxnAnswer } from '../routing/txn_schema.ts';
+
+export const TXN_ROUTES: readonly Route[] = [
+  jsonRoute({
+    method: 'POST',
+    path: '/v1/txn',
+    summary: 'Compares, and runs one of two lists of operations, at one revision.',
+    isKeyed: true,
+    body: Txn,
+    answer: TxnAnswer,
+    handle: (call) => run(call, txnBody(call.body, BYTES, call.door.limits)),
+  }),
+  jsonRoute({
+    method: 'POST',
+    path: '/v1/batch',
+    summary: 'Puts and deletes keys at one revision.',
+    isKeyed: true,
+    body: Batch,
+    answer: TxnAnswer,
+    handle: (call) => {
+      const success = batchOperations(call.body.operations, BYTES, call.door.limits);
+      return run(call, { compares: [], success, failure: [] });
+    },
+  }),
+];
+
+async function run({ door, options, id }: Pick<Incoming, 'door' | 'options' | 'id'>, body: TxnBody) {
+  const command = { type: 'txn', id, ...body } as const;
+  const { revision, succeeded, results } = await write(door.service, command, 'txn', options);
+  return { revision, succeeded, results: results.map(resultJson) };
+}
+
+function resultJson(result: OperationResult): ResultJson {
+  switch (result.type) {
+    case 'put':
+      return { type: 'put', ...(result.previous && { previous: entryJson(result.previous) }) };
+    case 'delete': {
+      const previous = result.previous.map((record) => entryJson(record));
+      return { type: 'delete', deleted: result.deleted, ...(previous.length > 0 && { previous }) };
+    }
+    case 'touch':
+      return { type: 'touch', found: result.found };
+    case 'range': {
+      const { records, more, count } = result;
+      return { type: 'range', entries: records.map((record) => entryJson(record)), more, count };
+    }
+    case 'txn':
+      return { type: 'txn', succeeded: result.succeeded, results: result.results.map(resultJson) };
+  }
+}

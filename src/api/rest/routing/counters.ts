@@ -1,0 +1,59 @@
+/**
+ * Counters behind the door: the additions of `store.increment`, over the service.
+ *
+ * Invariant: requests of one client's identity are added up together; those of different identities never are, since each may do what it may do.
+ */
+import { type CounterStore, Counters } from '../../../client/increment.ts';
+import { storedKeyOf } from '../../../client/requests/key_range.ts';
+import { BYTES, entryOf } from '../../../client/requests/operations.ts';
+import { txnBody, txnResponse } from '../../../client/requests/txn_form.ts';
+import type { Limits } from '../../../config.ts';
+import type { Identity } from '../../../security/identity.ts';
+import { type Caller, callerOf, type DoorName } from '../../../service/caller.ts';
+import type { Service } from '../../../service/service.ts';
+import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
+import { write } from '../../write.ts';
+
+export class DoorCounters {
+  readonly #service: Service;
+  readonly #limits: Limits;
+  readonly #caller: Caller;
+  readonly #ofNobody: Counters;
+  readonly #byIdentity = new WeakMap<Identity, Counters>();
+
+  /** `door`: what calls are said to have come by; not from where, since one may add up the requests of several connections. */
+  constructor(service: Service, limits: Limits, door: DoorName = 'rest') {
+    this.#caller = callerOf(door, {});
+    this.#service = service;
+    this.#limits = limits;
+    this.#ofNobody = this.#counters(undefined);
+  }
+
+  of(identity: Identity | undefined): Counters {
+    if (identity === undefined) return this.#ofNobody;
+    const known = this.#byIdentity.get(identity);
+    if (known !== undefined) return known;
+    const counters = this.#counters(identity);
+    this.#byIdentity.set(identity, counters);
+    return counters;
+  }
+
+  #counters(identity: Identity | undefined): Counters {
+    const [service, limits, options] = [this.#service, this.#limits, { identity, caller: this.#caller }];
+    const store: CounterStore = {
+      async getEntry(key) {
+        const newest = { level: 'linearizable', minRevision: 0, revision: 0 } as const;
+        const { record } = await service.get(
+          { key: storedKeyOf(key, limits.maxKeyBytes), ...newest },
+          options,
+        );
+        return record && entryOf(record, BYTES);
+      },
+      async txn(request) {
+        const command = { type: 'txn', id: NO_WRITE_ID, ...txnBody(request, BYTES, limits) } as const;
+        return txnResponse(request, await write(service, command, 'txn', options), BYTES);
+      },
+    };
+    return new Counters(store);
+  }
+}

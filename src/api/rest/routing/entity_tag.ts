@@ -1,0 +1,59 @@
+/**
+ * Entity tags: that of a key is its mod revision.
+ *
+ * `If-Match` and `If-None-Match` turn a write into a compare-and-set, and let a read answer without a value that the client has.
+ */
+import * as z from 'zod';
+import type { Compare } from '../../../kv/model/command.ts';
+import type { StoredRecord } from '../../../record.ts';
+import { HttpProblem } from './problem.ts';
+import type { Checked } from './route.ts';
+
+const ANY = '*';
+const NO_BYTES = new Uint8Array(0);
+
+const oneTag = z.string().transform(revisionOf);
+
+/** Of a write. */
+export const CONDITION = {
+  'if-match': oneTag
+    .optional()
+    .describe('Writes only if the key has this entity tag; `*`: only if it exists.'),
+  'if-none-match': oneTag.optional().describe('`*`: writes only if the key does not exist.'),
+};
+
+/** Of a read. */
+export const KNOWN_TAGS = {
+  'if-none-match': z
+    .string()
+    .optional()
+    .describe('Entity tags that the client has: answers 304 for one of them.'),
+};
+
+export const tagOf = (record: StoredRecord): string => quoted(record.modRevision);
+export const quoted = (revision: number): string => `"${revision}"`;
+
+/** @throws HttpProblem */
+function revisionOf(text: string): number | typeof ANY {
+  if (text === ANY) return ANY;
+  const revision = Number(/^"(\d+)"$/.exec(text.trim())?.[1]);
+  if (Number.isSafeInteger(revision)) return revision;
+  throw new HttpProblem(400, 'If-Match and If-None-Match take one entity tag of this store, or *');
+}
+
+/** What the headers ask of a stored key before it is written; undefined: nothing. @throws HttpProblem */
+export function conditionOf(key: Uint8Array, headers: Checked<typeof CONDITION>): Compare | undefined {
+  const { 'if-match': match, 'if-none-match': none } = headers;
+  if (match !== undefined && none !== undefined)
+    throw new HttpProblem(400, 'a write has either If-Match or If-None-Match');
+  const tag = match ?? none;
+  if (tag === undefined) return undefined;
+  // A key that does not exist has revision 0.
+  const [number, equal] = tag === ANY ? [0, match === undefined] : [tag, match !== undefined];
+  const result = equal ? '=' : '!=';
+  return { target: 'modRevision', result, key, end: undefined, value: NO_BYTES, lease: 0n, number };
+}
+
+export function matches(tags: string | undefined, record: StoredRecord): boolean {
+  return tags === ANY || (tags?.split(',').some((tag) => tag.trim() === tagOf(record)) ?? false);
+}

@@ -1,0 +1,18 @@
+/** The header `Idempotency-Key`: a write that is repeated with it gets its first answer, and is not applied again. */
+import type { Limits } from '../../../config.ts';
+import { KvError } from '../../../errors.ts';
+import type { WriteId } from '../../../kv/model/command.ts';
+import { writeIdOf } from '../../../service/write_key.ts';
+import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
+import type { HttpRequest } from '../../http/exchange.ts';
+
+export const KEY_HEADER = 'idempotency-key';
+const READS: ReadonlySet<string> = new Set(['GET', 'HEAD']);
+
+/** @throws KvError INVALID_ARGUMENT, also where the key would protect nothing */
+export function writeIdIn(request: HttpRequest, isKeyed: boolean, limits: Limits): WriteId {
+  const key = request.header(KEY_HEADER);
+  if (key === undefined || READS.has(request.method)) return NO_WRITE_ID;
+  if (isKeyed) return writeIdOf(key, limits.maxSessionResults);
+  throw new KvError('INVALID_ARGUMENT', `${request.method} ${request.path} takes no Idempotency-Key`);
+}

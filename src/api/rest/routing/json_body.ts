@@ -1,0 +1,38 @@
+/** Bodies in JSON: read, and checked by a schema. */
+import type { z } from 'zod';
+import { KvError } from '../../../errors.ts';
+import { describeIssue } from '../../../foundation/schema_issues.ts';
+import { HttpProblem } from './problem.ts';
+
+/** More than the deepest transaction takes. */
+const MAX_LEVELS = 100;
+const WHOLE = 'the body';
+
+/** @throws HttpProblem, KvError INVALID_ARGUMENT */
+export function jsonBody<T>(bytes: Buffer, schema: z.ZodType<T>): T {
+  const given = parsed(bytes);
+  checkLevels(given);
+  const result = schema.safeParse(given);
+  if (result.success) return result.data;
+  throw new KvError('INVALID_ARGUMENT', describeIssue(result.error.issues[0]!, given, WHOLE));
+}
+
+function parsed(bytes: Buffer): unknown {
+  try {
+    return JSON.parse(bytes.toString());
+  } catch (error) {
+    throw new HttpProblem(400, `${WHOLE} is no JSON: ${error instanceof Error ? error.message : ''}`);
+  }
+}
+
+/** Schemas call themselves for every level: a body of thousands would exhaust the stack. */
+function checkLevels(body: unknown): void {
+  let values = [body];
+  for (let level = 0; values.length > 0; level++) {
+    if (level > MAX_LEVELS)
+      throw new KvError('INVALID_ARGUMENT', `${WHOLE} has more than ${MAX_LEVELS} levels`);
+    values = values.flatMap((value) =>
+      typeof value === 'object' && value !== null ? Object.values(value) : [],
+    );
+  }
+}

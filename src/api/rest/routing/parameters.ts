@@ -1,0 +1,121 @@
+/** What paths and queries say, as schemas from text to what the service takes: keys, ranges, freshness, times. */
+import * as z from 'zod';
+import { KvError } from '../../../errors.ts';
+import { millisecondsOf } from '../../../foundation/durations.ts';
+import { prefixEnd, storedKey, USER_SPACE_END } from '../../../kv/model/keyspace.ts';
+import type { ReadLevel, ReadOptions } from '../../../service/messages.ts';
+import { leaseFromText } from '../../../wire/commands/lease_codec.ts';
+import { bytesOfBase64 } from '../../base64.ts';
+import { HttpProblem } from './problem.ts';
+import type { Checked } from './route.ts';
+
+export interface KeyRange {
+  /** Stored keys. */
+  readonly start: Uint8Array;
+  readonly end: Uint8Array;
+}
+
+const LEVELS = ['linearizable', 'sequential', 'eventual'] as const satisfies readonly ReadLevel[];
+const NO_BYTES = new Uint8Array(0);
+
+const text = z.string();
+const utf8 = text.transform((given): Uint8Array => Buffer.from(given)).optional();
+const base64 = text
+  .transform((given): Uint8Array => bytesOfBase64('a parameter that ends in Base64', given))
+  .optional()
+  .describe('The same in base64url, for any bytes.');
+
+export const wholeNumber = text
+  .refine((given) => /^\d+$/.test(given) && Number.isSafeInteger(Number(given)), 'a whole number')
+  .transform(Number)
+  .meta({ type: 'integer', minimum: 0 });
+
+/** Given, and neither `0` nor `false`. */
+export const flag = text
+  .transform((given) => given !== 'false' && given !== '0')
+  .optional()
+  .meta({ type: 'boolean' });
+
+/** @param name for the error */
+export function duration(name: string, leastMs = 1) {
+  return text
+    .transform((given) => millisecondsOf(name, given, leastMs))
+    .meta({ description: 'A time with its unit, or milliseconds.', example: '30s' });
+}
+
+/** As answers and the command line show it. */
+export const leaseId = text
+  .transform(leaseOf)
+  .meta({ description: 'Up to 16 hexadecimal digits, not 0.', example: 'c0ffee' });
+
+/** @throws HttpProblem */
+function leaseOf(given: string): bigint {
+  const lease = leaseFromText(given);
+  if (lease !== undefined && lease !== 0n) return lease;
+  throw new HttpProblem(
+    400,
+    `lease is ${JSON.stringify(given)}, allowed: up to 16 hexadecimal digits, not 0`,
+  );
+}
+
+/** A key in a path. */
+export const keyInPath = text.transform(decoded).describe('Percent-encoded UTF-8; slashes may stay.');
+
+/** @throws HttpProblem */
+function decoded(path: string): Uint8Array {
+  try {
+    return Buffer.from(decodeURIComponent(path));
+  } catch {
+    throw new HttpProblem(400, 'the path is not percent-encoded UTF-8; ?keyBase64= takes any key');
+  }
+}
+
+export const KEY_IN_QUERY = { key: utf8, keyBase64: base64 };
+
+/** `prefix`, or `start` and `end`, or all keys. */
+export const RANGE = {
+  prefix: utf8,
+  prefixBase64: base64,
+  start: utf8,
+  startBase64: base64,
+  end: utf8.describe('The first key that is not meant.'),
+  endBase64: base64,
+};
+
+/** @throws KvError INVALID_ARGUMENT */
+export function rangeOf(query: Checked<typeof RANGE>): KeyRange {
+  const prefix = query.prefix ?? query.prefixBase64;
+  const start = query.start ?? query.startBase64;
+  const end = query.end ?? query.endBase64;
+  if (prefix === undefined)
+    return {
+      start: storedKey(start ?? NO_BYTES),
+      end: end === undefined || end.length === 0 ? USER_SPACE_END : storedKey(end),
+    };
+  if (start !== undefined || end !== undefined)
+    throw invalid('a range has either a prefix, or start and end');
+  const stored = storedKey(prefix);
+  return { start: stored, end: prefixEnd(stored) ?? USER_SPACE_END };
+}
+
+/** How fresh a read is, or of when. */
+export const READ = {
+  level: z.enum(LEVELS).optional(),
+  revision: wholeNumber.optional().describe('Reads the store as of this revision.'),
+  at: text.optional().describe('Reads the store as of this date, or milliseconds since 1970.'),
+};
+
+/** @throws KvError INVALID_ARGUMENT */
+export function readOptionsOf({
+  level = 'linearizable',
+  revision = 0,
+  at,
+}: Checked<typeof READ>): ReadOptions {
+  if (at === undefined) return { level, minRevision: 0, revision };
+  const atTimeMs = /^\d+$/.test(at) ? Number(at) : Date.parse(at);
+  if (!Number.isSafeInteger(atTimeMs) || revision !== 0)
+    throw invalid('at is a date or milliseconds since 1970, and not together with revision');
+  return { level, minRevision: 0, revision: 0, atTimeMs };
+}
+
+const invalid = (message: string): KvError => new KvError('INVALID_ARGUMENT', message);

@@ -1,0 +1,94 @@
+/** Errors as `application/problem+json` (RFC 9457), with the code of the store and what it says of a retry. */
+import { type ErrorCode, KvError, messageOf } from '../../../errors.ts';
+import type { HttpAnswer, HttpHeaders } from '../../http/exchange.ts';
+
+const PROBLEM_TYPE = 'application/problem+json';
+/** The store's revision at the node that answered. */
+export const REVISION_HEADER = 'kvorum-revision';
+const RETRY_AFTER_SECONDS = '1';
+
+const STATUS: Partial<Record<ErrorCode, number>> = {
+  INVALID_ARGUMENT: 400,
+  DUPLICATE_KEY: 400,
+  TOO_MANY_OPERATIONS: 400,
+  TXN_TOO_DEEP: 400,
+  FUTURE_REVISION: 400,
+  PROTOCOL: 400,
+  LEASE_TTL_TOO_LARGE: 400,
+  UNAUTHENTICATED: 401,
+  USER_EMPTY: 401,
+  AUTH_FAILED: 401,
+  PERMISSION_DENIED: 403,
+  NOT_FOUND: 404,
+  KEY_NOT_FOUND: 404,
+  LEASE_NOT_FOUND: 404,
+  MEMBER_NOT_FOUND: 404,
+  MEMBER_EXISTS: 409,
+  MEMBERSHIP_CHANGE_IN_PROGRESS: 409,
+  LEARNER_NOT_READY: 409,
+  AUTH_NOT_ENABLED: 409,
+  LEASE_FULL: 409,
+  LEASE_EXISTS: 409,
+  LEASE_EXPIRED: 409,
+  NOT_ELECTED: 409,
+  COMPACTED: 410,
+  SESSION_EXPIRED: 410,
+  KEY_TOO_LARGE: 413,
+  VALUE_TOO_LARGE: 413,
+  REQUEST_TOO_LARGE: 413,
+  FRAME_TOO_LARGE: 413,
+  OVERLOADED: 429,
+  RATE_LIMITED: 429,
+  QUOTA_EXCEEDED: 507,
+  NO_SPACE: 507,
+  ALARM_NO_SPACE: 507,
+  UNSUPPORTED: 501,
+  CLOSED: 503,
+  NO_LEADER: 503,
+  NOT_LEADER: 503,
+  UNAVAILABLE: 503,
+  AUTH_STALE: 503,
+  TIMEOUT: 504,
+};
+
+/** The status of an error that is none of the store's, such as a route that does not exist. */
+export class HttpProblem extends Error {
+  readonly status: number;
+  readonly headers: HttpHeaders;
+
+  constructor(status: number, detail: string, headers: HttpHeaders = {}) {
+    super(detail);
+    this.status = status;
+    this.headers = headers;
+  }
+}
+
+export function sendProblem(answer: HttpAnswer, error: unknown): void {
+  const { status, headers, body } = problemOf(error);
+  answer.send(status, PROBLEM_TYPE, JSON.stringify(body), headers);
+}
+
+export interface Problem {
+  readonly status: number;
+  readonly headers: HttpHeaders;
+  readonly body: Readonly<Record<string, unknown>>;
+}
+
+export function problemOf(error: unknown): Problem {
+  if (error instanceof HttpProblem)
+    return {
+      status: error.status,
+      headers: error.headers,
+      body: { status: error.status, detail: error.message },
+    };
+  if (!(error instanceof KvError))
+    return { status: 500, headers: {}, body: { status: 500, code: 'INTERNAL', detail: messageOf(error) } };
+  const { code, message, retryable, maybeApplied, details } = error;
+  const status = STATUS[code] ?? 500;
+  const headers: Record<string, string> = {};
+  if (status === 429 || status === 503) headers['retry-after'] = RETRY_AFTER_SECONDS;
+  if (code === 'NOT_FOUND' && details['revision'] !== undefined)
+    headers[REVISION_HEADER] = String(details['revision']);
+  if (status === 401) headers['www-authenticate'] = 'Basic realm="kvorum"';
+  return { status, headers, body: { status, code, detail: message, retryable, maybeApplied } };
+}

@@ -1,0 +1,181 @@
+/**
+ * A route of the REST door: what it takes, what it answers, and the code behind it.
+ *
+ * Invariant: one definition serves the door and the OpenAPI document (openapi.ts): what the document says of a request is what checks it.
+ */
+import * as z from 'zod';
+import type { Limits } from '../../../config.ts';
+import { KvError } from '../../../errors.ts';
+import { describeIssue } from '../../../foundation/schema_issues.ts';
+import type { WriteId } from '../../../kv/model/command.ts';
+import type { Ports } from '../../../ports.ts';
+import type { MaybePromise } from '../../../record.ts';
+import type { DoorName } from '../../../service/caller.ts';
+import type { CallOptions, Service } from '../../../service/service.ts';
+import type { HttpAnswer, HttpHeaders, HttpRequest } from '../../http/exchange.ts';
+import type { DoorCounters } from './counters.ts';
+import { jsonBody } from './json_body.ts';
+
+export const JSON_TYPE = 'application/json';
+export const BYTES_TYPE = 'application/octet-stream';
+
+export type Method = 'GET' | 'HEAD' | 'PUT' | 'POST' | 'DELETE';
+/** Parameters by name. Each schema takes the text of the request. */
+export type Shape = Readonly<Record<string, z.ZodType>>;
+export type Checked<S> = { readonly [Name in keyof S]: z.output<NonNullable<S[Name]>> };
+type NoShape = Readonly<Record<never, z.ZodType>>;
+type DeepReadonly<T> = T extends object ? { readonly [Name in keyof T]: DeepReadonly<T[Name]> } : T;
+
+/** What all routes work with. */
+export interface DoorParts {
+  readonly service: Service;
+  readonly limits: Limits;
+  readonly ports: Ports;
+  readonly counters: DoorCounters;
+  /** What callers are said to have come by. Default: rest. */
+  readonly name?: DoorName | undefined;
+}
+
+/** A request whose route is known, before its parameters are checked. */
+export interface Incoming {
+  readonly door: DoorParts;
+  /** The texts in the path, by the names in braces. */
+  readonly path: ReadonlyMap<string, string>;
+  readonly request: HttpRequest;
+  readonly answer: HttpAnswer;
+  readonly options: CallOptions;
+  /** Of the write that is asked for. */
+  readonly id: WriteId;
+}
+
+export interface Call<Path, Query, Headers, Body> extends Omit<Incoming, 'path'> {
+  readonly path: Checked<Path>;
+  readonly query: Checked<Query>;
+  readonly headers: Checked<Headers>;
+  /** Of JSON, as its schema gives it. Bytes are in `request`. */
+  readonly body: Body;
+}
+
+interface Description {
+  readonly method: Method;
+  /** `/v1/leases/{lease}/keep-alive` */
+  readonly path: string;
+  readonly summary: string;
+  /** What the body holds, byte for byte. */
+  readonly bytes?: string;
+  /** Takes an `Idempotency-Key`. */
+  readonly isKeyed?: boolean;
+  /** The route authenticates the client itself. */
+  readonly authenticates?: boolean;
+}
+
+interface Definition<Path, Query, Headers, Body> extends Description {
+  readonly inPath?: Path;
+  readonly query?: Query;
+  readonly headers?: Headers;
+  /** Of a JSON body. */
+  readonly body?: z.ZodType<Body>;
+}
+
+export interface AnswerForm {
+  readonly status: number;
+  readonly description: string;
+  /** By content type; undefined: bytes or text. */
+  readonly content: Readonly<Record<string, z.ZodType | undefined>>;
+}
+
+export interface Route extends Description {
+  readonly parameters: { readonly path: Shape; readonly query: Shape; readonly header: Shape };
+  readonly body: z.ZodType | undefined;
+  readonly answers: readonly AnswerForm[];
+  /** @throws KvError, HttpProblem */
+  run(incoming: Incoming): Promise<void>;
+}
+
+/** A route that answers as it likes. */
+export function route<
+  Path extends Shape = NoShape,
+  Query extends Shape = NoShape,
+  Headers extends Shape = NoShape,
+  Body = undefined,
+>(
+  definition: Definition<Path, Query, Headers, Body> & {
+    readonly answers: readonly AnswerForm[];
+    handle(call: Call<Path, Query, Headers, Body>): Promise<void>;
+  },
+): Route {
+  const { inPath, query, headers, body, answers, handle, ...description } = definition;
+  return {
+    ...description,
+    parameters: { path: inPath ?? {}, query: query ?? {}, header: headers ?? {} },
+    body,
+    answers,
+    run: (incoming) => {
+      const { door, path, request, answer, options, id } = incoming;
+      return handle({
+        // Named one by one: copying an object takes several times as long.
+        door,
+        request,
+        answer,
+        options,
+        id,
+        path: checked(inPath, (name) => path.get(name)),
+        query: checked(query, (name) => request.query.get(name) ?? undefined),
+        headers: checked(headers, (name) => request.header(name)),
+        // Without a schema there is nothing that would say otherwise.
+        body: (body === undefined ? undefined : jsonBody(request.body, body)) as Body,
+      });
+    },
+  };
+}
+
+/** A route that answers with JSON: what `handle` gives. */
+export function jsonRoute<
+  Answer,
+  Path extends Shape = NoShape,
+  Query extends Shape = NoShape,
+  Headers extends Shape = NoShape,
+  Body = undefined,
+>(
+  definition: Definition<Path, Query, Headers, Body> & {
+    readonly answer: z.ZodType<unknown, Answer>;
+    readonly answerHeaders?: (answer: DeepReadonly<Answer>) => HttpHeaders;
+    handle(call: Call<Path, Query, Headers, Body>): MaybePromise<DeepReadonly<Answer>>;
+  },
+): Route {
+  const { answer: schema, answerHeaders, handle, ...rest } = definition;
+  return route({
+    ...rest,
+    answers: [{ status: 200, description: 'Done', content: { [JSON_TYPE]: schema } }],
+    handle: async (call: Call<Path, Query, Headers, Body>) => {
+      const given = await handle(call);
+      call.answer.send(200, JSON_TYPE, JSON.stringify(given), answerHeaders?.(given));
+    },
+  });
+}
+
+/** @throws KvError INVALID_ARGUMENT, and what the schemas throw */
+export function checked<S extends Shape>(
+  shape: S | undefined,
+  textOf: (name: string) => string | undefined,
+): Checked<S> {
+  const values: Record<string, unknown> = {};
+  for (const name in shape) {
+    const schema = shape[name] as z.ZodType;
+    const text = textOf(name);
+    // Most parameters of most requests are missing.
+    if (text === undefined && schema instanceof z.ZodOptional) continue;
+    const result = schema.safeParse(text);
+    if (result.success) values[name] = result.data;
+    else
+      throw new KvError(
+        'INVALID_ARGUMENT',
+        text === undefined ? missing(name, schema) : describeIssue(result.error.issues[0]!, text, name),
+      );
+  }
+  return values as Checked<S>;
+}
+
+function missing(name: string, schema: z.ZodType): string {
+  return `the request needs ?${name}=${schema.meta()?.['example'] ?? '...'}`;
+}

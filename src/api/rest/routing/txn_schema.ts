@@ -1,0 +1,163 @@
+/**
+ * Transactions and batches as JSON: the form of `store.txn` and `store.batch`.
+ *
+ * A text stands for bytes where `keyEncoding`, `valueEncoding`, ... beside it say `base64`; a lease is hexadecimal text. Names and relations between fields are checked as those of programs
+ * (client/requests/txn_form.ts), which is why unknown fields pass here.
+ */
+import * as z from 'zod';
+import type { BatchOperation, TxnOperation, TxnRequest } from '../../../client/types/store_types.ts';
+import { leaseFromText } from '../../../wire/commands/lease_codec.ts';
+import { bytesOfBase64 } from '../../base64.ts';
+import { component, count, Entry, encoding, revision } from './components.ts';
+import { leaseId } from './parameters.ts';
+
+const ENCODING = 'Encoding';
+const RELATIONS = ['=', '!=', '>', '<'] as const;
+
+const text = z.string().optional();
+const yes = z.boolean().optional();
+const number = count.optional();
+const ttlMs = count.describe('Milliseconds; 0: never expires.');
+const KEY = { key: z.string(), keyEncoding: encoding };
+const PREVIOUS = { prevKv: yes.describe('Shows what was there before.') };
+const BOUNDS = {
+  ...{
+    prefix: text,
+    prefixEncoding: encoding,
+    start: text,
+    startEncoding: encoding,
+    end: text,
+    endEncoding: encoding,
+  },
+  ...{ gte: text, gteEncoding: encoding, gt: text, gtEncoding: encoding },
+  ...{ lt: text, ltEncoding: encoding, lte: text, lteEncoding: encoding },
+};
+
+const PLAIN_PUT = {
+  ...{ type: z.literal('put'), ...KEY },
+  ...{ value: text, valueEncoding: encoding, ttlMs: ttlMs.optional(), lease: leaseId.optional() },
+};
+const Delete = z.looseObject({ type: z.literal('delete'), ...KEY, ...PREVIOUS });
+const nested = z.array(z.lazy(() => Operation));
+
+const Compare = component(
+  'Compare',
+  z
+    .looseObject({
+      ...{
+        key: text,
+        keyEncoding: encoding,
+        end: text,
+        endEncoding: encoding,
+        prefix: text,
+        prefixEncoding: encoding,
+      },
+      is: z.enum(RELATIONS).optional().describe('Missing: ='),
+      ...{ value: text, valueEncoding: encoding, exists: yes },
+      ...{ version: number, modRevision: number, createRevision: number },
+      lease: z.string().transform(comparedLease).optional().describe('Hexadecimal; 0: none.'),
+    })
+    .transform(withBytes)
+    .describe('Names keys, and one of value, exists, version, modRevision, createRevision and lease.'),
+);
+const TXN = { compare: z.array(Compare).optional(), then: nested, else: nested.optional() };
+
+const Operation: z.ZodType<TxnOperation> = component(
+  'Operation',
+  z
+    .discriminatedUnion(
+      'type',
+      [
+        z.looseObject({ ...PLAIN_PUT, ...PREVIOUS, ignoreValue: yes, ignoreLease: yes }),
+        Delete,
+        z.looseObject({ type: z.literal('deleteRange'), ...BOUNDS, ...PREVIOUS }),
+        z.looseObject({ type: z.literal('get'), ...KEY, revision: number }),
+        z.looseObject({
+          ...{ type: z.literal('range'), key: text, keyEncoding: encoding, ...BOUNDS, revision: number },
+          ...{ limit: number, keysOnly: yes, counted: yes, countOnly: yes },
+          sortTarget: z.enum(['key', 'version', 'createRevision', 'modRevision', 'value']).optional(),
+          sortOrder: z.enum(['ascend', 'descend']).optional(),
+          ...{ minModRevision: number, maxModRevision: number },
+          ...{ minCreateRevision: number, maxCreateRevision: number },
+        }),
+        z.looseObject({ type: z.literal('touch'), ...KEY, ttlMs }),
+        z.looseObject({ type: z.literal('txn'), ...TXN }),
+      ],
+      { error: 'put, delete, deleteRange, get, range, touch, txn' },
+    )
+    .transform((given) => withBytes(given) as TxnOperation),
+);
+
+export const Txn = component(
+  'Txn',
+  z.looseObject(TXN).transform((given) => given as TxnRequest),
+);
+
+export const Batch = component(
+  'Batch',
+  z.object({
+    operations: z.array(
+      z
+        .discriminatedUnion('type', [z.looseObject(PLAIN_PUT), Delete], { error: 'put, delete' })
+        .transform((given) => withBytes(given) as BatchOperation),
+    ),
+  }),
+);
+
+/** Puts bytes in the place of texts that stand for them. @throws KvError INVALID_ARGUMENT */
+function withBytes(given: Readonly<Record<string, unknown>>): Readonly<Record<string, unknown>> {
+  const fields = { ...given };
+  for (const name of Object.keys(given)) {
+    if (!name.endsWith(ENCODING)) continue;
+    const encoded = name.slice(0, -ENCODING.length);
+    const value = given[encoded];
+    delete fields[name];
+    if (typeof value === 'string') fields[encoded] = bytesOfBase64(encoded, value);
+  }
+  return fields;
+}
+
+function comparedLease(given: string, context: z.RefinementCtx): bigint {
+  const lease = leaseFromText(given);
+  if (lease !== undefined) return lease;
+  context.addIssue('up to 16 hexadecimal digits');
+  return z.NEVER;
+}
+
+const PutResult = z.object({ type: z.literal('put'), previous: Entry.optional() });
+const DeleteResult = z.object({
+  type: z.literal('delete'),
+  deleted: count,
+  previous: z.array(Entry).optional(),
+});
+const TouchResult = z.object({ type: z.literal('touch'), found: z.boolean() });
+const RangeResult = z.object({ type: z.literal('range'), entries: z.array(Entry), more: z.boolean(), count });
+export type ResultJson =
+  | z.input<typeof PutResult | typeof DeleteResult | typeof TouchResult | typeof RangeResult>
+  | { type: 'txn'; succeeded: boolean; results: ResultJson[] };
+
+const Result: z.ZodType<ResultJson, ResultJson> = component(
+  'OperationResult',
+  z.discriminatedUnion('type', [
+    PutResult,
+    DeleteResult,
+    TouchResult,
+    RangeResult,
+    z.object({
+      type: z.literal('txn'),
+      succeeded: z.boolean(),
+      get results() {
+        return z.array(Result);
+      },
+    }),
+  ]),
+);
+
+export const TxnAnswer = component(
+  'TxnAnswer',
+  z.object({
+    revision,
+    succeeded: z.boolean().describe('Whether all comparisons held: `then` was run, not `else`.'),
+    results: z.array(Result).describe('One for each operation that was run.'),
+  }),
+);

@@ -1,0 +1,140 @@
+/**
+ * Reads an archive: what it covers, the snapshot to begin a restore with, and the log entries after it.
+ *
+ *     const reader = new ArchiveReader(target, key);
+ *     const plan = await reader.plan({ timeMs });
+ *     for await (const chunk of reader.snapshot(plan.snapshot)) ...      a snapshot file, for `openPortable`
+ *     for await (const entries of reader.entries(plan)) ...               entries after it, in order, each once
+ *
+ * Invariants: objects are fetched a few ahead, never more than AHEAD; a missing object, an entry that is missing or does not follow the one before it, or any damage ends the reading with an
+ * error that names the object: nothing is passed over.
+ */
+import { KvError } from '../../errors.ts';
+import type { Entry } from '../../raft/types.ts';
+import { EntryReader } from '../../wire/commands/entry_codec.ts';
+import {
+  type ArchivedSnapshot,
+  damagedObject,
+  GENERATIONS,
+  type LogSegment,
+  segmentName,
+  snapshotName,
+} from './archive_format.ts';
+import { readArchiveStatus } from './archive_lease.ts';
+import type { ArchiveTarget } from './archive_target.ts';
+import { type Coverage, coverageOf } from './coverage.ts';
+import type { EncryptionKey } from './encryption_key.ts';
+import { type Moment, planRestore, type RestorePlan } from './restore_plan.ts';
+import { KIND_LOG, KIND_PART, KIND_SNAPSHOT, type ObjectKind, openObject } from './sealed_object.ts';
+import { decodeSegment, type SegmentContent } from './segment_codec.ts';
+import { decodeParts, type SnapshotParts } from './snapshot_parts.ts';
+
+/** Objects that are fetched before they are asked for. */
+const AHEAD = 4;
+
+export class ArchiveReader {
+  readonly #target: ArchiveTarget;
+  readonly #key: EncryptionKey | undefined;
+
+  constructor(target: ArchiveTarget, key?: EncryptionKey) {
+    this.#target = target;
+    this.#key = key;
+  }
+
+  async coverage(): Promise<Coverage> {
+    return coverageOf(await archivedNames(this.#target));
+  }
+
+  /** @throws KvError NOT_FOUND: the archive does not have this moment; the message says which it has */
+  async plan(moment: Moment = {}): Promise<RestorePlan> {
+    const [coverage, status] = await Promise.all([this.coverage(), readArchiveStatus(this.#target)]);
+    return planRestore(coverage, moment, status?.progress?.confirmedMs);
+  }
+
+  /** What the snapshot file consists of. @throws KvError CORRUPT, NOT_FOUND */
+  async parts(snapshot: ArchivedSnapshot): Promise<SnapshotParts> {
+    return decodeParts(snapshot, await this.#open(snapshotName(snapshot), KIND_SNAPSHOT));
+  }
+
+  /** The bytes of the snapshot file, with its trailer (docs/formats/snapshot.md). @throws KvError CORRUPT, NOT_FOUND */
+  async *snapshot(snapshot: ArchivedSnapshot): AsyncGenerator<Uint8Array, void, undefined> {
+    const { parts } = await this.parts(snapshot);
+    for await (const { result } of inOrder(parts, (part) => this.part(part))) yield result;
+  }
+
+  /** The content of a part. @throws KvError CORRUPT, NOT_FOUND */
+  async part({ name, sizeBytes }: SnapshotParts['parts'][number]): Promise<Uint8Array> {
+    const content = await this.#open(name, KIND_PART);
+    if (content.length !== sizeBytes) throw damagedObject(name, 'it is not as long as it should be');
+    return content;
+  }
+
+  /** @throws KvError CORRUPT, NOT_FOUND */
+  async segment(segment: LogSegment): Promise<SegmentContent> {
+    return decodeSegment(segment, await this.#open(segmentName(segment), KIND_LOG));
+  }
+
+  /**
+   * The entries after the plan's snapshot, in order and without gaps, up to the last one whose time is not after the plan's. A plan for a revision gives some more: who applies them knows
+   * when the revision is reached.
+   * @throws KvError CORRUPT, NOT_FOUND
+   */
+  async *entries(plan: RestorePlan): AsyncGenerator<readonly Entry[], void, undefined> {
+    const { timeMs } = plan.moment;
+    let next = plan.snapshot.index + 1;
+    let term = 0;
+    for await (const { item, result } of inOrder(plan.segments, (segment) => this.segment(segment))) {
+      const name = segmentName(item);
+      if (item.first > next) throw damagedObject(name, `the entries from ${next} on are missing before it`);
+      const before =
+        item.first === next ? result.previousTerm : (result.entries[next - 1 - item.first]?.term ?? 0);
+      if (term !== 0 && before !== 0 && before !== term)
+        throw damagedObject(name, `its entries do not follow entry ${next - 1} of term ${term}`);
+      const wanted = result.entries.slice(next - item.first);
+      const end = timeMs === undefined ? -1 : wanted.findIndex((entry) => timeOf(entry) > timeMs);
+      const given = end < 0 ? wanted : wanted.slice(0, end);
+      if (given.length > 0) yield given;
+      if (end >= 0) return;
+      next = Math.max(next, item.last + 1);
+      term = wanted.at(-1)?.term ?? term;
+    }
+  }
+
+  async #open(name: string, kind: ObjectKind): Promise<Uint8Array> {
+    const bytes = await this.#target.get(name);
+    if (bytes === undefined)
+      throw new KvError('NOT_FOUND', `${name} is missing in ${this.#target.shownName}`, {
+        details: { file: name },
+      });
+    return openObject(name, kind, bytes, this.#key);
+  }
+}
+
+/** When a command entry was proposed, by the store's clock; 0 for others. */
+export function timeOf(entry: Entry): number {
+  return entry.kind === 0 ? new EntryReader(entry.data).timeMs : 0;
+}
+
+/** Names of all log segments and snapshots: their parts, of which there may be many more, are not listed. */
+export async function archivedNames(target: ArchiveTarget): Promise<string[]> {
+  const names: string[] = [];
+  for await (const { name } of target.list(GENERATIONS)) names.push(name);
+  return names;
+}
+
+/** Calls `fetch` for a few items ahead and gives the results in order. */
+async function* inOrder<T, R>(
+  items: readonly T[],
+  fetch: (item: T) => Promise<R>,
+): AsyncGenerator<{ readonly item: T; readonly result: R }, void, undefined> {
+  const running: Promise<R>[] = [];
+  for (let at = 0; at < items.length; at++) {
+    while (running.length < AHEAD && at + running.length < items.length) {
+      const result = fetch(items[at + running.length]!);
+      // Whoever reaches it hears of the failure; until then it must not count as unhandled.
+      result.catch(() => undefined);
+      running.push(result);
+    }
+    yield { item: items[at]!, result: await running.shift()! };
+  }
+}

@@ -1,0 +1,127 @@
+/**
+ * The bytes of an object of an archive: a header, the content (compressed and encrypted where asked for), and a checksum.
+ *
+ *     object := magic "KVARCH\r\n" version:u16(1) kind:u8 compression:u8 encryption:u8 0:u8 0:u8 0:u8 contentBytes:u64
+ *               [keyId:8 nonce:12] body [tag:16] sha256:32          little-endian; the parts in brackets with encryption
+ *     compression := 0 none | 1 gzip        encryption := 0 none | 1 AES-256-GCM
+ *
+ * Invariants: the SHA-256 is over everything before it, so damage is found without the key; the tag covers the header and the object's name, so that one object can't stand in
+ * for another.
+ */
+import { createCipheriv, createDecipheriv, createHash } from 'node:crypto';
+import { promisify } from 'node:util';
+import { gunzip, gzip } from 'node:zlib';
+import { KvError, messageOf } from '../../errors.ts';
+import type { Random } from '../../ports.ts';
+import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { damagedObject } from './archive_format.ts';
+import { type EncryptionKey, KEY_ID_BYTES } from './encryption_key.ts';
+
+const MAGIC = Buffer.from('KVARCH\r\n', 'latin1');
+const VERSION = 1;
+const HEADER_BYTES = 24;
+const NONCE_BYTES = 12;
+const TAG_BYTES = 16;
+const DIGEST_BYTES = 32;
+/** Far above what is ever written: a length beyond it is damage. */
+const MAX_CONTENT_BYTES = 1024 * 1024 * 1024;
+
+export const KIND_LOG = 1;
+export const KIND_SNAPSHOT = 2;
+export const KIND_PART = 3;
+export type ObjectKind = typeof KIND_LOG | typeof KIND_SNAPSHOT | typeof KIND_PART;
+
+const compress = promisify(gzip);
+const decompress = promisify(gunzip);
+
+export interface SealOptions {
+  readonly compress: boolean;
+  readonly key?: EncryptionKey | undefined;
+  /** For the nonces of encrypted objects: must be that of real_ports.ts. */
+  readonly random: Random;
+}
+
+/** @param name where the object will lie */
+export async function sealObject(
+  name: string,
+  kind: ObjectKind,
+  content: Uint8Array,
+  { compress: isCompressed, key, random }: SealOptions,
+): Promise<Uint8Array> {
+  const body = isCompressed ? await compress(content, { level: 6 }) : content;
+  const head = new ByteWriter(HEADER_BYTES + KEY_ID_BYTES + NONCE_BYTES).raw(MAGIC).u16(VERSION).u8(kind);
+  head.u8(isCompressed ? 1 : 0).u8(key === undefined ? 0 : 1);
+  head.u8(0).u16(0).u64(content.length);
+  if (key === undefined) return withDigest([head.finish(), body]);
+  const nonce = random.bytes(NONCE_BYTES);
+  const header = head.raw(key.id).raw(nonce).finish();
+  const cipher = createCipheriv('aes-256-gcm', key.bytes, nonce).setAAD(authenticated(header, name));
+  return withDigest([header, cipher.update(body), cipher.final(), cipher.getAuthTag()]);
+}
+
+/** The content. @throws KvError CORRUPT, UNSUPPORTED_VERSION, CONFIG_INVALID where the key is missing or another one */
+export async function openObject(
+  name: string,
+  kind: ObjectKind,
+  bytes: Uint8Array,
+  key: EncryptionKey | undefined,
+): Promise<Uint8Array> {
+  if (bytes.length < HEADER_BYTES + DIGEST_BYTES || MAGIC.compare(bytes, 0, MAGIC.length) !== 0)
+    throw damagedObject(name, 'this is no object of an archive');
+  const end = bytes.length - DIGEST_BYTES;
+  const digest = createHash('sha256').update(bytes.subarray(0, end)).digest();
+  if (digest.compare(bytes, end) !== 0) throw damagedObject(name, 'the checksum is wrong');
+  const reader = new ByteReader(bytes, MAGIC.length, end);
+  const version = reader.u16();
+  const [foundKind, compression, encryption] = [reader.u8(), reader.u8(), reader.u8()];
+  if (version !== VERSION || compression > 1 || encryption > 1)
+    throw new KvError('UNSUPPORTED_VERSION', `${name} was written by a later release of Kvorum`);
+  if (foundKind !== kind) throw damagedObject(name, 'another kind of object lies under this name');
+  reader.skip(3);
+  const contentBytes = reader.u64();
+  if (contentBytes > MAX_CONTENT_BYTES) throw damagedObject(name, 'the length is wrong');
+  const body = encryption === 1 ? decrypt(name, reader, key) : reader.rest();
+  const content = compression === 1 ? await unzip(name, body, contentBytes) : body;
+  if (content.length !== contentBytes) throw damagedObject(name, 'the length is wrong');
+  return content;
+}
+
+function decrypt(name: string, reader: ByteReader, key: EncryptionKey | undefined): Uint8Array {
+  if (reader.remaining < KEY_ID_BYTES + NONCE_BYTES + TAG_BYTES) throw damagedObject(name, 'it is too short');
+  if (key === undefined)
+    throw new KvError(
+      'CONFIG_INVALID',
+      `${name} is encrypted: give the key that the backup was made with (--encrypt-key-file)`,
+    );
+  const keyId = reader.view(KEY_ID_BYTES);
+  if (Buffer.compare(keyId, key.id) !== 0)
+    throw new KvError('CONFIG_INVALID', `${name} is encrypted with another key than the one given`);
+  const nonce = reader.view(NONCE_BYTES);
+  const header = reader.bytes.subarray(0, reader.offset);
+  const body = reader.view(reader.remaining - TAG_BYTES);
+  const decipher = createDecipheriv('aes-256-gcm', key.bytes, nonce, { authTagLength: TAG_BYTES })
+    .setAAD(authenticated(header, name))
+    .setAuthTag(reader.rest());
+  try {
+    return Buffer.concat([decipher.update(body), decipher.final()]);
+  } catch (cause) {
+    throw new KvError('CORRUPT', `${name}: changed, or written under another name`, { cause });
+  }
+}
+
+async function unzip(name: string, body: Uint8Array, contentBytes: number): Promise<Uint8Array> {
+  try {
+    return await decompress(body, { maxOutputLength: Math.max(1, contentBytes) });
+  } catch (cause) {
+    throw damagedObject(name, `it can't be decompressed (${messageOf(cause)})`);
+  }
+}
+
+const authenticated = (header: Uint8Array, name: string): Buffer =>
+  Buffer.concat([header, Buffer.from(name)]);
+
+function withDigest(parts: readonly Uint8Array[]): Uint8Array {
+  const hash = createHash('sha256');
+  for (const part of parts) hash.update(part);
+  return Buffer.concat([...parts, hash.digest()]);
+}

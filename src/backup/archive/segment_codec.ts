@@ -1,0 +1,53 @@
+/**
+ * The content of a log segment object: committed entries in order, whole.
+ *
+ *     content := first:varint previousTerm:varint count:varint entry*
+ *     entry   := term:varint kind:u8 data:byteString                       indexes count on from `first`
+ *
+ * `previousTerm` is the term of the entry before `first`, 0 where that is not known: with it two segments are known to follow each other in one history.
+ */
+import { ENTRY_COMMAND, ENTRY_CONFIGURATION, type Entry, type EntryKind } from '../../raft/types.ts';
+import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { damagedObject, type LogSegment, segmentName } from './archive_format.ts';
+
+export interface SegmentContent {
+  readonly previousTerm: number;
+  readonly entries: readonly Entry[];
+}
+
+/** REQUIRES: at least one entry. */
+export function encodeSegment({ previousTerm, entries }: SegmentContent): Uint8Array {
+  const sizeBytes = entries.reduce((sum, { data }) => sum + data.length + 16, 32);
+  const writer = new ByteWriter(sizeBytes);
+  writer.varint(entries[0]!.index).varint(previousTerm).varint(entries.length);
+  for (const { term, kind, data } of entries) writer.varint(term).u8(kind).byteString(data);
+  return writer.finish();
+}
+
+/** Entries are views of `content`. @throws KvError CORRUPT: also where it does not hold what its name says */
+export function decodeSegment(segment: LogSegment, content: Uint8Array): SegmentContent {
+  const name = segmentName(segment);
+  const entries: Entry[] = [];
+  let previousTerm = 0;
+  try {
+    const reader = new ByteReader(content);
+    const first = reader.varint();
+    previousTerm = reader.varint();
+    const count = reader.count(3);
+    if (first !== segment.first || first + count - 1 !== segment.last)
+      throw damagedObject(name, `it holds ${count} entries from ${first} on, not what its name says`);
+    let term = previousTerm;
+    for (let index = first; index < first + count; index++) {
+      const entry = { index, term: reader.varint(), kind: reader.u8(), data: reader.byteString() };
+      if (entry.term < term || entry.kind < ENTRY_COMMAND || entry.kind > ENTRY_CONFIGURATION)
+        throw damagedObject(name, `entry ${index} is malformed`);
+      term = entry.term;
+      entries.push({ ...entry, kind: entry.kind as EntryKind });
+    }
+    reader.expectEnd();
+  } catch (cause) {
+    if (cause instanceof Error && 'code' in cause && cause.code === 'CORRUPT') throw cause;
+    throw damagedObject(name, 'its content is malformed');
+  }
+  return { previousTerm, entries };
+}

@@ -1,0 +1,48 @@
+/**
+ * The content of a snapshot object: which parts make up the snapshot file, in JSON.
+ *
+ * Parts are objects of their own, so that a store of any size is written and read piece by piece, and a piece that failed is repeated alone.
+ */
+import * as z from 'zod';
+import { KvError } from '../../errors.ts';
+import { type ArchivedSnapshot, damagedObject, partsFolder, snapshotName } from './archive_format.ts';
+
+const whole = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER);
+const schema = z.object({
+  index: whole,
+  term: whole,
+  revision: whole,
+  timeMs: whole,
+  /** Of the snapshot file (docs/formats/snapshot.md), with its trailer. */
+  sizeBytes: whole,
+  /** Names of the parts in order, and how many bytes of the file each holds. */
+  parts: z.array(z.object({ name: z.string(), sizeBytes: whole })).min(1),
+});
+
+export type SnapshotParts = Readonly<z.infer<typeof schema>>;
+
+export const encodeParts = (parts: SnapshotParts): Uint8Array => Buffer.from(JSON.stringify(parts));
+
+/** @throws KvError CORRUPT: also where it is not what the object's name says */
+export function decodeParts(snapshot: ArchivedSnapshot, content: Uint8Array): SnapshotParts {
+  const name = snapshotName(snapshot);
+  const { data } = schema.safeParse(parseJson(name, content));
+  if (data === undefined) throw damagedObject(name, 'its list of parts is malformed');
+  const { index, revision, timeMs } = snapshot;
+  if (data.index !== index || data.revision !== revision || data.timeMs !== timeMs)
+    throw damagedObject(name, 'it lists another snapshot than its name says');
+  const folder = partsFolder(snapshot.generation);
+  if (data.parts.some((part) => !part.name.startsWith(folder)))
+    throw damagedObject(name, 'it lists parts of elsewhere');
+  if (data.parts.reduce((sum, part) => sum + part.sizeBytes, 0) !== data.sizeBytes)
+    throw damagedObject(name, 'its parts are not as long as the whole');
+  return data;
+}
+
+function parseJson(name: string, content: Uint8Array): unknown {
+  try {
+    return JSON.parse(Buffer.from(content).toString());
+  } catch (cause) {
+    throw new KvError('CORRUPT', `${name}: its list of parts is malformed`, { cause });
+  }
+}

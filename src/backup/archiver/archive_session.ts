@@ -1,0 +1,302 @@
+/**
+ * Archives a cluster while the lease is held: its log all the time, a snapshot now and then.
+ *
+ * Invariants: the log is asked for even while nothing can be written, because the nodes keep it for those who ask; what was fetched and is not archived is bounded by MAX_WAITING_BYTES; where the log was cut before it
+ * was archived, that is said at once and a new snapshot begins a new stretch; another history (a restored cluster, a node that lost the end of its log) gets a generation of its own.
+ */
+import { KvError, messageOf } from '../../errors.ts';
+import type { Logger } from '../../observability/logger.ts';
+import type { Ports } from '../../ports.ts';
+import type { LogPage } from '../../wire/client/log_page_codec.ts';
+import { generationOf } from '../archive/archive_format.ts';
+import type { ArchiveProgress } from '../archive/archive_lease.ts';
+import type { ArchiveTarget } from '../archive/archive_target.ts';
+import type { SealOptions } from '../archive/sealed_object.ts';
+import { ArchivedLog } from './archived_log.ts';
+import { findPosition } from './find_position.ts';
+import type { LogSource } from './log_source.ts';
+import { type LogPosition, LogTail } from './log_tail.ts';
+import { pause } from './pause.ts';
+import { pruneArchive } from './prune_archive.ts';
+import { writeSnapshot } from './snapshot_writer.ts';
+
+const MIB = 1024 * 1024;
+const PAGE_BYTES = MIB;
+const SEGMENT_BYTES = 8 * MIB;
+const MAX_WAITING_BYTES = 64 * MIB;
+/** Pages below this are waited for a little: each costs a round trip. */
+const SMALL_PAGE_BYTES = 64 * 1024;
+const GATHER_MS = 200;
+const MAX_WAIT_MS = 5_000;
+const FIRST_RETRY_MS = 500;
+const MAX_RETRY_MS = 30_000;
+const PRUNE_MS = 60 * 60_000;
+const UPKEEP_MS = 1_000;
+/** So many answers of each member say that the log was cut before it is believed: others may still have it. */
+const CUT_ANSWERS = 2;
+
+export interface SessionOptions {
+  readonly target: ArchiveTarget;
+  readonly source: LogSource;
+  readonly ports: Ports;
+  readonly logger: Logger;
+  readonly seal: SealOptions;
+  /** Entries wait at most so long before they are archived. */
+  readonly logEveryMs: number;
+  readonly snapshotEveryMs: number;
+  /** undefined: nothing is deleted. */
+  readonly keepMs: number | undefined;
+  readonly leaseTerm: number;
+  /** Asked before anything is deleted: whether the lease is still held. */
+  readonly holdsLease: () => Promise<boolean>;
+}
+
+/** The place, the key or the options are wrong: nothing gets better by itself. */
+export const isHopeless = (error: unknown): boolean =>
+  error instanceof KvError && error.code === 'CONFIG_INVALID';
+
+export class ArchiveSession {
+  readonly #options: SessionOptions;
+  readonly #log: ArchivedLog;
+  #tail: LogTail | undefined;
+  /** Answers that the log was cut, one after another. */
+  #cuts = 0;
+  /** Monotonic; undefined: nothing waits. */
+  #oldestMs: number | undefined;
+  #retryAtMs = 0;
+  #failures = 0;
+  #clusterIndex = 0;
+  #confirmedMs = 0;
+  #sourceProblem = '';
+  #targetProblem = '';
+  #upkeepProblem = '';
+  /** The last snapshot of this stretch; undefined: one is due at once. */
+  #snapshot: { readonly index: number; readonly atMs: number } | undefined;
+  #prunedMs = Number.NEGATIVE_INFINITY;
+
+  constructor(options: SessionOptions) {
+    this.#options = options;
+    this.#log = new ArchivedLog(options.target, options.seal);
+  }
+
+  get progress(): ArchiveProgress | undefined {
+    const tail = this.#tail;
+    if (tail === undefined) return undefined;
+    return {
+      generation: tail.generation,
+      index: tail.archivedIndex,
+      revision: tail.revision,
+      clusterIndex: Math.max(this.#clusterIndex, tail.archivedIndex),
+      confirmedMs: Math.max(this.#confirmedMs, tail.timeMs),
+      waitingBytes: tail.waitingBytes,
+      problem: [this.#targetProblem, this.#sourceProblem, this.#upkeepProblem].filter(Boolean).join('; '),
+    };
+  }
+
+  /** Until the signal aborts; then what was fetched is archived, too. @throws KvError where going on is of no use */
+  async run(signal: AbortSignal): Promise<void> {
+    const stopping = new AbortController();
+    const stop = (): void => stopping.abort();
+    signal.addEventListener('abort', stop);
+    if (signal.aborted) stop();
+    const upkeep = this.#upkeep(stopping.signal);
+    try {
+      while (!signal.aborted) await this.#step(signal);
+      await this.#archive();
+    } finally {
+      stop();
+      signal.removeEventListener('abort', stop);
+      await upkeep;
+    }
+  }
+
+  async #step(signal: AbortSignal): Promise<void> {
+    const { ports, logEveryMs } = this.#options;
+    const nowMs = ports.clock.monotonicMs();
+    const dueMs = Math.max(this.#retryAtMs, (this.#oldestMs ?? nowMs) + logEveryMs) - nowMs;
+    const isFull = (this.#tail?.waitingBytes ?? 0) >= MAX_WAITING_BYTES;
+    try {
+      const page = await this.#fetch(isFull, Math.floor(Math.min(MAX_WAIT_MS, Math.max(0, dueMs))), signal);
+      this.#sourceProblem = '';
+      if (!isFull) await this.#take(page);
+      const sizeBytes = page.entries.reduce((sum, { data }) => sum + data.length, 0);
+      if (sizeBytes < SMALL_PAGE_BYTES) await pause(ports, Math.min(GATHER_MS, Math.max(1, dueMs)), signal);
+      if (isFull) await pause(ports, Math.min(MAX_WAIT_MS, Math.max(1, dueMs)), signal);
+    } catch (error) {
+      if (signal.aborted) return;
+      if (isHopeless(error)) throw error;
+      this.#sourceProblem = this.#told('the log can not be read', error, this.#sourceProblem);
+      await pause(ports, FIRST_RETRY_MS, signal);
+    }
+    const tail = this.#tail;
+    const laterMs = ports.clock.monotonicMs();
+    if (tail?.hasWaiting !== true || laterMs < this.#retryAtMs) return;
+    this.#oldestMs ??= laterMs;
+    if (tail.waitingBytes >= SEGMENT_BYTES || laterMs >= this.#oldestMs + logEveryMs) await this.#archive();
+  }
+
+  #fetch(isFull: boolean, waitMs: number, signal: AbortSignal): Promise<LogPage> {
+    const tail = this.#tail;
+    const [from, archived] = tail === undefined ? [1, 0] : [tail.next, tail.archivedIndex];
+    const maxBytes = isFull || tail === undefined ? 1 : PAGE_BYTES;
+    return this.#options.source.page({ from, archived, maxBytes, waitMs }, signal);
+  }
+
+  async #take(page: LogPage): Promise<void> {
+    this.#clusterIndex = page.appliedIndex;
+    if (this.#tail === undefined) {
+      await this.#resume(page);
+      return;
+    }
+    const fit = this.#tail.take(page);
+    if (fit === 'follows') {
+      this.#cuts = 0;
+      if (this.#tail.hasWaiting) this.#oldestMs ??= this.#options.ports.clock.monotonicMs();
+      else if (page.timeMs > 0) this.#confirmedMs = page.timeMs;
+      return;
+    }
+    if (fit === 'cut' && ++this.#cuts <= CUT_ANSWERS * page.members) return;
+    this.#cuts = 0;
+    // What waits belongs to what was there before.
+    await this.#archive();
+    if (this.#tail.hasWaiting) return;
+    const { logger } = this.#options;
+    const { archivedIndex, generation } = this.#tail;
+    if (fit === 'cut') {
+      logger.warn('the log was cut before it was archived: the backup has a gap, and a new snapshot begins', {
+        archivedIndex,
+        firstIndex: page.firstIndex,
+      });
+      this.#begin({ ...this.#positionAt(page), generation });
+    } else await this.#resume(page);
+  }
+
+  /** Goes on where the archive ends, or begins a generation. */
+  async #resume(page: LogPage): Promise<void> {
+    const { target, seal, logger } = this.#options;
+    const found = await findPosition(target, seal.key);
+    const known = found?.position;
+    const isSame =
+      known !== undefined &&
+      known.clusterId === page.clusterId &&
+      this.#tail?.generation !== known.generation;
+    if (isSame) {
+      await this.#log.load(known.generation);
+      this.#begin(known, found?.snapshot);
+      logger.info('going on with the archive', { generation: known.generation, index: known.index });
+      return;
+    }
+    const { name: generation } = generationOf((found?.newestNumber ?? 0) + 1, page.clusterId);
+    await this.#log.load(generation);
+    this.#begin({ ...this.#positionAt(page), generation });
+    logger.info('a new generation of the archive begins', { generation, clusterId: page.clusterId });
+  }
+
+  /** From what the cluster has now on: the snapshot that follows is no older. */
+  #positionAt(page: LogPage): Omit<LogPosition, 'generation'> {
+    return { clusterId: page.clusterId, index: page.appliedIndex, term: 0, revision: 0, timeMs: 0 };
+  }
+
+  #begin(position: LogPosition, snapshot?: { readonly index: number; readonly writtenMs: number }): void {
+    const { clock } = this.#options.ports;
+    this.#tail = new LogTail(position);
+    this.#oldestMs = undefined;
+    const agoMs = snapshot === undefined ? 0 : Math.max(0, clock.wallMs() - snapshot.writtenMs);
+    this.#snapshot = snapshot && { index: snapshot.index, atMs: clock.monotonicMs() - agoMs };
+  }
+
+  /** Archives what waits; when that fails it goes on waiting. */
+  async #archive(): Promise<void> {
+    const { leaseTerm, ports } = this.#options;
+    const tail = this.#tail;
+    const waiting = tail?.waiting(leaseTerm);
+    if (tail === undefined || waiting === undefined) return;
+    try {
+      await this.#log.write(waiting.segment, waiting);
+      tail.archived(waiting.segment);
+      this.#oldestMs = undefined;
+      this.#failures = this.#retryAtMs = 0;
+      this.#targetProblem = '';
+    } catch (error) {
+      this.#targetProblem = this.#told('the archive can not be written', error, this.#targetProblem);
+      const pauseMs = Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 2 ** this.#failures++);
+      this.#retryAtMs = ports.clock.monotonicMs() + pauseMs;
+    }
+  }
+
+  /** Snapshots, merging and retention, beside the log. */
+  async #upkeep(signal: AbortSignal): Promise<void> {
+    const { ports, logger, leaseTerm } = this.#options;
+    let failures = 0;
+    while (!signal.aborted) {
+      try {
+        if (this.#isSnapshotDue()) await this.#takeSnapshot(signal);
+        while (!signal.aborted && (await this.#log.merge(leaseTerm))) logger.debug('merged log segments');
+        await this.#prune(signal);
+        failures = 0;
+        this.#upkeepProblem = '';
+        await pause(ports, UPKEEP_MS, signal);
+      } catch (error) {
+        if (signal.aborted) return;
+        this.#upkeepProblem = this.#told(
+          'a snapshot, merging or retention failed',
+          error,
+          this.#upkeepProblem,
+        );
+        await pause(ports, Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 2 ** failures++), signal);
+      }
+    }
+  }
+
+  #isSnapshotDue(): boolean {
+    const { ports, snapshotEveryMs } = this.#options;
+    if (this.#tail === undefined) return false;
+    if (this.#snapshot === undefined) return true;
+    const { index, atMs } = this.#snapshot;
+    return this.#tail.archivedIndex > index && ports.clock.monotonicMs() - atMs >= snapshotEveryMs;
+  }
+
+  async #takeSnapshot(signal: AbortSignal): Promise<void> {
+    const { source, target, seal, leaseTerm, ports, logger } = this.#options;
+    const tail = this.#tail!;
+    const atMs = ports.clock.monotonicMs();
+    const written = await writeSnapshot(target, seal, await source.snapshot(signal), {
+      generation: tail.generation,
+      leaseTerm,
+      confirm: (index, term) => this.#confirm(tail, index, term, signal),
+    });
+    if (this.#tail === tail) this.#snapshot = { index: written.index, atMs };
+    logger.info('archived a snapshot', { revision: written.revision, index: written.index });
+  }
+
+  /** A snapshot counts once the log here has come to its index, and has an entry of the same term there. */
+  async #confirm(tail: LogTail, index: number, term: number, signal: AbortSignal): Promise<void> {
+    while (this.#tail === tail && tail.termOf(index) === 0 && !signal.aborted)
+      await pause(this.#options.ports, GATHER_MS, signal);
+    if (signal.aborted) throw new KvError('CANCELLED', 'the archiver is stopping');
+    if (this.#tail !== tail || tail.termOf(index) !== term)
+      throw new KvError(
+        'UNAVAILABLE',
+        `the snapshot at entry ${index} does not belong to the log that is archived: taking another one`,
+      );
+  }
+
+  async #prune(signal: AbortSignal): Promise<void> {
+    const { target, keepMs, ports, holdsLease, logger } = this.#options;
+    const nowMs = ports.clock.monotonicMs();
+    if (keepMs === undefined || nowMs - this.#prunedMs < PRUNE_MS || signal.aborted) return;
+    if (!(await holdsLease())) return;
+    const removed = await pruneArchive(target, { keepMs, nowMs: ports.clock.wallMs() }, signal);
+    this.#prunedMs = nowMs;
+    if (removed.length > 0)
+      logger.info('removed what is older than it has to be', { objects: removed.length });
+  }
+
+  /** Logs a problem when it is new, and gives it in words. */
+  #told(what: string, error: unknown, before: string): string {
+    const problem = `${what}: ${messageOf(error)}`;
+    if (!(error instanceof KvError)) this.#options.logger.error(what, { error });
+    else if (problem !== before) this.#options.logger.warn(what, { error });
+    return problem;
+  }
+}

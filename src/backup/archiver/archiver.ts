@@ -1,0 +1,181 @@
+/**
+ * Runs beside a cluster and archives it while it holds the archive's lease; otherwise it stands by.
+ *
+ * Invariants: one archiver writes at a time: by the lease in the archive, or, where the place does not know conditional writes, by a lock in the cluster; nothing ends it but its signal: a place or a cluster
+ * that is away is asked again.
+ */
+import { KvError, messageOf } from '../../errors.ts';
+import type { TimerHandle } from '../../ports.ts';
+import { ArchiveLease, type ArchiveProgress } from '../archive/archive_lease.ts';
+import { ArchiveSession, isHopeless, type SessionOptions } from './archive_session.ts';
+import { pause } from './pause.ts';
+import { probeTarget } from './probe_target.ts';
+
+const RETRY_MS = 2_000;
+/** For what is under way when the archiver is stopped. */
+const STOP_MS = 20_000;
+
+export interface HeldLock {
+  /** Aborts when it is lost. */
+  readonly signal: AbortSignal;
+  release(): Promise<void>;
+}
+
+export interface ArchiverOptions extends Omit<SessionOptions, 'leaseTerm' | 'holdsLease'> {
+  /** Different for each run. */
+  readonly id: string;
+  /** HOST:PID, for people. */
+  readonly holder: string;
+  readonly leaseTtlMs: number;
+  /** A lock in the cluster, for places where the lease can't keep two apart. */
+  readonly lock: (signal: AbortSignal) => Promise<HeldLock>;
+}
+
+/** standby: another one archives. */
+export type ArchiverState = 'starting' | 'standby' | 'archiving' | 'stopped';
+
+export class Archiver {
+  readonly #options: ArchiverOptions;
+  readonly #lease: ArchiveLease;
+  #session: ArchiveSession | undefined;
+  #state: ArchiverState = 'starting';
+  /** Said once. */
+  #problem = '';
+
+  constructor(options: ArchiverOptions) {
+    this.#options = options;
+    const { target, ports, id, holder, leaseTtlMs: ttlMs } = options;
+    this.#lease = new ArchiveLease({ target, clock: ports.clock, id, holder, ttlMs });
+  }
+
+  get state(): ArchiverState {
+    return this.#state;
+  }
+
+  /** undefined: it does not archive. */
+  get progress(): ArchiveProgress | undefined {
+    return this.#session?.progress;
+  }
+
+  /** Until the signal aborts. @throws KvError where the place can't be used at all: CONFIG_INVALID, PERMISSION_DENIED, NOT_FOUND */
+  async run(signal: AbortSignal): Promise<void> {
+    const { target, ports } = this.#options;
+    let closing: TimerHandle | undefined;
+    const close = (): void => {
+      closing = ports.timers.after(STOP_MS, () => target.close());
+    };
+    signal.addEventListener('abort', close, { once: true });
+    try {
+      const isConditional = await this.#probe(signal);
+      while (!signal.aborted) await this.#tryOnce(isConditional, signal);
+    } finally {
+      this.#state = 'stopped';
+      signal.removeEventListener('abort', close);
+      closing?.cancel();
+      target.close();
+    }
+  }
+
+  async #probe(signal: AbortSignal): Promise<boolean> {
+    const { target, ports, logger } = this.#options;
+    while (!signal.aborted) {
+      try {
+        const { isConditional, undeletable } = await probeTarget(target, ports.random);
+        if (!isConditional)
+          logger.warn(
+            'the place of the backup overwrites objects against their condition: a lock in the cluster keeps archivers apart',
+          );
+        if (undeletable !== undefined)
+          logger.warn('nothing can be deleted from the backup: it grows without end', {
+            reason: undeletable,
+          });
+        return isConditional;
+      } catch (error) {
+        if (!(error instanceof KvError) || !error.retryable) throw error;
+        this.#tell('the place of the backup can not be reached', error);
+        await pause(ports, RETRY_MS, signal);
+      }
+    }
+    return true;
+  }
+
+  async #tryOnce(isConditional: boolean, signal: AbortSignal): Promise<void> {
+    const { ports, logger, leaseTtlMs, lock } = this.#options;
+    let held: HeldLock | undefined;
+    try {
+      if (!isConditional) held = await lock(signal);
+      const other = await this.#lease.take();
+      if (other !== undefined) {
+        if (this.#state !== 'standby')
+          logger.info('standing by: another archiver holds the lease', {
+            holder: other.holder,
+            term: other.term,
+          });
+        this.#state = 'standby';
+        await pause(ports, leaseTtlMs / 4, signal);
+        return;
+      }
+      this.#problem = '';
+      logger.info('archiving', { term: this.#lease.term });
+      await this.#archive(held, signal);
+    } catch (error) {
+      if (signal.aborted) return;
+      if (isHopeless(error)) throw error;
+      this.#tell('archiving is interrupted', error);
+      await pause(ports, RETRY_MS, signal);
+    } finally {
+      await held?.release();
+    }
+  }
+
+  async #archive(held: HeldLock | undefined, signal: AbortSignal): Promise<void> {
+    const { ports, logger, leaseTtlMs } = this.#options;
+    const ending = new AbortController();
+    const lost = (): void => ending.abort();
+    held?.signal.addEventListener('abort', lost, { once: true });
+    const until = AbortSignal.any([signal, ending.signal]);
+    const holdsLease = async (): Promise<boolean> => {
+      if (this.#lease.term > 0 && (await this.#lease.renew(this.progress))) return true;
+      logger.warn('another archiver has taken the lease');
+      lost();
+      return false;
+    };
+    const session = new ArchiveSession({ ...this.#options, leaseTerm: this.#lease.term, holdsLease });
+    this.#session = session;
+    this.#state = 'archiving';
+    const renewing = this.#renew(holdsLease, leaseTtlMs / 4, until);
+    try {
+      await session.run(until);
+    } finally {
+      lost();
+      await renewing;
+      this.#session = undefined;
+      this.#state = 'starting';
+      // Where that fails, the next one waits until the lease has lost its time.
+      await this.#lease
+        .release(session.progress)
+        .catch((error) => this.#tell('the lease can not be given back', error));
+    }
+    logger.info('archived everything that was fetched', { ...session.progress });
+    if (!signal.aborted) await pause(ports, RETRY_MS, signal);
+  }
+
+  async #renew(holdsLease: () => Promise<boolean>, everyMs: number, until: AbortSignal): Promise<void> {
+    while (!until.aborted) {
+      try {
+        if (!(await holdsLease())) return;
+        this.#problem = '';
+      } catch (error) {
+        // The place is away: nobody else can take the lease there either.
+        this.#tell('the lease can not be renewed', error);
+      }
+      await pause(this.#options.ports, everyMs, until);
+    }
+  }
+
+  #tell(what: string, error: unknown): void {
+    const problem = `${what}: ${messageOf(error)}`;
+    if (problem !== this.#problem) this.#options.logger.warn(what, { error });
+    this.#problem = problem;
+  }
+}

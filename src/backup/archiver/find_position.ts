@@ -1,0 +1,76 @@
+/** Where an archive ends: what an archiver that is started again goes on from. */
+import {
+  type ArchivedSnapshot,
+  GENERATIONS,
+  type LogSegment,
+  parseGeneration,
+  parseSegment,
+  parseSnapshot,
+} from '../archive/archive_format.ts';
+import { ArchiveReader } from '../archive/archive_reader.ts';
+import type { ArchiveTarget } from '../archive/archive_target.ts';
+import type { EncryptionKey } from '../archive/encryption_key.ts';
+import type { LogPosition } from './log_tail.ts';
+
+export interface FoundPosition {
+  /** Of the newest generation. */
+  readonly newestNumber: number;
+  readonly position: LogPosition;
+  /** The newest from which the position can be reached; undefined: there is none, and one is due. */
+  readonly snapshot: { readonly index: number; readonly writtenMs: number } | undefined;
+}
+
+/** undefined: the archive is empty. @throws KvError CORRUPT, CONFIG_INVALID where its last object can't be opened */
+export async function findPosition(
+  target: ArchiveTarget,
+  key: EncryptionKey | undefined,
+): Promise<FoundPosition | undefined> {
+  const segments: LogSegment[] = [];
+  const snapshots: (ArchivedSnapshot & { readonly writtenMs: number })[] = [];
+  for await (const { name, modifiedMs } of target.list(GENERATIONS)) {
+    const segment = parseSegment(name);
+    const snapshot = parseSnapshot(name);
+    if (segment !== undefined) segments.push(segment);
+    if (snapshot !== undefined) snapshots.push({ ...snapshot, writtenMs: modifiedMs });
+  }
+  const generations = [...segments, ...snapshots].flatMap((one) => parseGeneration(one.generation) ?? []);
+  const newest = generations.reduce<(typeof generations)[number] | undefined>(
+    (best, one) => (best === undefined || one.number > best.number ? one : best),
+    undefined,
+  );
+  if (newest === undefined) return undefined;
+  const own = segments.filter(({ generation }) => generation === newest.name);
+  const last = own.reduce<LogSegment | undefined>(
+    (best, one) => (best === undefined || one.last > best.last ? one : best),
+    undefined,
+  );
+  const snapshot = snapshots
+    .filter(({ generation }) => generation === newest.name)
+    .reduce<(typeof snapshots)[number] | undefined>(
+      (best, one) => (best === undefined || one.index > best.index ? one : best),
+      undefined,
+    );
+  const place = { generation: newest.name, clusterId: newest.clusterId };
+  const reader = new ArchiveReader(target, key);
+  if (last !== undefined && last.last >= (snapshot?.index ?? 0)) {
+    const { entries } = await reader.segment(last);
+    const { last: index, revision, toMs: timeMs } = last;
+    const isReached = snapshot !== undefined && reaches(own, snapshot.index, index);
+    return {
+      newestNumber: newest.number,
+      position: { ...place, index, term: entries.at(-1)?.term ?? 0, revision, timeMs },
+      snapshot: isReached ? snapshot : undefined,
+    };
+  }
+  const { index, revision, timeMs } = snapshot!;
+  const { term } = await reader.parts(snapshot!);
+  return { newestNumber: newest.number, position: { ...place, index, term, revision, timeMs }, snapshot };
+}
+
+/** Whether the log is unbroken from after `from` to `to`. */
+function reaches(segments: readonly LogSegment[], from: number, to: number): boolean {
+  let reached = from;
+  for (const { first, last } of [...segments].sort((one, other) => one.first - other.first))
+    if (first <= reached + 1 && last > reached) reached = last;
+  return reached >= to;
+}

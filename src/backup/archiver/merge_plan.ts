@@ -1,0 +1,44 @@
+/**
+ * Which small log segments are to become a larger one: a restore of thousands of small objects is slow. Pure.
+ *
+ * Segments are merged with others of their size, so that each entry is written a few times at most, however slowly the log grows.
+ */
+import type { LogSegment } from '../archive/archive_format.ts';
+
+export interface SizedSegment {
+  readonly segment: LogSegment;
+  readonly sizeBytes: number;
+}
+
+const KIB = 1024;
+const MIB = 1024 * KIB;
+/** Sizes up to these are of one class; larger segments stay as they are. */
+const CLASSES = [64 * KIB, MIB, 16 * MIB] as const;
+const MIN_SEGMENTS = 16;
+const MAX_MERGED_BYTES = 32 * MIB;
+
+const classOf = (sizeBytes: number): number => CLASSES.filter((limit) => sizeBytes > limit).length;
+
+/** One run of segments that follow each other; undefined: nothing is worth it. @param segments by `first`, without those that a merged one replaces */
+export function segmentsToMerge(segments: readonly SizedSegment[]): readonly SizedSegment[] | undefined {
+  for (let wanted = 0; wanted < CLASSES.length; wanted++) {
+    let run: SizedSegment[] = [];
+    let bytes = 0;
+    let ofClass = 0;
+    for (const next of segments) {
+      const previous = run.at(-1)?.segment;
+      const follows = previous === undefined || previous.last + 1 === next.segment.first;
+      const size = classOf(next.sizeBytes);
+      if (!follows || size > wanted || bytes + next.sizeBytes > MAX_MERGED_BYTES) {
+        run = [];
+        bytes = ofClass = 0;
+      }
+      if (size > wanted) continue;
+      run.push(next);
+      bytes += next.sizeBytes;
+      if (size === wanted) ofClass++;
+      if (ofClass >= MIN_SEGMENTS || (bytes >= MAX_MERGED_BYTES / 2 && run.length > 1)) return run;
+    }
+  }
+  return undefined;
+}

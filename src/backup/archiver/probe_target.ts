@@ -1,0 +1,35 @@
+/** Finds out, before anything is archived, whether a place can be written, read, listed and deleted from, and whether it keeps two writers apart. */
+import { KvError } from '../../errors.ts';
+import type { Random } from '../../ports.ts';
+import type { ArchiveTarget } from '../archive/archive_target.ts';
+
+export interface TargetAbilities {
+  /** A conditional PUT is refused where the object is there. Object stores exist that overwrite it all the same. */
+  readonly isConditional: boolean;
+  /** Why nothing can be deleted; undefined: it can. */
+  readonly undeletable: string | undefined;
+}
+
+/** @throws KvError what the place can't be used for archives with */
+export async function probeTarget(target: ArchiveTarget, random: Random): Promise<TargetAbilities> {
+  const name = `probe/${Buffer.from(random.bytes(8)).toString('hex')}`;
+  const bytes = Buffer.from('probe\n');
+  if (!(await target.putIfAbsent(name, bytes)))
+    throw new KvError(
+      'UNAVAILABLE',
+      `${target.shownName} refuses an object that is not there as one that is`,
+    );
+  const isConditional = !(await target.putIfAbsent(name, Buffer.from('second\n')));
+  const found = await target.get(name);
+  const names: string[] = [];
+  for await (const object of target.list('probe/')) names.push(object.name);
+  if (found === undefined || !names.includes(name))
+    throw new KvError('UNAVAILABLE', `${target.shownName} does not give back what was just written`);
+  try {
+    await target.delete(name);
+    return { isConditional, undeletable: undefined };
+  } catch (error) {
+    if (!(error instanceof KvError) || error.code !== 'PERMISSION_DENIED') throw error;
+    return { isConditional, undeletable: error.message };
+  }
+}

@@ -1,0 +1,117 @@
+/**
+ * Writes a snapshot into an archive, part by part.
+ *
+ * Invariants: it is named by the index and the revision that its own head says; the object with its name is written last, after all parts were read back and every record was decoded: what has a name can be
+ * restored; no more than two parts are in memory.
+ */
+import { KvError } from '../../errors.ts';
+import { decodeNodeState } from '../../node/node_state.ts';
+import type { AppliedState } from '../../record.ts';
+import {
+  CRC_BYTES,
+  decodeHeader,
+  decodeStateLength,
+  HEADER_FIXED_BYTES,
+} from '../../storage/snapshot/snapshot_format.ts';
+import { type ArchivedSnapshot, partFolder, partName, snapshotName } from '../archive/archive_format.ts';
+import type { ArchiveTarget } from '../archive/archive_target.ts';
+import {
+  KIND_PART,
+  KIND_SNAPSHOT,
+  openObject,
+  type SealOptions,
+  sealObject,
+} from '../archive/sealed_object.ts';
+import { checkSnapshot } from '../archive/snapshot_check.ts';
+import { encodeParts, type SnapshotParts } from '../archive/snapshot_parts.ts';
+
+const PART_BYTES = 16 * 1024 * 1024;
+
+export interface SnapshotSource {
+  readonly sizeBytes: number;
+  readonly chunks: AsyncIterable<Uint8Array>;
+}
+
+export interface SnapshotPlacement {
+  readonly generation: string;
+  readonly leaseTerm: number;
+  /** Asked before the snapshot gets its name: throws where it does not belong to this generation, or is of no use in it. */
+  readonly confirm: (index: number, term: number) => Promise<void>;
+  /** Default PART_BYTES. */
+  readonly partBytes?: number;
+}
+
+/** @throws KvError CORRUPT: what was read back is not what was written; and what the source, the target and `confirm` fail with */
+export async function writeSnapshot(
+  target: ArchiveTarget,
+  seal: SealOptions,
+  { sizeBytes, chunks }: SnapshotSource,
+  { generation, leaseTerm, confirm, partBytes = PART_BYTES }: SnapshotPlacement,
+): Promise<ArchivedSnapshot> {
+  let head: AppliedState | undefined;
+  let snapshot: ArchivedSnapshot | undefined;
+  const parts: { name: string; sizeBytes: number }[] = [];
+  for await (const content of gathered(chunks, partBytes, (begun) => headBytes(begun, sizeBytes))) {
+    if (head === undefined || snapshot === undefined) {
+      head = headOf(content, sizeBytes);
+      const { revision, timeMs } = decodeNodeState(head.state).kv;
+      snapshot = { generation, index: head.index, revision, timeMs, leaseTerm };
+    }
+    const name = partName(partFolder(snapshot), parts.length);
+    await target.put(name, await sealObject(name, KIND_PART, content, seal));
+    parts.push({ name, sizeBytes: content.length });
+  }
+  if (head === undefined || snapshot === undefined) throw new KvError('UNAVAILABLE', 'the snapshot is empty');
+  const { index, term } = head;
+  const list: SnapshotParts = { ...snapshot, index, term, sizeBytes, parts };
+  await checkSnapshot(snapshot, list, async ({ name }) => {
+    const bytes = await target.get(name);
+    if (bytes === undefined) throw new KvError('CORRUPT', `${name} is gone right after it was written`);
+    return openObject(name, KIND_PART, bytes, seal.key);
+  });
+  await confirm(index, term);
+  const name = snapshotName(snapshot);
+  await target.put(name, await sealObject(name, KIND_SNAPSHOT, encodeParts(list), seal));
+  return snapshot;
+}
+
+/** Chunks put together to parts of `partBytes`; the first holds the whole head of the snapshot. */
+async function* gathered(
+  chunks: AsyncIterable<Uint8Array>,
+  partBytes: number,
+  firstBytes: (begun: Uint8Array) => number,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  let waiting: Uint8Array[] = [];
+  let waitingBytes = 0;
+  let wantedBytes = HEADER_FIXED_BYTES;
+  let isFirst = true;
+  for await (const chunk of chunks) {
+    // The chunk may be a view of memory that is used again.
+    waiting.push(new Uint8Array(chunk));
+    waitingBytes += chunk.length;
+    if (waitingBytes < wantedBytes) continue;
+    if (isFirst) {
+      isFirst = false;
+      wantedBytes = Math.max(partBytes, firstBytes(Buffer.concat(waiting)));
+      if (waitingBytes < wantedBytes) continue;
+    }
+    yield Buffer.concat(waiting);
+    waiting = [];
+    waitingBytes = 0;
+    wantedBytes = partBytes;
+  }
+  if (waitingBytes > 0) yield Buffer.concat(waiting);
+}
+
+function headBytes(begun: Uint8Array, sizeBytes: number): number {
+  const stateLength = decodeStateLength(begun, sizeBytes);
+  if (!stateLength.ok)
+    throw new KvError('CORRUPT', `the cluster's snapshot is damaged: ${stateLength.problem}`);
+  return HEADER_FIXED_BYTES + stateLength.value + CRC_BYTES;
+}
+
+function headOf(first: Uint8Array, sizeBytes: number): AppliedState {
+  const head = decodeHeader(first.subarray(0, headBytes(first, sizeBytes)));
+  if (head.ok) return head.value;
+  throw new KvError('CORRUPT', `the cluster's snapshot is damaged: ${head.problem}`);
+}

@@ -1,0 +1,166 @@
+/**
+ * `kvorum audit`: checks the audit log of a node, and shows it. Reads its files; no node need run.
+ *
+ * Exit status of `verify` 0: the log is sound; 1: it is not; 2: it could not be read.
+ */
+import { readFileSync } from 'node:fs';
+import type { Command } from 'commander';
+import type { ChainedRecord } from '../../audit/chain.ts';
+import type { Place, VerifyResult } from '../../audit/verify_log.ts';
+import { KvError, messageOf } from '../../errors.ts';
+import { millisecondsOf } from '../../foundation/durations.ts';
+import { DiskError } from '../../storage/disk/disk.ts';
+import type { GlobalOptions } from '../endpoints.ts';
+import { fail, print, printJson } from '../terminal/output.ts';
+
+const EXIT_UNSOUND = 1;
+const EXIT_UNREADABLE = 2;
+
+const collect = (value: string, before: readonly string[]): readonly string[] => [...before, value];
+
+interface VerifyFlags {
+  readonly key: readonly string[];
+  readonly head: readonly string[];
+}
+
+interface ShowFlags {
+  readonly user?: string;
+  readonly since?: string;
+  readonly operation?: string;
+  readonly denied?: boolean;
+}
+
+export function addAuditCommands(program: Command): void {
+  const audit = program
+    .command('audit')
+    .description('check and read the audit log of a node (docs/audit.md)');
+  const isJson = (): boolean => program.opts<GlobalOptions>().json === true;
+
+  audit
+    .command('verify')
+    .description('find records that were changed, removed, moved or cut off')
+    .argument('<directory>', 'the folder of the log')
+    .option(
+      '--key <file>',
+      'public key or certificate of audit.signKeyFile, in PEM; may be repeated',
+      collect,
+      [],
+    )
+    .option('--head <hash:sequence>', 'a head that was noted before; may be repeated', collect, [])
+    .addHelpText('after', '\nExit status: 0 sound, 1 not sound, 2 unreadable.')
+    .action(async (directory: string, flags: VerifyFlags) => {
+      try {
+        const result = await verify(directory, flags);
+        if (isJson()) printJson(result);
+        else print(verdictOf(result, flags.key.length > 0));
+        if (!result.sound) process.exitCode = EXIT_UNSOUND;
+      } catch (error) {
+        fail(readable(error), isJson());
+        process.exitCode = EXIT_UNREADABLE;
+      }
+    });
+
+  audit
+    .command('head')
+    .description(
+      'print the head, HASH:SEQUENCE, to be noted elsewhere: with it `verify` finds a log whose end was cut off',
+    )
+    .argument('<directory>', 'the folder of the log')
+    .action(async (directory: string) => {
+      const [{ readHead }, { NodeDisk }, { headText }] = await Promise.all([
+        import('../../audit/log_files.ts'),
+        import('../../storage/disk/node_disk.ts'),
+        import('../../audit/chain.ts'),
+      ]);
+      const head = await readHead(new NodeDisk(), directory).catch((error) =>
+        Promise.reject(readable(error)),
+      );
+      if (isJson()) printJson(head);
+      else print(headText(head));
+    });
+
+  audit
+    .command('show')
+    .description('print the records')
+    .argument('<directory>', 'the folder of the log')
+    .option('--user <name>', 'only those of this user')
+    .option('--since <time>', 'only those since then: 30m, 2d, or 2026-12-31T08:00Z')
+    .option('--operation <name>', 'only these: put, login, ...')
+    .option('--denied', 'only what was denied')
+    .action(async (directory: string, { user, since, operation, denied }: ShowFlags) => {
+      const [{ recordsOf, recordText }, { NodeDisk }] = await Promise.all([
+        import('./audit_records.ts'),
+        import('../../storage/disk/node_disk.ts'),
+      ]);
+      // The option of all commands of this name takes it, wherever it stands.
+      const name = user ?? program.opts<GlobalOptions>().user;
+      const filter = {
+        user: name,
+        sinceMs: since === undefined ? undefined : timeOf(since),
+        operation,
+        denied,
+      };
+      try {
+        for await (const record of recordsOf(new NodeDisk(), directory, filter))
+          if (isJson()) print(record.line);
+          else print(recordText(record.fields));
+      } catch (error) {
+        throw readable(error);
+      }
+    });
+}
+
+async function verify(directory: string, flags: VerifyFlags): Promise<VerifyResult> {
+  const [{ verifyLog }, { HeadVerifier }, { NodeDisk }] = await Promise.all([
+    import('../../audit/verify_log.ts'),
+    import('../../audit/head_keys.ts'),
+    import('../../storage/disk/node_disk.ts'),
+  ]);
+  const keys = flags.key.map((file) => new HeadVerifier(readKey(file), file));
+  return verifyLog(new NodeDisk(), directory, { keys, heads: flags.head.map(headOf) });
+}
+
+function readKey(file: string): Buffer {
+  try {
+    return readFileSync(file);
+  } catch (error) {
+    throw new KvError('INVALID_ARGUMENT', `--key can't be read: ${messageOf(error)}`);
+  }
+}
+
+function headOf(text: string): ChainedRecord {
+  const [, hash, sequence] = /^([0-9a-f]{64}):(\d{1,15})$/.exec(text) ?? [];
+  if (hash === undefined)
+    throw new KvError('INVALID_ARGUMENT', `--head is ${JSON.stringify(text)}, allowed: HASH:SEQUENCE`);
+  return { hash, sequence: Number(sequence) };
+}
+
+/** A duration before now, or a moment. */
+function timeOf(text: string): number {
+  const moment = /^\d{4}-\d\d-\d\d/.test(text) ? Date.parse(text) : Number.NaN;
+  return Number.isNaN(moment) ? Date.now() - millisecondsOf('--since', text) : moment;
+}
+
+function verdictOf(result: VerifyResult, isKeyGiven: boolean): string {
+  const { sound, records, stretches, problems, problemCount, signedUpTo, endsWithStop } = result;
+  const lines = problems.map(({ file, line, message }) => `${file}:${line}: ${message}`);
+  if (problemCount > problems.length) lines.push(`and ${problemCount - problems.length} more problems`);
+  lines.push(
+    sound ? `sound: ${records} records` : `NOT SOUND: ${problemCount} problems in ${records} records`,
+  );
+  for (const { from, to } of stretches) lines.push(`  unbroken from ${placeText(from)} to ${placeText(to)}`);
+  if (isKeyGiven)
+    lines.push(signedUpTo === undefined ? '  nothing is signed' : `  signed up to ${placeText(signedUpTo)}`);
+  if (!endsWithStop) lines.push('  no stop at the end: the node runs or has crashed, or the end was cut off');
+  if (result.head !== undefined) lines.push(`  head ${result.head}`);
+  return lines.join('\n');
+}
+
+const placeText = ({ sequence, time }: Place): string => `record ${sequence} (${time})`;
+
+function readable(error: unknown): unknown {
+  if (!(error instanceof DiskError)) return error;
+  return new KvError(error.code === 'NOT_FOUND' ? 'NOT_FOUND' : 'INVALID_ARGUMENT', error.message, {
+    cause: error,
+  });
+}

@@ -1,0 +1,98 @@
+/** Records of an audit log, chosen and as lines for people. */
+import { isDenial } from '../../audit/denials.ts';
+import { type LogLine, logLines } from '../../audit/log_lines.ts';
+import type { Disk } from '../../storage/disk/disk.ts';
+
+/** As docs/formats/audit.md has them, whatever their type: a file may hold anything. */
+interface Fields {
+  readonly time?: unknown;
+  readonly event?: unknown;
+  readonly user?: unknown;
+  readonly door?: unknown;
+  readonly address?: unknown;
+  readonly operation?: unknown;
+  readonly keys?: unknown;
+  readonly ranges?: unknown;
+  readonly result?: unknown;
+}
+
+export interface RecordFilter {
+  readonly user?: string | undefined;
+  readonly sinceMs?: number | undefined;
+  readonly operation?: string | undefined;
+  readonly denied?: boolean | undefined;
+}
+
+/** Lines that are no records are left out: `kvorum audit verify` names them. */
+export async function* recordsOf(
+  disk: Disk,
+  directory: string,
+  filter: RecordFilter,
+): AsyncGenerator<{ readonly line: string; readonly fields: Fields }> {
+  for await (const lines of logLines(disk, directory)) {
+    for (const line of lines) {
+      const fields = fieldsOf(line);
+      if (fields !== undefined && isWanted(fields, filter)) yield { line: line.bytes.toString(), fields };
+    }
+  }
+}
+
+function fieldsOf({ bytes, isWhole }: LogLine): Fields | undefined {
+  if (!isWhole) return undefined;
+  try {
+    const parsed: unknown = JSON.parse(bytes.toString());
+    return typeof parsed === 'object' && parsed !== null ? { ...parsed } : undefined;
+  } catch {
+    // No record.
+    return undefined;
+  }
+}
+
+function isWanted(fields: Fields, { user, sinceMs, operation, denied }: RecordFilter): boolean {
+  return (
+    (user === undefined || fields.user === user) &&
+    (operation === undefined || fields.operation === operation) &&
+    (denied !== true || isDenial(fields.result)) &&
+    (sinceMs === undefined || Date.parse(String(fields.time)) >= sinceMs)
+  );
+}
+
+/** Shown in places of their own. */
+const PLACED: readonly string[] = [
+  'sequence',
+  'time',
+  'event',
+  'user',
+  'by',
+  'door',
+  'address',
+  'operation',
+  'keys',
+  'ranges',
+  'result',
+  'hash',
+  'previous',
+  'signature',
+];
+
+/** `2026-12-24T08:00:00.000Z  ann  rest 10.0.0.7  put app/x  OK  revision=12 tookMs=1.2` */
+export function recordText(fields: Fields): string {
+  const { time, event, user, door, address, operation, keys, ranges, result } = fields;
+  const parts = [String(time)];
+  if (event === 'call') {
+    parts.push(user === undefined ? '-' : String(user), [door ?? '-', address].filter(isGiven).join(' '));
+    parts.push([operation, ...listOf(keys), ...listOf(ranges).map(rangeText)].join(' '), String(result));
+  } else parts.push(`[${[event, operation].filter(isGiven).join(' ')}]`);
+  const others = Object.entries(fields).filter(([name]) => !PLACED.includes(name));
+  parts.push(others.map(([name, value]) => `${name}=${shown(value)}`).join(' '));
+  return parts.join('  ').trimEnd();
+}
+
+const isGiven = (value: unknown): boolean => value !== undefined;
+const listOf = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : []);
+const shown = (value: unknown): string => (typeof value === 'object' ? JSON.stringify(value) : String(value));
+
+function rangeText(range: unknown): string {
+  const { from, to }: { readonly from?: unknown; readonly to?: unknown } = Object(range);
+  return `[${String(from)}, ${to === undefined ? 'the end' : String(to)})`;
+}

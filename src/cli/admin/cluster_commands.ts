@@ -1,0 +1,166 @@
+/** `kvorum status`, `member ...` and `move-leader`: looking at and changing a cluster. */
+import type { Command } from 'commander';
+import { KvError } from '../../errors.ts';
+import { conditionOf } from '../../service/member_metrics.ts';
+import type { MembersResponse, NodeStatus } from '../../service/messages.ts';
+import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
+import { alarmText } from '../terminal/alarm_text.ts';
+import { conditionTexts } from '../terminal/member_conditions.ts';
+import { note, otherVerbs, print, printJson, table } from '../terminal/output.ts';
+
+export function addClusterCommands(program: Command): void {
+  const globals = (): GlobalOptions => program.opts<GlobalOptions>();
+
+  program
+    .command('status')
+    .description('the nodes that can be reached, with their roles and how far each is')
+    .addHelpText('after', '\nExamples:\n  kvorum status\n  kvorum status --json --endpoints 127.0.0.1:7400')
+    .action(() =>
+      withAdmin(globals(), async (admin) => {
+        const nodes = await admin.clusterStatus();
+        if (globals().json) return printJson({ nodes: nodes.map(statusJson) });
+        print(statusTable(nodes));
+        // Without a leader nobody can say: the table is all there is to show.
+        const members = await orUndefined(() => admin.members());
+        const texts = conditionTexts(members?.members ?? [], nodes);
+        for (const { id, clientAddress } of members?.members ?? []) {
+          const text = texts.get(id);
+          if (!nodes.some((node) => node.id === id))
+            note(`node ${id} at ${clientAddress} does not answer${text === undefined ? '' : `: ${text}`}`);
+          else if (text !== undefined) note(`node ${id}: ${text}`);
+        }
+        if (!nodes.some(({ role }) => role === 'leader')) note('no leader at the moment');
+      }),
+    );
+
+  const member = program.command('member').description('list, add, update, promote and remove members');
+  member
+    .command('list')
+    .description('the members, as the leader knows them')
+    .action(() =>
+      withAdmin(globals(), async (admin) => {
+        const members = await admin.members();
+        showMembers(members, globals(), await orUndefined(() => admin.clusterStatus()));
+      }),
+    );
+  member
+    .command('add')
+    .description('add a learner by its addresses (kvorum serve --join does this by itself)')
+    .argument('<peer-host:port>')
+    .argument('<client-host:port>')
+    .action((peerAddress: string, clientAddress: string) =>
+      withAdmin(globals(), async (admin) => {
+        const added = await admin.memberAdd({ peerAddress, clientAddress });
+        if (globals().json) printJson({ id: added.id });
+        else print(`added as learner ${added.id}`);
+      }),
+    );
+  member
+    .command('update')
+    .description('change the addresses at which others find a member; it has to be started there itself')
+    .argument('<id>')
+    .option('--peer-advertise <host:port>', 'the address other nodes are told')
+    .option('--advertise <host:port>', 'the address clients are told')
+    .action((id: string, { peerAdvertise, advertise }: { peerAdvertise?: string; advertise?: string }) => {
+      if (peerAdvertise === undefined && advertise === undefined)
+        throw new KvError('INVALID_ARGUMENT', 'give a new address: --peer-advertise, --advertise, or both');
+      const addresses = { peerAddress: peerAdvertise, clientAddress: advertise };
+      return withAdmin(globals(), async (admin) =>
+        showMembers(await admin.memberUpdate(positiveInteger('id', id), addresses), globals()),
+      );
+    });
+  member
+    .command('promote')
+    .description('give a learner that has caught up its vote')
+    .argument('<id>')
+    .action((id: string) =>
+      withAdmin(globals(), async (admin) =>
+        showMembers(await admin.memberPromote(positiveInteger('id', id)), globals()),
+      ),
+    );
+  member
+    .command('remove')
+    .aliases(otherVerbs('remove'))
+    .description('take a member out of the cluster')
+    .argument('<id>')
+    .action((id: string) =>
+      withAdmin(globals(), async (admin) =>
+        showMembers(await admin.memberRemove(positiveInteger('id', id)), globals()),
+      ),
+    );
+  member.addHelpText(
+    'after',
+    '\nExamples:\n  kvorum member list\n  kvorum member update 3 --peer-advertise 10.0.0.9:7401 --advertise 10.0.0.9:7400\n  kvorum member remove 3',
+  );
+
+  program
+    .command('move-leader')
+    .description('hand leadership over')
+    .argument('[id]', 'the voter that is to lead; left out: the leader chooses')
+    .addHelpText('after', '\nExample:\n  kvorum move-leader 2')
+    .action((id: string | undefined) =>
+      withAdmin(globals(), async (admin) => {
+        const leader = await admin.moveLeader(id === undefined ? 0 : positiveInteger('id', id));
+        if (globals().json) printJson({ leader });
+        else print(`node ${leader} leads`);
+      }),
+    );
+}
+
+function statusJson(node: NodeStatus): Record<string, unknown> {
+  // While an election runs a candidate is, to an onlooker, a follower that has no leader.
+  const role = node.role === 'candidate' || node.role === 'preCandidate' ? 'follower' : node.role;
+  return { ...node, role };
+}
+
+export function statusTable(nodes: readonly NodeStatus[]): string {
+  const rows = [
+    ['node', 'role', 'term', 'commit', 'applied', 'revision', 'pid', 'memory', 'health', 'clients'],
+  ];
+  for (const node of nodes) {
+    const { id, role, term, commitIndex, appliedIndex, revision, pid, rssBytes, health, endpoints } = node;
+    const numbers = [term, commitIndex, appliedIndex, revision, pid].map(String);
+    rows.push([
+      String(id),
+      role,
+      ...numbers,
+      `${Math.round(rssBytes / 1048576)} MiB`,
+      health,
+      endpoints.join(','),
+    ]);
+  }
+  const alarms = new Set(nodes.flatMap((node) => node.alarms.map(alarmText)));
+  return [table(rows), ...alarms].join('\n');
+}
+
+/** @param nodes what the nodes tell of each other, where that is known */
+function showMembers(
+  { clusterId, members }: MembersResponse,
+  globals: GlobalOptions,
+  nodes: readonly NodeStatus[] = [],
+): void {
+  if (globals.json) {
+    const described = members.map((member) => ({ ...member, ...conditionOf(nodes, member.id) }));
+    return printJson({ clusterId, members: described });
+  }
+  const texts = conditionTexts(members, nodes);
+  const rows = [['id', 'role', 'peers', 'clients', 'log', '']];
+  for (const { id, role, leader, peerAddress, clientAddress, matchIndex } of members) {
+    const shownRole = leader ? 'leader' : role;
+    rows.push([
+      ...[String(id), shownRole, peerAddress, clientAddress, String(matchIndex ?? '-')],
+      texts.get(id) ?? '',
+    ]);
+  }
+  print(table(rows));
+}
+
+/** undefined: it can't be said at the moment. */
+async function orUndefined<T>(ask: () => Promise<T>): Promise<T | undefined> {
+  try {
+    return await ask();
+  } catch (error) {
+    if (error instanceof KvError && error.retryable) return undefined;
+    throw error;
+  }
+}

@@ -1,0 +1,82 @@
+/** `kvorum quota`: what may lie under a prefix, and how often it may be asked for. */
+import type { Command } from 'commander';
+import { KvError } from '../../errors.ts';
+import { parseAmount } from '../config/amounts.ts';
+import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
+import { keyOf, note, otherVerbs, print, printJson, shown, shownKey, table } from '../terminal/output.ts';
+
+interface SetOptions {
+  readonly bytes?: string;
+  readonly keys?: string;
+  readonly rate?: string;
+}
+
+export function addQuotaCommands(program: Command): void {
+  const globals = (): GlobalOptions => program.opts<GlobalOptions>();
+  const quota = program.command('quota').description('list, set and remove quotas of prefixes');
+
+  quota
+    .command('list')
+    .description('the quotas, and what there is under them')
+    .action(() =>
+      withAdmin(globals(), async (admin) => {
+        const quotas = await admin.upkeep.quotas();
+        if (globals().json) return printJson(quotas.map((one) => ({ ...one, prefix: shown(one.prefix) })));
+        if (quotas.length === 0) return note('no quotas');
+        const rows = quotas.map(({ prefix, counted, bytes, keys, ...limits }) => [
+          shownKey(prefix) || '(all keys)',
+          counted ? String(bytes) : 'counting',
+          limitOf(limits.maxBytes),
+          counted ? String(keys) : 'counting',
+          limitOf(limits.maxKeys),
+          limitOf(limits.maxRequestsPerSecond),
+        ]);
+        print(table([['prefix', 'bytes', 'at most', 'keys', 'at most', 'requests/s'], ...rows]));
+      }),
+    );
+
+  quota
+    .command('set')
+    .description('set the quota of a prefix; the empty prefix stands for all keys')
+    .argument('<prefix>')
+    .option('--bytes <count>', 'of keys and values together, such as 64MB')
+    .option('--keys <count>', 'keys under the prefix')
+    .option('--rate <count>', 'requests a second, at each node')
+    .addHelpText('after', '\nExample:\n  kvorum quota set teams/blue/ --bytes 64M --keys 10000')
+    .action((prefix: string, { bytes, keys, rate }: SetOptions) =>
+      withAdmin(globals(), async (admin) => {
+        const revision = await admin.upkeep.setQuota(keyOf(prefix), {
+          maxBytes: bytes === undefined ? 0 : byteCount(bytes),
+          maxKeys: keys === undefined ? 0 : positiveInteger('--keys', keys),
+          maxRequestsPerSecond: rate === undefined ? 0 : positiveInteger('--rate', rate),
+        });
+        if (globals().json) printJson({ prefix, revision });
+        else print('set');
+      }),
+    );
+
+  quota
+    .command('remove')
+    .aliases(otherVerbs('remove'))
+    .description('remove the quota of a prefix')
+    .argument('<prefix>')
+    .action((prefix: string) =>
+      withAdmin(globals(), async (admin) => {
+        const revision = await admin.upkeep.removeQuota(keyOf(prefix));
+        if (globals().json) printJson({ prefix, revision });
+        else print('removed');
+      }),
+    );
+}
+
+function limitOf(limit: number): string {
+  return limit === 0 ? '-' : String(limit);
+}
+
+/** @throws KvError INVALID_ARGUMENT */
+function byteCount(text: string): number {
+  const bytes = parseAmount('maxBytes', text);
+  if (typeof bytes === 'number' && bytes > 0 && Number.isSafeInteger(bytes)) return bytes;
+  const message = `--bytes is ${JSON.stringify(text)}, allowed: a size such as 1000, 64K, 64MB or 2G`;
+  throw new KvError('INVALID_ARGUMENT', message);
+}

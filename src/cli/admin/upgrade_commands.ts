@@ -1,0 +1,69 @@
+/** `kvorum upgrade status` and `finish`: from one release to the next (docs/upgrading.md). */
+import type { Command } from 'commander';
+import type { AdminClient } from '../../client/cluster/admin.ts';
+import { KvError } from '../../errors.ts';
+import type { UpgradeStatus } from '../../wire/client/maintenance_messages.ts';
+import { type GlobalOptions, withAdmin } from '../endpoints.ts';
+import { note, print, printJson, table } from '../terminal/output.ts';
+
+export function addUpgradeCommands(program: Command): void {
+  const globals = (): GlobalOptions => program.opts<GlobalOptions>();
+  const upgrade = program.command('upgrade').description('go from one release to the next');
+
+  upgrade
+    .command('status')
+    .description('the release of each member, and what the cluster waits for before it uses what is new')
+    .action(() => withAdmin(globals(), async (admin) => show(await statusOf(admin), globals())));
+
+  upgrade
+    .command('finish')
+    .description('use what is new; earlier releases cannot take part from then on')
+    .action(() =>
+      withAdmin(globals(), async (admin) => {
+        try {
+          show(await admin.finishUpgrade(), globals());
+        } catch (error) {
+          if (!isUnknownCall(error)) throw error;
+          throw new KvError(
+            'UNSUPPORTED',
+            `the upgrade cannot be finished: ${(await statusOf(admin)).waitingFor}`,
+          );
+        }
+      }),
+    );
+  upgrade.addHelpText('after', '\nExamples:\n  kvorum upgrade status\n  kvorum upgrade finish');
+}
+
+/** Release 0.1.0 does not know the call. Its nodes tell the releases of all members that they reach. */
+const isUnknownCall = (error: unknown): boolean =>
+  error instanceof KvError && error.code === 'UNSUPPORTED' && error.message.startsWith('unknown opcode');
+
+async function statusOf(admin: AdminClient): Promise<UpgradeStatus> {
+  try {
+    return await admin.upgradeStatus();
+  } catch (error) {
+    if (!isUnknownCall(error)) throw error;
+  }
+  const [statuses, { members }] = await Promise.all([admin.clusterStatus(), admin.members()]);
+  const told = members.map(({ id, peerAddress }) => {
+    const release = statuses.find((status) => status.id === id)?.version ?? '';
+    return { id, peerAddress, release, level: 0, problem: release === '' ? 'no answer' : '' };
+  });
+  const old = told.filter(({ release }) => release === '0.1.0').map(({ id }) => `node ${id} runs 0.1.0`);
+  return {
+    ...{ level: 0, knownLevel: 0, members: told, heldBack: [] },
+    waitingFor: `${old.join(', ')}: install the new release there and start it again`,
+  };
+}
+
+function show(status: UpgradeStatus, { json }: GlobalOptions): void {
+  if (json) return printJson(status);
+  const rows = status.members.map(({ id, peerAddress, release, level, problem }) => [
+    ...[String(id), peerAddress, release === '' ? '-' : release, release === '' ? '-' : String(level)],
+    problem,
+  ]);
+  print(table([['node', 'peers', 'release', 'knows', ''], ...rows]));
+  print(`level in force: ${status.level}`);
+  for (const what of status.heldBack) print(`not used yet: ${what}`);
+  note(status.waitingFor === '' ? 'nothing to wait for' : status.waitingFor);
+}

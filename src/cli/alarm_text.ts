@@ -1,6 +1,0 @@
-/** An alarm in words. */
-import type { Alarm } from '../kv/upkeep_command.ts';
-
-export function alarmText({ type, member }: Alarm): string {
-  return `alarm ${type}${member === 0 ? '' : ` of node ${member}`}: see \`kvorum alarm --help\``;
-}

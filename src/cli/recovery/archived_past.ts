@@ -1,0 +1,51 @@
+/** The store as of a moment from an archive of `kvorum backup start`, as the restoring commands take it. */
+import type { Past } from '../../node/offline/past_store.ts';
+import type { Moment, ReplayProgress } from '../../node/offline/replay.ts';
+import { openArchive } from '../backup/target_flags.ts';
+import { progressNotes } from '../terminal/progress_notes.ts';
+
+export interface ArchivedPast {
+  readonly past: Past;
+  close(): Promise<void>;
+}
+
+/** @throws KvError NOT_FOUND: the archive does not have this moment; the message says which it has */
+export async function archivedPast(
+  from: string,
+  encryptKeyFile: string | undefined,
+  moment: Moment,
+  isQuiet: boolean,
+): Promise<ArchivedPast> {
+  const [{ ArchiveReader }, { markReading }] = await Promise.all([
+    import('../../backup/archive/archive_reader.ts'),
+    import('../../backup/archive/reading_mark.ts'),
+  ]);
+  const { target, key, ports } = await openArchive({
+    to: from,
+    ...(encryptKeyFile !== undefined && { encryptKeyFile }),
+  });
+  try {
+    const reader = new ArchiveReader(target, key);
+    const plan = await reader.plan(moment);
+    const unmark = await markReading(target, plan.snapshot, ports);
+    const close = (): Promise<void> => unmark().finally(() => target.close());
+    try {
+      const { sizeBytes } = await reader.parts(plan.snapshot);
+      const chunks = reader.snapshot(plan.snapshot);
+      const onProgress = isQuiet ? undefined : progressNotes(ports.clock, progressLine);
+      return {
+        close,
+        past: { moment, snapshot: { sizeBytes, chunks }, entries: reader.entries(plan), onProgress },
+      };
+    } catch (error) {
+      await close();
+      throw error;
+    }
+  } catch (error) {
+    target.close();
+    throw error;
+  }
+}
+
+const progressLine = ({ entries, revision, timeMs }: ReplayProgress): string =>
+  `${entries} entries after the snapshot: revision ${revision}, ${new Date(timeMs).toISOString()}`;

@@ -1,0 +1,155 @@
+/** `kvorum recover`: a cluster of one from a member that is left, where a majority is lost for good. Talks to no node. */
+import { resolve } from 'node:path';
+import type { Command } from 'commander';
+import { KvError } from '../../errors.ts';
+import type { Survivor } from '../../node/offline/survivor.ts';
+import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
+import { isConfirmed } from '../terminal/confirm.ts';
+import { note, print, printJson, table } from '../terminal/output.ts';
+import { progressNotes } from '../terminal/progress_notes.ts';
+
+interface RecoverFlags {
+  readonly compare?: boolean;
+  readonly yes?: boolean;
+  readonly bumpRevision?: string;
+}
+
+export function addRecover(program: Command): void {
+  program
+    .command('recover')
+    .description(
+      'make a cluster of one from the data directory of a stopped member, where a majority is lost for good',
+    )
+    .argument(
+      '<directories...>',
+      "the member's data directory; with --compare: those of all members that are left",
+    )
+    .option('--compare', 'only show which of the directories holds the most, that one first')
+    .option('--yes', 'do not ask')
+    .option('--bump-revision <n>', 'how far the revision is raised (default 1000000000)')
+    .addHelpText(
+      'after',
+      '\nWrites that only the lost nodes had are gone. Never start the lost nodes from their old directories again.\n' +
+        'The old files stay in the directory, as NAME.before-recovery-N.\n' +
+        '\nExamples:\n  kvorum recover --compare ./data-2 ./data-3\n  kvorum recover ./data-2 && kvorum serve --data ./data-2',
+    )
+    .action(async (directories: string[], flags: RecoverFlags) => {
+      const isJson = program.opts<GlobalOptions>().json === true;
+      if (flags.compare === true) return compare(directories, isJson);
+      const [directory] = directories;
+      if (directory === undefined || directories.length > 1)
+        throw new KvError(
+          'INVALID_ARGUMENT',
+          'one directory can become the new cluster: find the one that holds the most with --compare',
+        );
+      await recover(directory, flags, isJson);
+    });
+}
+
+async function compare(directories: readonly string[], isJson: boolean): Promise<void> {
+  const [{ compareSurvivors, surveyDirectory }, { NodeDisk }] = await Promise.all([
+    import('../../node/offline/survivor.ts'),
+    import('../../storage/disk/node_disk.ts'),
+  ]);
+  const survivors: Survivor[] = [];
+  for (const directory of directories) {
+    try {
+      survivors.push(await surveyDirectory(new NodeDisk(), directory));
+    } catch (error) {
+      // The others may still have the data.
+      if (!(error instanceof KvError) || directories.length === 1) throw error;
+      note(`${error.message} [${error.code}]`);
+    }
+  }
+  const clusters = new Set(survivors.map(({ identity }) => identity.clusterId));
+  if (clusters.size > 1)
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `the directories belong to ${clusters.size} clusters: compare those of one`,
+    );
+  if (survivors.length === 0) throw new KvError('NOT_FOUND', 'none of the directories can be recovered');
+  const sorted = survivors.sort((a, b) => compareSurvivors(b, a));
+  if (isJson) return printJson(sorted.map(asJson));
+  const rows = sorted.map((one) => [
+    one.path,
+    String(one.identity.nodeId),
+    String(one.lastTerm),
+    String(one.lastIndex),
+    timeText(one),
+    one.damages.length === 0 ? 'sound' : 'damaged log',
+  ]);
+  print(table([['directory', 'node', 'term', 'last entry', 'written', 'state'], ...rows]));
+  note(`${sorted[0]!.path} holds the most: kvorum recover ${sorted[0]!.path}`);
+}
+
+async function recover(directory: string, flags: RecoverFlags, isJson: boolean): Promise<void> {
+  const [{ recoverDirectory }, { DEFAULT_BUMP_REVISION }, { NodeDisk }, { parseConfig }, { realPorts }] =
+    await Promise.all([
+      import('../../node/offline/recover.ts'),
+      import('../../node/offline/raised_revision.ts'),
+      import('../../storage/disk/node_disk.ts'),
+      import('../../config.ts'),
+      import('../../real_ports.ts'),
+    ]);
+  const { bumpRevision } = flags;
+  const ports = realPorts();
+  const progressLine = (done: number, total: number): string =>
+    `${done} of ${total} entries of the log applied`;
+  let survivor: Survivor | undefined;
+  const recovered = await recoverDirectory({
+    disk: new NodeDisk(),
+    path: resolve(directory),
+    ports,
+    config: parseConfig({}),
+    onProgress: isJson ? undefined : progressNotes(ports.clock, progressLine),
+    bumpRevision:
+      bumpRevision === undefined
+        ? DEFAULT_BUMP_REVISION
+        : positiveInteger('--bump-revision', bumpRevision, 0),
+    confirm: async (found) => {
+      survivor = found;
+      if (!isJson) for (const line of warningsOf(found)) note(line);
+      return flags.yes === true || isConfirmed(`Make a new cluster of one from ${directory}?`);
+    },
+  });
+  if (recovered === undefined) {
+    note('nothing was changed');
+    process.exitCode = 1;
+    return;
+  }
+  if (isJson) return printJson({ ...recovered, ...(survivor && { from: asJson(survivor) }) });
+  print(`cluster ${recovered.clusterId} of node ${recovered.nodeId} alone: kvorum serve --data ${directory}`);
+  note(`the old files are in ${directory} as NAME${recovered.setAside}; remove them when all is well`);
+}
+
+const timeText = ({ timeMs }: Survivor): string => (timeMs === 0 ? '-' : new Date(timeMs).toISOString());
+
+/** What whoever confirms must know. */
+function warningsOf(survivor: Survivor): string[] {
+  const { identity, lastIndex, lastTerm, committedIndex, damages } = survivor;
+  const lost = lostMembers(survivor);
+  const lines = [
+    `node ${identity.nodeId} of cluster ${identity.clusterId} holds entries up to ${lastIndex} of term ${lastTerm}, the newest written at ${timeText(survivor)}`,
+    'WRITES MAY BE LOST: what only the lost nodes had is gone, also where it was acknowledged. If others are left, compare them first (--compare).',
+  ];
+  if (committedIndex < lastIndex)
+    lines.push(
+      `The entries from ${committedIndex + 1} on are kept, though this node did not know that a majority had them: their writes may have been answered with an error, or not at all.`,
+    );
+  for (const damage of damages) lines.push(`DAMAGED, and what follows is lost: ${damage}`);
+  if (lost.length > 0)
+    lines.push(
+      `Never start ${lost.map(({ id, clientAddress }) => `node ${id} (${clientAddress})`).join(', ')} from the old directories again: together they could go on as the old cluster.`,
+    );
+  return lines;
+}
+
+const lostMembers = ({ configuration, identity }: Survivor): Survivor['configuration']['members'] =>
+  configuration.members.filter(({ id }) => id !== identity.nodeId);
+
+function asJson(survivor: Survivor): object {
+  const { path, identity, lastTerm, lastIndex, committedIndex, timeMs, damages } = survivor;
+  const { nodeId, clusterId } = identity;
+  const others = lostMembers(survivor);
+  return { path, nodeId, clusterId, lastTerm, lastIndex, committedIndex, timeMs, damages, others };
+}

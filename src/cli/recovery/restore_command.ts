@@ -1,0 +1,155 @@
+/**
+ * `kvorum restore`: a new data directory from a snapshot, or from an archive as of a moment; or the keys of a prefix of the running cluster as of a moment (restore_prefix_command.ts).
+ */
+import { resolve } from 'node:path';
+import { type Command, Option } from 'commander';
+import { KvError } from '../../errors.ts';
+import type { Moment } from '../../node/offline/replay.ts';
+import type { NewDirectoryOptions } from '../../node/offline/restore.ts';
+import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
+import { membersIn } from '../serve.ts';
+import { momentOf } from '../terminal/moments.ts';
+import { print, printJson } from '../terminal/output.ts';
+import { type PrefixFlags, restorePrefixCommand } from './restore_prefix_command.ts';
+
+interface RestoreFlags extends PrefixFlags {
+  readonly data?: string;
+  readonly listen: string;
+  readonly peerListen: string;
+  readonly id?: string;
+  readonly cluster?: string;
+  readonly tree: string;
+  readonly bumpRevision?: string;
+  readonly at?: string;
+  readonly revision?: string;
+  readonly intoCluster?: boolean;
+}
+
+export function addRestore(program: Command): void {
+  program
+    .command('restore')
+    .description('make a new cluster from a backup, or bring keys of the running cluster back')
+    .argument('[file]', 'a snapshot, as kvorum or etcdctl snapshot save stores it or as nodes keep it')
+    .option(
+      '--from <place>',
+      'instead of a file: where kvorum backup start writes to, a directory or s3://BUCKET/PREFIX',
+    )
+    .option('--encrypt-key-file <file>', 'the key of an encrypted archive')
+    .option('--at <time>', 'the store as of then: 2026-12-18T10:00Z, "2026-12-18 10:00", 10:00, "2h ago"')
+    .option('--revision <n>', 'the store as of this revision')
+    .optionsGroup('For a new cluster:')
+    .option('--data <directory>', 'the directory to make; it must be missing or empty')
+    .option('--listen <host:port>', 'where clients will reach the node, alone', '127.0.0.1:7400')
+    .option('--peer-listen <host:port>', 'where other nodes will reach it', '127.0.0.1:7401')
+    .option('--id <n>', 'with --cluster: which of the founders this node is')
+    .option('--cluster <list>', 'several founders, as for serve: ID=PEERHOST:PORT/CLIENTHOST:PORT,...')
+    .option('--tree <kind>', 'tables or rocksdb', 'tables')
+    .option('--bump-revision <n>', 'how far the revision is raised (default 1000000000)')
+    .optionsGroup('For the running cluster:')
+    .option('--into-cluster', 'bring keys back that are missing now; needs --prefix, and --at or --revision')
+    .option('--prefix <prefix>', 'only keys that begin with it are looked at; "" for all')
+    .option('--replace', 'also give keys that have changed since their old value')
+    .addOption(new Option('--exact', 'also delete keys that did not exist then').implies({ replace: true }))
+    .option('--dry-run', 'only show what has changed')
+    .option('--yes', 'do not ask')
+    .addHelpText(
+      'after',
+      '\nIn a new cluster the revision is raised so that no client that saw more of the old store takes up something else; what lies below is compacted.\n' +
+        'Without --from, --into-cluster reads the history that the cluster itself still has.\n' +
+        '\nExamples:\n  kvorum restore backup.db --data ./restored && kvorum serve --data ./restored\n' +
+        '  kvorum restore --from ./archive --at "2h ago" --data ./restored\n' +
+        '  kvorum restore --into-cluster --prefix app/ --at "10 min ago"',
+    )
+    .action(async (file: string | undefined, flags: RestoreFlags) => {
+      const globals = program.opts<GlobalOptions>();
+      const moment = momentIn(flags);
+      checkUse(file, flags, moment);
+      if (flags.intoCluster === true) return restorePrefixCommand(globals, flags, moment);
+      const isJson = globals.json === true;
+      if (file === undefined) return restoreMoment(flags, moment, isJson);
+      const { restoreDirectory } = await import('../../node/offline/restore.ts');
+      const restored = await restoreDirectory({ ...(await directoryOptions(flags)), file: resolve(file) });
+      if (isJson) return printJson(restored);
+      print(`cluster ${restored.clusterId}: ${restored.records} records, at revision ${restored.revision}`);
+    });
+}
+
+function momentIn({ at, revision }: RestoreFlags): Moment {
+  if (at !== undefined && revision !== undefined)
+    throw new KvError('INVALID_ARGUMENT', 'give either --at or --revision');
+  return {
+    timeMs: at === undefined ? undefined : momentOf('--at', at, Date.now()),
+    revision: revision === undefined ? undefined : positiveInteger('--revision', revision),
+  };
+}
+
+/** @throws KvError INVALID_ARGUMENT for options that do not go together */
+function checkUse(file: string | undefined, flags: RestoreFlags, { timeMs, revision }: Moment): void {
+  const { from, data, intoCluster, prefix, replace, dryRun } = flags;
+  const refuse = (message: string): never => {
+    throw new KvError('INVALID_ARGUMENT', message);
+  };
+  const hasMoment = (timeMs ?? revision) !== undefined;
+  if (file !== undefined && from !== undefined) refuse('give either a snapshot file or --from');
+  if (file !== undefined && hasMoment)
+    refuse('a snapshot file holds one moment only: --at and --revision go with --from or --into-cluster');
+  if (intoCluster === true) {
+    if (file !== undefined) refuse('--into-cluster takes no snapshot file');
+    if (data !== undefined) refuse('give either --data, for a new cluster, or --into-cluster');
+    if (prefix === undefined) refuse('--into-cluster needs --prefix: which keys? "" stands for all');
+    if (!hasMoment) refuse('--into-cluster needs --at or --revision: as of when?');
+    return;
+  }
+  if (prefix !== undefined || replace === true || dryRun === true)
+    refuse('--prefix, --replace, --exact and --dry-run go with --into-cluster');
+  if (file === undefined && from === undefined)
+    refuse('restore what? Name a snapshot file, or an archive with --from');
+  if (data === undefined) refuse('--data is missing: the directory to make');
+}
+
+async function restoreMoment(flags: RestoreFlags, moment: Moment, isJson: boolean): Promise<void> {
+  const [{ restorePast }, { archivedPast }] = await Promise.all([
+    import('../../node/offline/restore_past.ts'),
+    import('./archived_past.ts'),
+  ]);
+  const options = await directoryOptions(flags);
+  const archived = await archivedPast(flags.from!, flags.encryptKeyFile, moment, isJson);
+  try {
+    const restored = await restorePast(options, archived.past);
+    if (isJson) return printJson(restored);
+    const written = new Date(restored.pastTimeMs).toISOString();
+    print(
+      `cluster ${restored.clusterId}: the store of revision ${restored.pastRevision} (${written}), now at revision ${restored.revision}`,
+    );
+  } finally {
+    await archived.close();
+  }
+}
+
+async function directoryOptions(flags: RestoreFlags): Promise<NewDirectoryOptions> {
+  // Loaded here: the other commands need nothing of it.
+  const [{ DEFAULT_BUMP_REVISION }, { NodeDisk }, { parseConfig }, { realPorts }, { checkFounders }] =
+    await Promise.all([
+      import('../../node/offline/raised_revision.ts'),
+      import('../../storage/disk/node_disk.ts'),
+      import('../../config.ts'),
+      import('../../real_ports.ts'),
+      import('../../server/founders.ts'),
+    ]);
+  const { bumpRevision, cluster, data = '', listen, peerListen, tree, id = '1' } = flags;
+  const members =
+    cluster === undefined ? [{ id: 1, peerAddress: peerListen, clientAddress: listen }] : membersIn(cluster);
+  checkFounders(members);
+  return {
+    disk: new NodeDisk(),
+    ports: realPorts(),
+    config: parseConfig({ storage: { tree }, door: { clientListen: listen, peerListen } }),
+    path: resolve(data),
+    nodeId: positiveInteger('--id', id),
+    members,
+    bumpRevision:
+      bumpRevision === undefined
+        ? DEFAULT_BUMP_REVISION
+        : positiveInteger('--bump-revision', bumpRevision, 0),
+  };
+}

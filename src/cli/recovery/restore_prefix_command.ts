@@ -1,0 +1,135 @@
+/** `kvorum restore --into-cluster`: shows how the keys of a prefix differ from a moment in the past, asks, and brings them back. */
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import type { ChangeKind, PastEntry, RestoreMode } from '../../backup/prefix_changes.ts';
+import type { PrefixDifference } from '../../backup/restore_prefix.ts';
+import type { Store } from '../../client/types/store_types.ts';
+import type { Moment } from '../../node/offline/replay.ts';
+import { type GlobalOptions, withStore } from '../endpoints.ts';
+import { isConfirmed } from '../terminal/confirm.ts';
+import { keyOf, note, print, printJson, shownKey, table } from '../terminal/output.ts';
+
+export interface PrefixFlags {
+  readonly from?: string;
+  readonly encryptKeyFile?: string;
+  readonly prefix?: string;
+  readonly replace?: boolean;
+  readonly exact?: boolean;
+  readonly dryRun?: boolean;
+  readonly yes?: boolean;
+}
+
+interface PastKeys {
+  read(): AsyncIterable<PastEntry>;
+  close(): Promise<void>;
+}
+
+export async function restorePrefixCommand(
+  globals: GlobalOptions,
+  flags: PrefixFlags,
+  moment: Moment,
+): Promise<void> {
+  const [{ prefixDifference, restorePrefix }, { realPorts }] = await Promise.all([
+    import('../../backup/restore_prefix.ts'),
+    import('../../real_ports.ts'),
+  ]);
+  const prefix = keyOf(flags.prefix ?? '');
+  const mode: RestoreMode = flags.exact === true ? 'exact' : flags.replace === true ? 'replace' : 'missing';
+  const isJson = globals.json === true;
+  await withStore(globals, async (store) => {
+    const past = await pastKeys(store, prefix, flags, moment, isJson);
+    try {
+      const options = { store, prefix, mode, clock: realPorts().clock, past: () => past.read() };
+      const difference = await prefixDifference(options);
+      if (!isJson) print(differenceTable(difference, mode));
+      const count = undoneCount(difference, mode);
+      if (flags.dryRun === true || count === 0) {
+        if (isJson) printJson(asJson(difference));
+        return;
+      }
+      if (flags.yes !== true && !(await isConfirmed(`Go on (keys to write: ${count})?`))) {
+        note('nothing was written');
+        process.exitCode = 1;
+        return;
+      }
+      const restored = await restorePrefix(options);
+      if (isJson) return printJson({ ...asJson(difference), ...restored });
+      const { restored: back, deleted, skipped, revision } = restored;
+      print(`keys restored: ${back}, deleted: ${deleted}, at revision ${revision}`);
+      if (skipped > 0) note(`written by others meanwhile, and left as they are: ${skipped}`);
+    } finally {
+      await past.close();
+    }
+  });
+}
+
+/** From an archive, or from the history that the cluster still has. */
+async function pastKeys(
+  store: Store,
+  prefix: string | Uint8Array,
+  { from, encryptKeyFile }: PrefixFlags,
+  moment: Moment,
+  isQuiet: boolean,
+): Promise<PastKeys> {
+  if (from === undefined) {
+    const { revision, timeMs: atTimeMs } = moment;
+    return { read: () => store.scan({ prefix, revision, atTimeMs }), close: async () => undefined };
+  }
+  const [{ archivedPast }, { openPast }, { entriesOfPrefix }, { NodeDisk }, { parseConfig }, { realPorts }] =
+    await Promise.all([
+      import('./archived_past.ts'),
+      import('../../node/offline/past_store.ts'),
+      import('../../node/offline/past_entries.ts'),
+      import('../../storage/disk/node_disk.ts'),
+      import('../../config.ts'),
+      import('../../real_ports.ts'),
+    ]);
+  const archived = await archivedPast(from, encryptKeyFile, moment, isQuiet);
+  const directory = await mkdtemp(join(tmpdir(), 'kvorum-restore-'));
+  const removeDirectory = (): Promise<void> => rm(directory, { recursive: true, force: true });
+  try {
+    const place = { disk: new NodeDisk(), path: join(directory, 'tree'), ports: realPorts() };
+    const past = await openPast({ ...place, config: parseConfig({}) }, archived.past);
+    const bytes = typeof prefix === 'string' ? new TextEncoder().encode(prefix) : prefix;
+    return {
+      read: () => entriesOfPrefix(past, bytes),
+      close: async () => {
+        await past.close();
+        await removeDirectory();
+      },
+    };
+  } catch (error) {
+    await removeDirectory();
+    throw error;
+  } finally {
+    await archived.close();
+  }
+}
+
+function undoneCount({ counts }: PrefixDifference, mode: RestoreMode): number {
+  return counts.missing + (mode === 'missing' ? 0 : counts.changed) + (mode === 'exact' ? counts.added : 0);
+}
+
+/** What has changed since the moment, and what becomes of it. */
+function differenceTable({ counts, examples }: PrefixDifference, mode: RestoreMode): string {
+  const words: Readonly<Record<ChangeKind, readonly [string, string]>> = {
+    missing: ['deleted since', 'come back'],
+    changed: [
+      'changed since',
+      mode === 'missing' ? 'stay; --replace gives them their old value' : 'get their old value',
+    ],
+    added: ['new since', mode === 'exact' ? 'are deleted' : 'stay; --exact deletes them'],
+    ended: ['deleted since', 'do not come back: their lease is gone, or their time is over'],
+    same: ['unchanged', ''],
+  };
+  const kinds = (Object.keys(words) as ChangeKind[]).filter((kind) => counts[kind] > 0);
+  const rows = kinds.map((kind) => {
+    const shown = kind === 'same' ? [] : examples[kind].map(shownKey);
+    const more = shown.length > 0 && counts[kind] > shown.length ? ', ...' : '';
+    return [String(counts[kind]), ...words[kind], `${shown.join(', ')}${more}`];
+  });
+  return table([['keys', '', 'what happens', 'such as'], ...rows]);
+}
+
+const asJson = ({ counts }: PrefixDifference): object => ({ changes: counts });

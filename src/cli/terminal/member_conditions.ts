@@ -1,0 +1,30 @@
+/** What the leader tells of members that do not answer, and of spares, in words. */
+import { shownTime } from '../../foundation/durations.ts';
+import { conditionOf, type MemberCondition } from '../../service/member_metrics.ts';
+import type { MemberInfo, NodeStatus } from '../../service/messages.ts';
+
+/** `dead since 2026-12-24T08:00:00Z, replaced in 3 min`; empty for a member like any other. */
+export function conditionText(
+  { silentMs, replacedInMs, isSpare }: MemberCondition,
+  hasSpare: boolean,
+  nowMs = Date.now(),
+): string {
+  if (isSpare === true) return 'spare';
+  if (silentMs === undefined) return '';
+  const since = `dead since ${new Date(nowMs - silentMs).toISOString().slice(0, 19)}Z`;
+  if (replacedInMs === undefined) return since;
+  const seconds = Math.ceil(replacedInMs / 1_000);
+  if (!hasSpare) return `${since}, not replaced: there is no spare`;
+  return `${since}, ${seconds === 0 ? 'due to be replaced' : `replaced in ${shownTime(seconds * 1_000)}`}`;
+}
+
+/** By id; only of those that there is something to say about. */
+export function conditionTexts(
+  members: readonly MemberInfo[],
+  nodes: readonly NodeStatus[],
+): ReadonlyMap<number, string> {
+  const conditions = members.map(({ id }) => conditionOf(nodes, id));
+  const hasSpare = conditions.some(({ isSpare }) => isSpare);
+  const texts = conditions.map((one) => [one.id, conditionText(one, hasSpare)] as const);
+  return new Map(texts.filter(([, text]) => text !== ''));
+}

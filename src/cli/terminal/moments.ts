@@ -1,0 +1,85 @@
+/** Moments as people type them: `2026-12-18T10:00Z`, `2026-12-18 10:00` and `10:00` by this machine's clock and zone, `2h ago`, `now`, milliseconds since 1970. */
+
+import { KvError } from '../../errors.ts';
+import { millisecondsOf } from '../../foundation/durations.ts';
+
+const DATE =
+  /^(?:(\d{4})-(\d{1,2})-(\d{1,2})(?:[t\s]+|$))?(?:(\d{1,2}):(\d{2})(?::(\d{2})(?:[.,](\d{1,3})\d*)?)?)?\s*(z|utc|gmt|[+-]\d{2}(?::?\d{2})?)?$/i;
+const AGO = /^(\d+(?:\.\d+)?)\s*([a-z]*?)\s*(ago)?$/i;
+const LONG_UNITS: Readonly<Record<string, string>> = {
+  sec: 's',
+  secs: 's',
+  second: 's',
+  seconds: 's',
+  mins: 'm',
+  minute: 'm',
+  minutes: 'm',
+  hour: 'h',
+  hours: 'h',
+  day: 'd',
+  days: 'd',
+};
+/** Below it, a bare number is hardly meant as milliseconds since 1970. */
+const LEAST_BARE_MS = 1e11;
+
+/** Milliseconds since 1970. @throws KvError INVALID_ARGUMENT, also for what lies ahead */
+export function momentOf(name: string, text: string, nowMs: number): number {
+  const typed = text.trim();
+  const moment = typed.toLowerCase() === 'now' ? nowMs : (dateOf(typed, nowMs) ?? agoOf(name, typed, nowMs));
+  if (moment === undefined) throw notUnderstood(name, text);
+  if (moment <= nowMs) return moment;
+  const shown = `${new Date(moment).toISOString()}`;
+  throw new KvError('INVALID_ARGUMENT', `${name} is ${JSON.stringify(text)}, which lies ahead (${shown})`);
+}
+
+function notUnderstood(name: string, text: string): KvError {
+  const allowed = '2026-12-18T10:00Z, "2026-12-18 10:00", 10:00, "2h ago" or now';
+  return new KvError(
+    'INVALID_ARGUMENT',
+    `${name} is ${JSON.stringify(text)}, allowed: a time such as ${allowed}`,
+  );
+}
+
+function agoOf(name: string, typed: string, nowMs: number): number | undefined {
+  const [, digits = '', unit = '', ago] = AGO.exec(typed) ?? [];
+  if (digits === '') return undefined;
+  if (unit === '') {
+    const moment = Number(digits);
+    return ago === undefined && Number.isSafeInteger(moment) && moment >= LEAST_BARE_MS ? moment : undefined;
+  }
+  return nowMs - millisecondsOf(name, `${digits}${LONG_UNITS[unit.toLowerCase()] ?? unit}`, 0);
+}
+
+/** undefined: no date, or one that does not exist. */
+function dateOf(typed: string, nowMs: number): number | undefined {
+  const match = DATE.exec(typed);
+  if (match === null || (match[1] === undefined && match[4] === undefined)) return undefined;
+  const zone = match[8]?.toLowerCase();
+  const offsetMinutes = zone === undefined ? undefined : minutesOf(zone);
+  // Today, in the zone that is named.
+  const today = new Date(offsetMinutes === undefined ? nowMs : nowMs + offsetMinutes * 60_000);
+  const isLocal = offsetMinutes === undefined;
+  const [year, month, day] =
+    match[1] !== undefined
+      ? [Number(match[1]), Number(match[2]), Number(match[3])]
+      : isLocal
+        ? [today.getFullYear(), today.getMonth() + 1, today.getDate()]
+        : [today.getUTCFullYear(), today.getUTCMonth() + 1, today.getUTCDate()];
+  const [hour, minute, second] = [match[4], match[5], match[6]].map((part) => Number(part ?? 0)) as [
+    number,
+    number,
+    number,
+  ];
+  const ms = Number((match[7] ?? '').padEnd(3, '0'));
+  const isThere =
+    month >= 1 && month <= 12 && day >= 1 && day <= new Date(Date.UTC(year, month, 0)).getUTCDate();
+  if (!isThere || hour > 23 || minute > 59 || second > 59) return undefined;
+  if (isLocal) return new Date(year, month - 1, day, hour, minute, second, ms).getTime();
+  return Date.UTC(year, month - 1, day, hour, minute, second, ms) - offsetMinutes * 60_000;
+}
+
+function minutesOf(zone: string): number {
+  const [, sign, hours, minutes] = /^([+-])(\d{2}):?(\d{2})?$/.exec(zone) ?? [];
+  if (sign === undefined) return 0;
+  return (sign === '-' ? -1 : 1) * (Number(hours) * 60 + Number(minutes ?? 0));
+}

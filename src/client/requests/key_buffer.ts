@@ -1,0 +1,25 @@
+/** Builds stored keys in one reused buffer, for reads that finish within the call. */
+import { SPACE_USER } from '../../kv/model/keyspace.ts';
+import type { Key } from '../types/store_types.ts';
+import { checkKey, storedKeyOf } from './key_range.ts';
+
+/** Longer keys are allocated. */
+const MAX_KEY_UNITS = 128;
+const MAX_BYTES_PER_UNIT = 3;
+
+export class KeyBuffer {
+  readonly #bytes = Buffer.alloc(1 + MAX_KEY_UNITS * MAX_BYTES_PER_UNIT, SPACE_USER);
+  readonly #viewsByLength: (Uint8Array | undefined)[] = new Array(this.#bytes.length);
+
+  /** Like `storedKeyOf`, but the result is valid only until the next call. */
+  storedKey(key: Key, maxKeyBytes: number): Uint8Array {
+    checkKey(key, maxKeyBytes);
+    let { length } = key;
+    if (length > MAX_KEY_UNITS) return storedKeyOf(key, maxKeyBytes);
+    const bytes = this.#bytes;
+    if (typeof key === 'string') length = bytes.utf8Write(key, 1, bytes.length - 1);
+    else bytes.set(key, 1);
+    this.#viewsByLength[length] ??= new Uint8Array(bytes.buffer, bytes.byteOffset, length + 1);
+    return this.#viewsByLength[length]!;
+  }
+}

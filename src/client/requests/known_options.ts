@@ -1,0 +1,82 @@
+/**
+ * What callers in plain JavaScript get wrong, said before it does harm: a range whose only bound is misspelt would be all keys, a time to live of another name none.
+ *
+ * Refused are arguments of another type, names that nearly are one of the call's, and names that other stores use for the same. Any other unknown property is passed over: callers hand in objects of
+ * their own.
+ *
+ * Invariant: a name that is known costs one look-up.
+ */
+import { KvError } from '../../errors.ts';
+import { nearestOf } from '../../foundation/did_you_mean.ts';
+
+/** What other stores call it -> what it is called here, and what there is to say of it. */
+const ELSEWHERE: Readonly<Record<string, readonly [name: string, hint?: string]>> = {
+  ttl: ['ttlMs', 'in milliseconds'],
+  ex: ['ttlMs', 'in milliseconds'],
+  px: ['ttlMs'],
+  expire: ['ttlMs', 'in milliseconds from now'],
+  expires: ['ttlMs', 'in milliseconds from now'],
+  expiresIn: ['ttlMs', 'in milliseconds'],
+  maxAge: ['ttlMs', 'in milliseconds'],
+  expiration: ['ttlMs', 'in milliseconds from now'],
+  leaseId: ['lease'],
+  timeout: ['timeoutMs', 'in milliseconds'],
+  if: ['compare'],
+  when: ['compare'],
+  success: ['then'],
+  failure: ['else'],
+  from: ['start'],
+  to: ['end'],
+  min: ['start'],
+  max: ['end'],
+  rangeEnd: ['end'],
+  range_end: ['end'],
+  startRevision: ['fromRevision'],
+  start_revision: ['fromRevision'],
+  since: ['fromRevision'],
+  rev: ['revision'],
+  count: ['limit'],
+  take: ['limit'],
+  values: ['keysOnly', 'true for keys without values'],
+  op: ['type'],
+  dir: ['path'],
+  directory: ['path'],
+  location: ['path'],
+  hosts: ['endpoints'],
+  servers: ['endpoints'],
+  username: ['user'],
+};
+
+export class KnownOptions {
+  readonly #call: string;
+  readonly #names: ReadonlySet<string>;
+
+  /** @param call how the call is named to its caller */
+  constructor(call: string, names: readonly string[]) {
+    this.#call = call;
+    this.#names = new Set(names);
+  }
+
+  /** @throws KvError INVALID_ARGUMENT */
+  check(options: object): void {
+    if (typeof options !== 'object' || options === null) throw this.#noObject(options);
+    for (const name in options) if (!this.#names.has(name)) this.#checkName(name, options);
+  }
+
+  #noObject(given: unknown): KvError {
+    const kind = given === null ? 'null' : `a ${typeof given}`;
+    return new KvError(
+      'INVALID_ARGUMENT',
+      `${this.#call} takes an object with ${[...this.#names].join(', ')}; this is ${kind}`,
+    );
+  }
+
+  #checkName(name: string, options: object): void {
+    if (Reflect.get(options, name) === undefined) return;
+    const [elsewhere = '', hint] = Object.hasOwn(ELSEWHERE, name) ? ELSEWHERE[name]! : [];
+    const meant = this.#names.has(elsewhere) ? elsewhere : nearestOf(name, this.#names);
+    if (meant === undefined) return;
+    const more = meant === elsewhere && hint !== undefined ? `, ${hint}` : '';
+    throw new KvError('INVALID_ARGUMENT', `${this.#call} knows no ${name}: ${meant} is meant${more}`);
+  }
+}

@@ -1,0 +1,202 @@
+/**
+ * The store's channel straight over a service in this process.
+ *
+ * Invariant: what a read gives is a copy, since the engine's memory moves on.
+ */
+
+import { BatchQueue, watchBatches } from '../api/watch_batches.ts';
+import { chunksUntilAborted, withinOptions } from '../client/requests/call_options.ts';
+import {
+  type AuthCalls,
+  type Channel,
+  type ChannelOptions,
+  type LeaseCalls,
+  NOT_AT_ONCE,
+  type UpkeepCalls,
+} from '../client/types/channel.ts';
+import type { StoreSnapshot } from '../client/types/snapshot_types.ts';
+import { KvError } from '../errors.ts';
+import { Slab, VALUE_SLAB_BYTES } from '../foundation/slab.ts';
+import type { Command, CommandResult } from '../kv/model/command.ts';
+import type { Timers } from '../ports.ts';
+import { copyRecord, copyWith, isLent, type MaybePromise, type StoredRecord } from '../record.ts';
+import { THE_CLUSTER } from '../security/identity.ts';
+import type {
+  GetRequest,
+  GetResponse,
+  RangeRequest,
+  RangeResponse,
+  ScanPageRequest,
+  ScanPageResponse,
+  WatchBatch,
+  WatchRequest,
+} from '../service/messages.ts';
+import type { CallOptions, LocalService } from '../service/service.ts';
+
+export class EmbeddedChannel implements Channel {
+  readonly needsSession = false;
+  readonly auth: AuthCalls;
+  readonly leases: LeaseCalls;
+  readonly upkeep: UpkeepCalls;
+  readonly #service: LocalService;
+  readonly #stop: () => Promise<void>;
+  readonly #timers: Timers | undefined;
+  readonly #watches = new Set<BatchQueue>();
+  /** Calls under way, but for reads and writes of keys. */
+  #asked = 0;
+
+  /** @param timers for the time-outs of calls that the service does not end in time by itself */
+  constructor(service: LocalService, stop: () => Promise<void>, timers?: Timers) {
+    this.#service = service;
+    this.#timers = timers;
+    const { auth, leases, quotas } = service;
+    this.auth = {
+      change: (request, options) => this.#ask(options, true, (trusted) => auth.change(request, trusted)),
+      status: (options) => this.#ask(options, false, (trusted) => auth.status(trusted)),
+      user: (name, options) => this.#ask(options, false, (trusted) => auth.user(name, trusted)),
+      users: (options) => this.#ask(options, false, (trusted) => auth.users(trusted)),
+      role: (name, options) => this.#ask(options, false, (trusted) => auth.role(name, trusted)),
+      roles: (options) => this.#ask(options, false, (trusted) => auth.roles(trusted)),
+    };
+    this.leases = {
+      keepAlive: (lease, options) => this.#ask(options, false, (trusted) => leases.keepAlive(lease, trusted)),
+      timeToLive: (lease, withKeys, options) =>
+        this.#ask(options, false, (trusted) => leases.timeToLive(lease, withKeys, trusted)),
+      list: (options) => this.#ask(options, false, (trusted) => leases.list(trusted)),
+    };
+    this.upkeep = {
+      compact: (request, options) => this.#ask(options, true, (trusted) => service.compact(request, trusted)),
+      hash: (request, options) => this.#ask(options, false, (trusted) => service.hash(request, trusted)),
+      clusterHash: (options) => this.#ask(options, false, (trusted) => service.clusterHash(trusted)),
+      alarms: (options) => this.#ask(options, false, (trusted) => service.alarms(trusted)),
+      changeAlarm: (action, alarm, options) =>
+        this.#ask(options, true, (trusted) => service.changeAlarm(action, alarm, trusted)),
+      quotas: (options) => this.#ask(options, false, (trusted) => quotas.list(trusted)),
+      changeQuota: ({ prefix, limits }, options) =>
+        this.#ask(options, true, (trusted) =>
+          limits === undefined ? quotas.remove(prefix, trusted) : quotas.set(prefix, limits, trusted),
+        ),
+    };
+    this.#stop = stop;
+  }
+
+  write(command: Uint8Array, options: ChannelOptions, decoded?: Command): MaybePromise<CommandResult> {
+    if (isPlain(options)) return this.#service.writeAtOnce(command, options, decoded);
+    return withinOptions(options, true, this.#timers, () =>
+      this.#service.writeAtOnce(command, options, decoded),
+    );
+  }
+
+  putAtOnce(
+    key: Uint8Array | string,
+    value: Uint8Array | string,
+    ttlMs: number,
+    options: ChannelOptions,
+  ): MaybePromise<CommandResult> | undefined {
+    // The ordinary way heeds the signal.
+    return options.signal === undefined ? this.#service.putAtOnce(key, value, ttlMs, options) : undefined;
+  }
+
+  valueAtOnce(storedKey: Uint8Array): Uint8Array | undefined | typeof NOT_AT_ONCE {
+    if (!this.#service.readsAtOnce()) return NOT_AT_ONCE;
+    const record = this.#service.latest(storedKey);
+    if (record instanceof Promise) {
+      // Asked for again the ordinary way, which also tells what may have gone wrong.
+      record.catch(() => undefined);
+      return NOT_AT_ONCE;
+    }
+    return record?.value;
+  }
+
+  get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse> {
+    const response = isPlain(options)
+      ? this.#service.get(request, TRUSTED)
+      : withinOptions(options, false, this.#timers, () => this.#service.get(request, trusted(options)));
+    return response instanceof Promise ? response.then(ownedGet) : ownedGet(response);
+  }
+
+  scan(request: ScanPageRequest, options: ChannelOptions): MaybePromise<ScanPageResponse> {
+    const response = withinOptions(options, false, this.#timers, () =>
+      this.#service.scan(request, trusted(options)),
+    );
+    return response instanceof Promise ? response.then(ownedScan) : ownedScan(response);
+  }
+
+  range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse> {
+    return this.#ask(options, false, (call) => this.#service.range(request, call));
+  }
+
+  async snapshot(options: ChannelOptions): Promise<StoreSnapshot> {
+    const snapshot = await this.#ask(options, false, (call) => this.#service.snapshot(call));
+    const { chunks, ...head } = snapshot.withTrailer();
+    return { revision: snapshot.revision, ...head, chunks: chunksUntilAborted(chunks, options.signal) };
+  }
+
+  async *watch(request: WatchRequest, options: ChannelOptions): AsyncGenerator<WatchBatch> {
+    const queue = new BatchQueue();
+    this.#watches.add(queue);
+    try {
+      yield* watchBatches(this.#service, request, TRUSTED, options.signal, queue);
+    } finally {
+      this.#watches.delete(queue);
+    }
+  }
+
+  async #ask<T>(
+    options: ChannelOptions,
+    changes: boolean,
+    call: (options: CallOptions) => Promise<T>,
+  ): Promise<T> {
+    this.#asked++;
+    try {
+      return await withinOptions(options, changes, this.#timers, () => call(trusted(options)));
+    } finally {
+      this.#asked--;
+    }
+  }
+
+  /** Somebody waits for an answer, or for events. */
+  get busy(): boolean {
+    return this.#asked > 0 || this.#watches.size > 0;
+  }
+
+  async close(): Promise<void> {
+    for (const queue of this.#watches) queue.fail(new KvError('CLOSED', 'the store was closed'));
+    await this.#stop();
+  }
+}
+
+const TRUSTED: CallOptions = Object.freeze({ identity: THE_CLUSTER });
+
+/** Whoever has the store open in this process may do everything. */
+function trusted(options: ChannelOptions): CallOptions {
+  return options.timeoutMs === undefined ? TRUSTED : { timeoutMs: options.timeoutMs, identity: THE_CLUSTER };
+}
+
+/** Nothing but what the service does by itself: most calls. */
+function isPlain({ signal, timeoutMs }: ChannelOptions): boolean {
+  return signal === undefined && timeoutMs === undefined;
+}
+
+function ownedGet({ revision, record }: GetResponse): GetResponse {
+  return { revision, record: record === undefined ? undefined : ownedAnswer(record) };
+}
+
+/** Shorter pages would leave most of a slab unused. */
+const MIN_RECORDS_FOR_SLAB = 32;
+
+function ownedScan({ revision, records, more }: ScanPageResponse): ScanPageResponse {
+  const slab = records.length < MIN_RECORDS_FOR_SLAB ? undefined : new Slab(VALUE_SLAB_BYTES);
+  return { revision, records: records.map((record) => ownedScanned(record, slab)), more };
+}
+
+/** A scanned record's key and value come from the same source, so the key tells for both. */
+function ownedScanned(record: StoredRecord, slab: Slab | undefined): StoredRecord {
+  if (!isLent(record.key)) return record;
+  return slab === undefined ? copyRecord(record) : copyWith(record, slab.copyShared(record.value));
+}
+
+/** The key of an answer is the caller's, who may use its bytes again. */
+function ownedAnswer(record: StoredRecord): StoredRecord {
+  return isLent(record.value) ? copyRecord(record) : { ...record, key: new Uint8Array(record.key) };
+}

@@ -1,0 +1,35 @@
+/** Durations as people type and read them: `5s`, `1.5h`, `500ms`. A bare number is milliseconds. */
+import { KvError } from '../errors.ts';
+
+const UNITS = { ms: 1, s: 1_000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 } as const;
+const DURATION = /^(\d+(?:\.\d+)?)\s*(ms|s|m|min|h|d)?$/i;
+const SHOWN = [
+  ['d', UNITS.d],
+  ['h', UNITS.h],
+  ['min', UNITS.min],
+  ['s', UNITS.s],
+] as const;
+
+/** Whole milliseconds. @throws KvError INVALID_ARGUMENT */
+export function millisecondsOf(name: string, text: string, least = 1): number {
+  const [, digits = '', unit = 'ms'] = DURATION.exec(text.trim()) ?? [];
+  const value = Math.round(Number(digits) * UNITS[unit.toLowerCase() as keyof typeof UNITS]);
+  if (digits !== '' && Number.isSafeInteger(value) && value >= least) return value;
+  throw new KvError(
+    'INVALID_ARGUMENT',
+    `${name} is ${JSON.stringify(text)}, allowed: a time such as 500ms, 5s, 10m or 2h${least > 0 ? '' : ', or 0'}`,
+  );
+}
+
+/** `5 s`, `1 h 30 min`: exactly, in as few words as it takes. */
+export function shownTime(ms: number): string {
+  const parts: string[] = [];
+  let left = ms;
+  for (const [unit, size] of SHOWN) {
+    const count = Math.floor(left / size);
+    if (count > 0) parts.push(`${count} ${unit}`);
+    left -= count * size;
+  }
+  if (left > 0 || parts.length === 0) parts.push(`${left} ms`);
+  return parts.join(' ');
+}

@@ -1,0 +1,17 @@
+/** Reads a password or token from a file as people and containers save it: with a byte order mark or without, and with one line end behind it. */
+import { readFileSync } from 'node:fs';
+import { KvError } from '../errors.ts';
+import { savedText } from './text_file.ts';
+
+/** @throws KvError CONFIG_INVALID, which names the file and nothing of what is in it */
+export function readSecretFile(path: string): string {
+  let text: string;
+  try {
+    text = savedText(readFileSync(path));
+  } catch (cause) {
+    throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause, details: { file: path } });
+  }
+  const secret = text.replace(/\r?\n$/, '');
+  if (secret === '') throw new KvError('CONFIG_INVALID', `${path} is empty`, { details: { file: path } });
+  return secret;
+}

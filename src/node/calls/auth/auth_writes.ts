@@ -1,0 +1,48 @@
+/**
+ * Checks permissions before a command is proposed. The state machine checks key permissions again when it
+ * applies the command. Administrative actions are checked only here.
+ *
+ * Invariant: a denial never rests on permissions that are older than the call.
+ */
+import { KvError } from '../../../errors.ts';
+import type { PlainCommand } from '../../../kv/model/command.ts';
+import type { MaybePromise } from '../../../record.ts';
+import type { Identity } from '../../../security/identity.ts';
+import { COMMAND_CALLS } from '../../../service/call_rights.ts';
+import { administratorOf } from './administration.ts';
+import type { AuthGate } from './auth_gate.ts';
+
+/** Returns the identity under which the command is proposed. Rejects with a KvError if it is denied. */
+export function authorizeWrite(
+  gate: AuthGate,
+  barrier: () => Promise<void>,
+  command: PlainCommand,
+  identity: Identity | undefined,
+): MaybePromise<Identity | undefined> {
+  if (identity?.user === '') return identity;
+  const administration = COMMAND_CALLS[command.type];
+  if (administration !== undefined) {
+    return administratorOf(gate, barrier, identity, () => {
+      if (command.type === 'authChange') gate.checkChange(identity, command.change);
+      else gate.checkCall(identity, administration);
+    });
+  }
+  return checkOrRetry(barrier, () => {
+    if (gate.auth.enabled) gate.checkCommand(gate.userOf(identity), command);
+    return identity;
+  });
+}
+
+/** Runs `check`. After a denial, catches up with the cluster and lets a second run decide. */
+export async function whenFresh<T>(barrier: () => Promise<void>, check: () => T): Promise<T> {
+  return checkOrRetry(barrier, check);
+}
+
+function checkOrRetry<T>(barrier: () => Promise<void>, check: () => T): MaybePromise<T> {
+  try {
+    return check();
+  } catch (error) {
+    if (!(error instanceof KvError)) throw error;
+    return barrier().then(check);
+  }
+}

@@ -1,0 +1,78 @@
+/**
+ * What may be changed of users and roles by who has the action `users` but not the role root: nothing that gives them more of the administration than they have.
+ *
+ * Such users can give themselves any right to keys: that is what the action is for. Root stays out of their reach (the role, who has it, enforcement), and so does every action that
+ * they lack: they can neither grant it, nor a role that has it, nor take over a user who has it by another password.
+ *
+ * A change that overtakes one of root's on its way to the log gains nothing: it ends as it would have just before that one.
+ */
+import type { AuthTable, Rights } from '../../../kv/auth/auth.ts';
+import { type AuthChange, ROOT } from '../../../kv/model/auth_types.ts';
+import type { Refusal } from '../../../kv/model/refusal.ts';
+import type { AuthRequest } from '../../../service/auth_messages.ts';
+import { ACTIONS, type AdminAction, actionKey, actionOf } from '../../../wire/commands/actions.ts';
+
+export function hasAction({ root, write }: Rights, action: AdminAction): boolean {
+  return root || write.coversKey(actionKey(action));
+}
+
+/** Why a user may not make a change; undefined: allowed. REQUIRES: rights are enforced, and the user has the action `users`. */
+export function refuseEscalation(
+  auth: AuthTable,
+  user: string,
+  change: AuthChange | AuthRequest,
+): Refusal | undefined {
+  const own = auth.rightsOf(user);
+  if (own.root) return undefined;
+  switch (change.type) {
+    case 'enable':
+    case 'disable':
+      return onlyRoot('switches enforcement');
+    case 'userAdd':
+      return undefined;
+    case 'userDelete':
+    case 'userRevokeRole':
+      return refuseRootUser(auth, change.user);
+    case 'userChangePassword':
+      return refuseRootUser(auth, change.user) ?? refuseMore(own, auth.rightsOf(change.user));
+    case 'userGrantRole':
+      return refuseRootUser(auth, change.user) ?? refuseRole(auth, own, change.role);
+    case 'roleAdd':
+    case 'roleDelete':
+    case 'roleRevoke':
+      return refuseRootRole(change.role);
+    case 'roleGrant': {
+      const action = actionOf(change.grant);
+      const lacking = action !== undefined && !hasAction(own, action) ? doesNotHave(action) : undefined;
+      return refuseRootRole(change.role) ?? lacking;
+    }
+  }
+}
+
+function refuseRootUser(auth: AuthTable, user: string): Refusal | undefined {
+  return auth.rightsOf(user).root ? onlyRoot('changes users who have the role root') : undefined;
+}
+
+function refuseRootRole(role: string): Refusal | undefined {
+  return role === ROOT ? onlyRoot('changes, grants or revokes the role root') : undefined;
+}
+
+function refuseRole(auth: AuthTable, own: Rights, role: string): Refusal | undefined {
+  const granted = auth.role(role)?.grants.map(actionOf) ?? [];
+  const lacking = granted.find((action) => action !== undefined && !hasAction(own, action));
+  return refuseRootRole(role) ?? (lacking && doesNotHave(lacking));
+}
+
+function refuseMore(own: Rights, others: Rights): Refusal | undefined {
+  const lacking = ACTIONS.find((action) => hasAction(others, action) && !hasAction(own, action));
+  return lacking && doesNotHave(lacking);
+}
+
+function onlyRoot(does: string): Refusal {
+  return { code: 'PERMISSION_DENIED', message: `permission denied: only who has the role root ${does}` };
+}
+
+function doesNotHave(action: AdminAction): Refusal {
+  const message = `permission denied: who does not have the action ${action} cannot give or take over it`;
+  return { code: 'PERMISSION_DENIED', message };
+}

@@ -1,0 +1,188 @@
+/**
+ * Where clients authenticate, and administrators change and look at users and rights.
+ *
+ * Invariants: a password is hashed here, before anything is proposed, and goes no further; who may not change users does not get hashes computed; what is answered of
+ * users and rights is as new as the cluster's; a token is given only for what the password was checked against, or for an earlier one that was given so.
+ */
+
+import { KvError } from '../../errors.ts';
+import { type AuthChange, SECRET_BYTES } from '../../kv/model/auth_types.ts';
+import type { Clock, Random } from '../../ports.ts';
+import type { MaybePromise } from '../../record.ts';
+import { type Identity, THE_CLUSTER } from '../../security/identity.ts';
+import { isJwt, type JwtTokens } from '../../security/jwt/jwt_port.ts';
+import { LiveTokens } from '../../security/live_tokens.ts';
+import { type Passwords, SALT_BYTES } from '../../security/passwords.ts';
+import { signToken } from '../../security/tokens.ts';
+import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../service/auth_messages.ts';
+import type { AuthService, CallOptions, SignedIn } from '../../service/service.ts';
+import { actionOf } from '../../wire/commands/actions.ts';
+import { checkAuthChange } from '../../wire/commands/as_user.ts';
+import { type ClientCommandLimits, encodeCommand } from '../../wire/commands/command_codec.ts';
+import type { FeatureGate } from '../upgrade/feature_gate.ts';
+import type { AuthGate } from './auth/auth_gate.ts';
+import { ClaimedRoles } from './auth/claimed_roles.ts';
+import { JwtIdentities } from './auth/jwt_identities.ts';
+import type { CommandSubmitter } from './command_submitter.ts';
+
+export interface AuthDeskOptions {
+  readonly gate: AuthGate;
+  readonly features: Pick<FeatureGate, 'require'>;
+  readonly passwords: Passwords;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly limits: ClientCommandLimits;
+  readonly tokenTtlMs: number;
+  /** undefined: tokens are the simple ones. */
+  readonly jwt: JwtTokens | undefined;
+  /** Resolves when this node has applied what the cluster had committed. */
+  readonly barrier: (options: CallOptions | undefined) => Promise<void>;
+  readonly submitter: CommandSubmitter;
+}
+
+export class AuthDesk implements AuthService {
+  readonly #options: AuthDeskOptions;
+  readonly #tokens: LiveTokens;
+  readonly #jwtIdentities: JwtIdentities | undefined;
+
+  constructor(options: AuthDeskOptions) {
+    this.#options = options;
+    this.#tokens = new LiveTokens(options.tokenTtlMs);
+    const { jwt, gate, clock } = options;
+    if (jwt === undefined) return;
+    this.#jwtIdentities = new JwtIdentities({
+      jwt,
+      gate,
+      clock,
+      barrier: () => options.barrier(undefined),
+      claimedRoles: new ClaimedRoles(gate.auth, (change) => this.#write(change, { identity: THE_CLUSTER })),
+    });
+  }
+
+  async authenticate(name: string, password: string, options?: CallOptions): Promise<SignedIn> {
+    const { gate, passwords, barrier } = this.#options;
+    const { auth } = gate;
+    await barrier(options);
+    if (!auth.enabled) throw notEnabled();
+    const user = auth.user(name);
+    const right = await passwords.verify(password, user?.passwordHash);
+    if (!auth.enabled) throw notEnabled();
+    if (!right || user === undefined || auth.user(name)?.generation !== user.generation)
+      throw new KvError('AUTH_FAILED', 'authentication failed: wrong user or password');
+    return this.#signedIn(name, user.generation);
+  }
+
+  async renew(token: string): Promise<SignedIn> {
+    const identity = await this.identify(token);
+    if (identity === undefined) throw notEnabled();
+    // Whoever else issues tokens says how long they last.
+    if ('isOwn' in identity && identity.isOwn === false) return { token, identity };
+    return this.#signedIn(identity.user, identity.generation);
+  }
+
+  async #signedIn(user: string, generation: number): Promise<SignedIn> {
+    const { gate, clock, jwt, tokenTtlMs } = this.#options;
+    const { revision, secret } = gate.auth;
+    if (jwt?.issues === 'jwt') {
+      const { token, expiresAtMs } = await jwt.issue(user, generation, revision);
+      return { token, identity: { user, generation, expiresAtMs } };
+    }
+    const identity = { user, generation, expiresAtMs: Math.floor(clock.wallMs()) + tokenTtlMs };
+    return { token: jwt?.issues === 'nothing' ? '' : signToken(secret, identity), identity };
+  }
+
+  identify(token: string): MaybePromise<Identity | undefined> {
+    const { gate, clock } = this.#options;
+    if (!gate.auth.enabled) return undefined;
+    if (this.#jwtIdentities !== undefined && isJwt(token)) return this.#jwtIdentities.identify(token);
+    const identity = this.#tokens.identify(gate.auth.secret, token, clock.wallMs());
+    if (identity === undefined) throw new KvError('UNAUTHENTICATED', 'the token is not valid here');
+    gate.userOf(identity);
+    return identity;
+  }
+
+  identifyCertificate(commonName: string): Identity | undefined {
+    const { auth } = this.#options.gate;
+    if (!auth.enabled) return undefined;
+    const user = auth.user(commonName);
+    if (user === undefined)
+      throw new KvError('UNAUTHENTICATED', 'the client certificate names a user who does not exist');
+    return { user: commonName, generation: user.generation, expiresAtMs: 0 };
+  }
+
+  async change(request: AuthRequest, options: CallOptions = {}): Promise<void> {
+    await this.#options.barrier(options);
+    this.#options.gate.checkChange(options.identity, request);
+    const change = await this.#prepared(request);
+    checkAuthChange(change, this.#options.limits);
+    // Earlier releases would refuse who has nothing but an action.
+    if (change.type === 'roleGrant' && actionOf(change.grant) !== undefined)
+      await this.#options.features.require('actionRights');
+    await this.#write(change, options);
+  }
+
+  /** @throws KvError for what was refused when it was applied */
+  async #write(change: AuthChange, options: CallOptions): Promise<void> {
+    const result = await this.#options.submitter.submitInternal(
+      encodeCommand({ type: 'authChange', change }),
+      options,
+    );
+    if (result.type === 'failed') throw new KvError(result.code, result.message);
+  }
+
+  async status(options?: CallOptions): Promise<AuthStatus> {
+    const { gate, barrier } = this.#options;
+    await barrier(options);
+    return { enabled: gate.auth.enabled, authRevision: gate.auth.revision };
+  }
+
+  async user(name: string, options?: CallOptions): Promise<UserInfo> {
+    const { gate, barrier } = this.#options;
+    await barrier(options);
+    // Everybody may know what they are.
+    if (gate.auth.enabled && gate.userOf(options?.identity) !== name)
+      gate.checkCall(options?.identity, 'auth.user');
+    const found = gate.auth.user(name);
+    if (found === undefined) throw new KvError('USER_NOT_FOUND', 'there is no such user');
+    return { name, roles: found.roles };
+  }
+
+  async users(options?: CallOptions): Promise<string[]> {
+    const { gate, barrier } = this.#options;
+    await barrier(options);
+    gate.checkCall(options?.identity, 'auth.users');
+    return gate.auth.userNames();
+  }
+
+  async role(name: string, options?: CallOptions): Promise<RoleInfo> {
+    const { gate, barrier } = this.#options;
+    await barrier(options);
+    const asks = gate.auth.enabled ? gate.userOf(options?.identity) : '';
+    const own = gate.auth.user(asks)?.roles.includes(name) === true;
+    if (!own) gate.checkCall(options?.identity, 'auth.role');
+    const found = gate.auth.role(name);
+    if (found === undefined) throw new KvError('ROLE_NOT_FOUND', 'there is no such role');
+    return { name, grants: found.grants };
+  }
+
+  async roles(options?: CallOptions): Promise<string[]> {
+    const { gate, barrier } = this.#options;
+    await barrier(options);
+    gate.checkCall(options?.identity, 'auth.roles');
+    return gate.auth.roleNames();
+  }
+
+  async #prepared(request: AuthRequest): Promise<AuthChange> {
+    const { passwords, random } = this.#options;
+    if (request.type === 'enable') return { type: 'enable', secret: random.bytes(SECRET_BYTES) };
+    if (request.type !== 'userAdd' && request.type !== 'userChangePassword') return request;
+    const { type, user, password } = request;
+    const hashed =
+      password === undefined ? undefined : await passwords.hash(password, random.bytes(SALT_BYTES));
+    return { type, user, passwordHash: hashed };
+  }
+}
+
+function notEnabled(): KvError {
+  return new KvError('AUTH_NOT_ENABLED', 'authentication is not enabled');
+}

@@ -1,0 +1,99 @@
+/** Committed entries of this node's log, page by page, for continuous backups. */
+import { KvError } from '../../../errors.ts';
+import type { StateMachine } from '../../../kv/state_machine.ts';
+import type { Clock } from '../../../ports.ts';
+import type { RaftCore, RaftLog } from '../../../raft/types.ts';
+import type { CallOptions } from '../../../service/service.ts';
+import { type LogPage, type LogPageRequest, MAX_READER_LENGTH } from '../../../wire/client/log_page_codec.ts';
+import type { ArchiveHold } from '../../background/archive_hold.ts';
+import type { Applier } from '../../replication/applier.ts';
+import type { StoreClock } from '../../replication/store_clock.ts';
+import type { Conditions } from '../../waiters.ts';
+
+/** One page, unless a single entry is larger. */
+const MAX_PAGE_BYTES = 1024 * 1024;
+const MAX_WAIT_MS = 30_000;
+
+export interface LogPagesOptions {
+  readonly clusterId: string;
+  readonly log: RaftLog;
+  readonly raft: RaftCore;
+  readonly applier: Applier;
+  readonly stateMachine: StateMachine;
+  readonly storeClock: StoreClock;
+  readonly conditions: Conditions;
+  readonly clock: Clock;
+  readonly hold: ArchiveHold;
+  readonly replaced: () => Promise<void> | undefined;
+  readonly checkOpen: () => void;
+}
+
+export class LogPages {
+  readonly #options: LogPagesOptions;
+
+  constructor(options: LogPagesOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * @param fresh resolves when this node has applied all that was acknowledged before
+   * @throws KvError INVALID_ARGUMENT; UNAVAILABLE and NO_LEADER where it can't be known whether the cluster has the entries
+   */
+  async page(
+    request: LogPageRequest,
+    fresh: (options?: CallOptions) => Promise<void>,
+    options?: CallOptions,
+  ): Promise<LogPage> {
+    const { applier, hold, storeClock, replaced, checkOpen } = this.#options;
+    const { from, archived, reader } = request;
+    if (from < 1 || archived >= from || !/^[\w.-]+$/.test(reader) || reader.length > MAX_READER_LENGTH)
+      throw new KvError('INVALID_ARGUMENT', 'malformed question for log entries');
+    checkOpen();
+    hold.note(reader, archived);
+    if (applier.appliedIndex === from - 1) await this.#next(request, options?.timeoutMs);
+    // Whether entries are missing here only, or in the whole cluster.
+    const timeMs = storeClock.estimateMs();
+    if (applier.appliedIndex < from) await fresh(options);
+    await replaced();
+    checkOpen();
+    return this.#read(request, timeMs);
+  }
+
+  async #next({ from, waitMs }: LogPageRequest, timeoutMs = MAX_WAIT_MS): Promise<void> {
+    const { conditions, applier, clock } = this.#options;
+    const late = new KvError('TIMEOUT', 'nothing was written');
+    const deadlineMs = clock.monotonicMs() + Math.min(waitMs, timeoutMs, MAX_WAIT_MS);
+    try {
+      await conditions.until(
+        () => applier.appliedIndex >= from,
+        deadlineMs,
+        () => late,
+      );
+    } catch (error) {
+      if (error !== late) throw error;
+    }
+  }
+
+  /** In one turn: nothing is applied or cut meanwhile. */
+  #read({ from, maxBytes }: LogPageRequest, timeMs: number): LogPage {
+    const { clusterId, log, raft, applier, stateMachine } = this.#options;
+    const { appliedIndex } = applier;
+    const firstIndex = log.firstIndex();
+    const hasSome = from >= firstIndex && from <= appliedIndex;
+    const entries = hasSome
+      ? log.entries(from, appliedIndex + 1, Math.max(1, Math.min(maxBytes, MAX_PAGE_BYTES)))
+      : [];
+    const last = entries.at(-1)?.index ?? from - 1;
+    return {
+      clusterId,
+      node: raft.id,
+      members: raft.status().configuration.members.length,
+      firstIndex,
+      previousTerm: log.term(from - 1) ?? 0,
+      appliedIndex,
+      revision: last === appliedIndex ? stateMachine.revision : 0,
+      timeMs: appliedIndex < from ? timeMs : 0,
+      entries,
+    };
+  }
+}

@@ -1,0 +1,17 @@
+/** Maps disk errors to the errors that callers see. */
+import { KvError } from '../../errors.ts';
+import { DiskError } from '../../storage/disk/disk.ts';
+
+/** A failure of the disk as the KvError to tell; anything else as it is. */
+export function asStorageError(error: unknown): unknown {
+  if (!(error instanceof DiskError)) return error;
+  const options = { cause: error, details: { file: error.path, diskError: error.code } };
+  switch (error.code) {
+    case 'LOCKED':
+      return new KvError('LOCKED', error.message, options);
+    case 'NO_SPACE':
+      return new KvError('NO_SPACE', error.message, options);
+    default:
+      return new KvError('STORAGE_FAILED', error.message, options);
+  }
+}

@@ -1,0 +1,208 @@
+/**
+ * Verifies a node's data directory that no node has open: every checksum, order and length of the log, the tree and the snapshots.
+ *
+ * Invariants: nothing is changed; every damage is reported with its file and offset, not only the first.
+ */
+import { isDamage, KvError, messageOf } from '../../errors.ts';
+import type { KeyRange } from '../../record.ts';
+import { type Disk, DiskError } from '../../storage/disk/disk.ts';
+import { verifyLog } from '../../storage/log/recovery/verify.ts';
+import { openSnapshot, verifySnapshot } from '../../storage/snapshot/snapshot_reader.ts';
+import { MANIFEST_NAME } from '../../storage/tables/format/manifest.ts';
+import { TABLES_DIRECTORY } from '../../storage/tables/table_store.ts';
+import { verifyTree } from '../../storage/tables/verify_tree.ts';
+import { LOG_ASIDE, wayOutOfDamagedLog } from '../directory/damaged_log.ts';
+import { isAside } from '../directory/damaged_tree.ts';
+import { EpochRecord } from '../directory/epoch_record.ts';
+import { type Identity, readIdentity } from '../directory/identity.ts';
+import { withRelease } from '../directory/last_release.ts';
+import { lostLog } from '../directory/node_storage.ts';
+import { decodeNodeState } from '../node_state.ts';
+
+const ASIDE_NOTE = 'it was damaged and set aside: nothing uses it any more';
+
+export interface Damage {
+  readonly file: string;
+  readonly offset: number | undefined;
+  readonly problem: string;
+  /** The keys (as stored: a space byte, then the key) whose records may be gone or wrong, where that is known; `end` is not among them. */
+  readonly keyRange?: KeyRange;
+}
+export interface CheckReport {
+  readonly node: { readonly nodeId: number; readonly clusterId: string; readonly tree: string };
+  /** Files looked at. */
+  readonly files: number;
+  readonly damages: readonly Damage[];
+  /** What is no damage but worth knowing: an unfinished write at the log's end, files that this does not look into. */
+  readonly notes: readonly Damage[];
+}
+
+/** @throws KvError LOCKED when a node has it open, NOT_FOUND when there is no node in the directory, CORRUPT when node.json is damaged, UNSUPPORTED_VERSION when a later release wrote the directory. */
+export async function checkDirectory(
+  disk: Disk,
+  path: string,
+  progress: (done: number, total: number) => void,
+): Promise<CheckReport> {
+  if (!(await disk.exists(`${path}/node.json`))) {
+    throw new KvError('NOT_FOUND', `${path} holds no node: there is no node.json in it`);
+  }
+  const lock = await lockFor(disk, path);
+  try {
+    const identity = await readIdentity(disk, path);
+    if (identity === undefined) throw new KvError('NOT_FOUND', `${path} holds no node`);
+    const { nodeId, clusterId, tree } = identity;
+    const snapshots = await filesIn(disk, `${path}/snapshots`);
+    const segments = await filesIn(disk, `${path}/log`);
+    const tables = tree === 'tables' ? await filesIn(disk, `${path}/tree/${TABLES_DIRECTORY}`) : [];
+    const total = snapshots.length + segments.length + tables.length + 1;
+    progress(0, total);
+    const damages: Damage[] = [];
+    const notes: Damage[] = [];
+    const logStart = await checkLog(disk, path, damages, notes);
+    if (damages.length > 0) {
+      const problem = await wayOutOfDamagedLog(disk, path, identity);
+      notes.push({ file: `${path}/log`, offset: undefined, problem });
+    }
+    await checkEpochs(disk, path, identity, damages, notes);
+    if (tree === 'rocksdb') {
+      const problem =
+        'not looked into: RocksDB and its rows carry checksums that are checked when they are read';
+      notes.push({ file: `${path}/tree`, offset: undefined, problem });
+    }
+    let done = segments.length;
+    if (tree === 'tables')
+      await checkTables(disk, `${path}/tree`, logStart, damages, notes, (tablesDone) =>
+        progress(done + tablesDone, total),
+      );
+    for (const name of await disk.list(path))
+      if (isAside(name) || LOG_ASIDE.test(name))
+        notes.push({ file: `${path}/${name}`, offset: undefined, problem: ASIDE_NOTE });
+    done += tables.length;
+    for (const file of snapshots) {
+      progress(done++, total);
+      // Files that were not finished are removed when the node opens: they hold nothing that counts.
+      if (!file.endsWith('.kvsnap')) continue;
+      damages.push(...(await verifyStateFile(disk, file)));
+    }
+    progress(total, total);
+    return { node: { nodeId, clusterId, tree }, files: total, damages, notes };
+  } catch (error) {
+    throw await withRelease(error, disk, path);
+  } finally {
+    await lock.release();
+  }
+}
+
+async function checkEpochs(
+  disk: Disk,
+  path: string,
+  identity: Identity,
+  damages: Damage[],
+  notes: Damage[],
+): Promise<void> {
+  const file = `${path}/epochs.json`;
+  try {
+    const { lost } = await EpochRecord.open(disk, path, identity);
+    if (lost !== '') notes.push({ file, offset: undefined, problem: lost });
+  } catch (error) {
+    if (!isDamage(error)) throw error;
+    damages.push({ file, offset: 0, problem: messageOf(error) });
+  }
+}
+
+/** Gives the index before the log's first entry; 0 where there is no log that can be read. */
+async function checkLog(disk: Disk, path: string, damages: Damage[], notes: Damage[]): Promise<number> {
+  const lost = await lostLog(disk, path);
+  if (lost !== undefined) {
+    damages.push({ file: `${path}/log`, offset: undefined, problem: lost });
+    return 0;
+  }
+  let start = 0;
+  const findings = await verifyLog(disk, `${path}/log`, (startIndex) => {
+    start = startIndex;
+  });
+  for (const { severity, file, offset, problem } of findings) {
+    if (severity === 'damage') damages.push({ file, offset, problem });
+    else
+      notes.push({
+        file,
+        offset,
+        problem: `${problem}: an unfinished write, which the next start cuts off`,
+      });
+  }
+  return start;
+}
+
+async function checkTables(
+  disk: Disk,
+  path: string,
+  logStart: number,
+  damages: Damage[],
+  notes: Damage[],
+  progress: (done: number) => void,
+): Promise<void> {
+  const report = await verifyTree(disk, path, progress);
+  damages.push(...report.damages);
+  notes.push(...report.notes);
+  const manifest = `${path}/${MANIFEST_NAME}`;
+  const reached = report.applied?.index ?? 0;
+  if (reached < logStart && !report.damages.some(({ file }) => file === manifest)) {
+    const problem = `the tree is gone, or not this node's: it holds entries up to ${reached} only, and the log begins after entry ${logStart}`;
+    damages.push({ file: path, offset: undefined, problem });
+  }
+  if (report.applied === undefined) return;
+  try {
+    decodeNodeState(report.applied.state);
+  } catch (error) {
+    damages.push({ file: manifest, offset: 0, problem: problemOfState(error) });
+  }
+}
+
+/** @throws KvError UNSUPPORTED_VERSION */
+function problemOfState(error: unknown): string {
+  if (error instanceof KvError && error.code === 'UNSUPPORTED_VERSION') throw error;
+  return messageOf(error);
+}
+
+async function verifyStateFile(disk: Disk, file: string): Promise<Damage[]> {
+  const damages: Damage[] = [...(await verifySnapshot(disk, file))];
+  if (damages.length > 0) return damages;
+  const reader = await openSnapshot(disk, file);
+  try {
+    decodeNodeState(reader.applied.state);
+  } catch (error) {
+    damages.push({ file, offset: 0, problem: problemOfState(error) });
+  } finally {
+    await reader.close();
+  }
+  return damages;
+}
+
+/** @throws KvError LOCKED, STORAGE_FAILED */
+export async function lockFor(disk: Disk, path: string): Promise<{ release(): Promise<void> }> {
+  try {
+    return await disk.lock(path);
+  } catch (error) {
+    if (error instanceof DiskError && error.code === 'LOCKED') {
+      throw new KvError('LOCKED', `${error.message}: stop the node before checking its directory`, {
+        cause: error,
+      });
+    }
+    if (error instanceof DiskError) {
+      throw new KvError('STORAGE_FAILED', `${path} cannot be locked for the check: ${error.message}`, {
+        cause: error,
+        details: { file: error.path },
+      });
+    }
+    throw error;
+  }
+}
+
+async function filesIn(disk: Disk, directory: string): Promise<string[]> {
+  try {
+    return (await disk.list(directory)).map((name) => `${directory}/${name}`);
+  } catch (error) {
+    if (error instanceof DiskError && error.code === 'NOT_FOUND') return [];
+    throw error;
+  }
+}

@@ -1,0 +1,56 @@
+/**
+ * A second tree of tables with the same content, beside the first: its tables are second names of the same files, so it takes next to no room.
+ *
+ * Invariant: the first tree stays as it is. Tables are never changed, only removed, and each tree removes its own names.
+ */
+import { type Disk, DiskError } from '../../storage/disk/disk.ts';
+import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
+import { parseTableName } from '../../storage/tables/format/format.ts';
+import { MANIFEST_NAME } from '../../storage/tables/format/manifest.ts';
+import { TABLES_DIRECTORY } from '../../storage/tables/table_store.ts';
+
+const CHUNK_BYTES = 1024 * 1024;
+
+/** REQUIRES: nobody has `from` open, and `to` is missing. @throws DiskError */
+export async function linkTree(disk: Disk, from: string, to: string): Promise<void> {
+  const [tables, newTables] = [`${from}/${TABLES_DIRECTORY}`, `${to}/${TABLES_DIRECTORY}`];
+  await makeDurableDirectory(disk, newTables);
+  if (!(await disk.exists(`${from}/${MANIFEST_NAME}`))) return;
+  for (const name of await disk.list(tables))
+    if (parseTableName(name)?.finished === true)
+      await linkOrCopy(disk, `${tables}/${name}`, `${newTables}/${name}`);
+  await disk.syncDirectory(newTables);
+  await copy(disk, `${from}/${MANIFEST_NAME}`, `${to}/${MANIFEST_NAME}`);
+  await disk.syncDirectory(to);
+}
+
+/** Some file systems have no second names. */
+async function linkOrCopy(disk: Disk, from: string, to: string): Promise<void> {
+  try {
+    await disk.link(from, to);
+  } catch (error) {
+    if (!(error instanceof DiskError && (error.code === 'PERMISSION' || error.code === 'IO'))) throw error;
+    await copy(disk, from, to);
+  }
+}
+
+async function copy(disk: Disk, from: string, to: string): Promise<void> {
+  const source = await disk.open(from, 'read');
+  try {
+    const target = await disk.open(to, 'create');
+    try {
+      const chunk = new Uint8Array(CHUNK_BYTES);
+      for (let at = 0; at < source.sizeBytes(); ) {
+        const count = await source.read(chunk, at);
+        if (count === 0) throw new DiskError('IO', from, `${from}: ends at byte ${at}`);
+        await target.write([chunk.subarray(0, count)], at);
+        at += count;
+      }
+      await target.sync();
+    } finally {
+      await target.close();
+    }
+  } finally {
+    await source.close();
+  }
+}

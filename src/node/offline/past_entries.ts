@@ -1,0 +1,41 @@
+/** The keys of a prefix in a store without a node, in order, a page at a time. */
+import { prefixEnd, storedKey, USER_SPACE_END, userKey } from '../../kv/model/keyspace.ts';
+import { keyAfter } from '../../record.ts';
+import type { OfflineStore } from './offline_store.ts';
+
+const PAGE = {
+  revision: Number.MAX_SAFE_INTEGER,
+  reverse: false,
+  keysOnly: false,
+  limit: 1024,
+  maxBytes: 1024 * 1024,
+} as const;
+
+export interface PastEntry {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly lease: bigint | undefined;
+  /** Wall-clock milliseconds. */
+  readonly expiresAtMs: number | undefined;
+}
+
+export async function* entriesOfPrefix(
+  { engine }: OfflineStore,
+  prefix: Uint8Array,
+): AsyncGenerator<PastEntry, void, undefined> {
+  const first = storedKey(prefix);
+  const end = prefixEnd(first) ?? USER_SPACE_END;
+  for (let start: Uint8Array | undefined = first; start !== undefined; ) {
+    const page = await engine.scan({ ...PAGE, start, end });
+    for (const { key, value, lease, expiresAtMs } of page.records) {
+      yield {
+        key: userKey(key),
+        value,
+        lease: lease === 0n ? undefined : lease,
+        expiresAtMs: expiresAtMs === 0 ? undefined : expiresAtMs,
+      };
+    }
+    const last = page.records.at(-1);
+    start = page.more && last !== undefined ? keyAfter(last.key) : undefined;
+  }
+}

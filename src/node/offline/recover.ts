@@ -1,0 +1,150 @@
+/**
+ * Makes a cluster of one from the data directory of a member whose cluster has lost its majority for good.
+ *
+ *     tree.recovered/  log.recovered/   the new cluster's, while they are built
+ *     recovery/node.json                the new cluster's: both are whole. From here on the recovery ends, if need be by asking again
+ *     NAME.before-recovery-N            what the directory held before; nothing uses it, it may be removed
+ *
+ * All entries that the log holds are kept, also those that the node did not know to be committed: a majority may have had them, and then they were acknowledged.
+ *
+ * Invariants: nothing of the old directory is changed or deleted; after a crash at any point the same call ends what it began, and meanwhile no node starts from the directory (node_storage.ts); the
+ * cluster has a new id, so the lost nodes cannot take part in it.
+ */
+import type { Config } from '../../config.ts';
+import { KvError } from '../../errors.ts';
+import type { Ports } from '../../ports.ts';
+import type { Disk } from '../../storage/disk/disk.ts';
+import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
+import { salvageEntries } from '../../storage/log/salvage.ts';
+import { markPath } from '../../storage/log/segments/durable_mark.ts';
+import { foundRecovered } from '../directory/founding.ts';
+import { readIdentity, writeIdentity } from '../directory/identity.ts';
+import { RECOVERY_DIRECTORY } from '../directory/node_storage.ts';
+import { asStorageError } from '../directory/storage_error.ts';
+import { beginLog } from './begin_log.ts';
+import { lockFor } from './check_directory.ts';
+import { linkTree } from './linked_tree.ts';
+import { OfflineStore } from './offline_store.ts';
+import { withRaisedRevision } from './raised_revision.ts';
+import { noNodeIn, type Survivor, surveySurvivor } from './survivor.ts';
+
+const ASIDE = /\.before-recovery-(\d{1,6})(?:\.durable)?$/;
+/** Where a node without a known address would be; it puts its own on record when it starts. */
+const NO_ADDRESSES = { peerAddress: '127.0.0.1:7401', clientAddress: '127.0.0.1:7400' };
+
+export interface RecoverOptions {
+  readonly disk: Disk;
+  /** The data directory. */
+  readonly path: string;
+  readonly ports: Ports;
+  readonly config: Config;
+  readonly bumpRevision: number;
+  /** Asked before anything is written; not for a recovery that was cut off and goes on. */
+  readonly confirm: (survivor: Survivor) => Promise<boolean>;
+  /** Entries of the log that were applied, and how many there are. */
+  readonly onProgress?: ((done: number, total: number) => void) | undefined;
+}
+
+export interface Recovered {
+  readonly clusterId: string;
+  readonly nodeId: number;
+  /** Where the old files are: NAME with this ending. */
+  readonly setAside: string;
+}
+
+/** undefined: it was not confirmed. @throws KvError LOCKED, NOT_FOUND, INVALID_ARGUMENT (the node needs nobody else), UNSUPPORTED, CORRUPT, NO_SPACE, STORAGE_FAILED */
+export async function recoverDirectory(options: RecoverOptions): Promise<Recovered | undefined> {
+  const { disk, path, confirm } = options;
+  const isBuilt = (): Promise<boolean> => disk.exists(`${path}/${RECOVERY_DIRECTORY}/node.json`);
+  if (!(await disk.exists(`${path}/node.json`)) && !(await isBuilt())) throw noNodeIn(path);
+  const lock = await lockFor(disk, path);
+  try {
+    if (!(await isBuilt())) {
+      const survivor = await surveySurvivor(disk, path);
+      refuseSingleNode(survivor);
+      if (!(await confirm(survivor))) return undefined;
+      await build(options, survivor);
+    }
+    return await swap(disk, path);
+  } catch (error) {
+    throw asStorageError(error);
+  } finally {
+    await lock.release();
+  }
+}
+
+function refuseSingleNode({ path, identity, configuration }: Survivor): void {
+  if (configuration.members.some(({ id }) => id !== identity.nodeId)) return;
+  throw new KvError(
+    'INVALID_ARGUMENT',
+    `${path} belongs to a cluster of one node, which needs no other: start it (kvorum serve --data ${path}), or see what is damaged (kvorum check ${path})`,
+  );
+}
+
+async function build(options: RecoverOptions, survivor: Survivor): Promise<void> {
+  const { disk, path, ports, config, bumpRevision, onProgress } = options;
+  const { identity, configuration, lastIndex, term } = survivor;
+  const [tree, log] = [`${path}/tree.recovered`, `${path}/log.recovered`];
+  // Of a run that was cut off.
+  for (const leftover of [tree, log, `${path}/${RECOVERY_DIRECTORY}`]) await disk.removeTree(leftover);
+  await removeFile(disk, markPath(log));
+  await linkTree(disk, `${path}/tree`, tree);
+  const store = await OfflineStore.open({ disk, path: tree, ports, config, configuration });
+  try {
+    const first = store.index;
+    await salvageEntries(disk, `${path}/log`, first, async (entries) => {
+      for (const entry of entries) await store.apply(entry);
+      onProgress?.(store.index - first, lastIndex - first);
+    });
+    const member = configuration.members.find(({ id }) => id === identity.nodeId);
+    const self = member ?? { id: identity.nodeId, ...NO_ADDRESSES };
+    const lastId = Math.max(configuration.lastId, self.id);
+    const founded = foundRecovered(ports.random, self, lastId);
+    const begun = await store.finish(founded.configuration, term, (state) =>
+      withRaisedRevision(state, bumpRevision),
+    );
+    await beginLog({ disk, path: log, ports, config: config.storage }, begun.index, begun.term);
+    // The next start writes one for the log in its place.
+    await removeFile(disk, markPath(log));
+    await makeDurableDirectory(disk, `${path}/${RECOVERY_DIRECTORY}`);
+    await disk.syncDirectory(path);
+    await writeIdentity(disk, `${path}/${RECOVERY_DIRECTORY}`, founded);
+  } finally {
+    await store.close();
+  }
+}
+
+/** Each step durable before the next. */
+async function swap(disk: Disk, path: string): Promise<Recovered> {
+  const recovered = await readIdentity(disk, `${path}/${RECOVERY_DIRECTORY}`);
+  if (recovered === undefined) throw new KvError('INTERNAL', 'the recovered node has no identity');
+  const move = async (from: string, to: string): Promise<void> => {
+    if (!(await disk.exists(`${path}/${from}`))) return;
+    await disk.rename(`${path}/${from}`, `${path}/${to}`);
+    await disk.syncDirectory(path);
+  };
+  const numbers = (await disk.list(path)).map((name) => Number(ASIDE.exec(name)?.[1] ?? 0));
+  const newest = Math.max(0, ...numbers);
+  const isOldThere = await disk.exists(`${path}/node.json`);
+  const isDone = isOldThere && (await readIdentity(disk, path))?.clusterId === recovered.clusterId;
+  // The old node.json is the first that goes.
+  const ending = `before-recovery-${isOldThere && !isDone ? newest + 1 : newest}`;
+  if (!isDone) {
+    for (const name of ['node.json', 'epochs.json', 'applied.state', 'snapshots'])
+      await move(name, `${name}.${ending}`);
+    for (const name of ['log', 'tree']) {
+      if (!(await disk.exists(`${path}/${name}.recovered`))) continue;
+      await move(markPath(name), markPath(`${name}.${ending}`));
+      await move(name, `${name}.${ending}`);
+      await move(`${name}.recovered`, name);
+    }
+    await writeIdentity(disk, path, recovered);
+  }
+  await disk.removeTree(`${path}/${RECOVERY_DIRECTORY}`);
+  await disk.syncDirectory(path);
+  return { clusterId: recovered.clusterId, nodeId: recovered.nodeId, setAside: `.${ending}` };
+}
+
+async function removeFile(disk: Disk, path: string): Promise<void> {
+  if (await disk.exists(path)) await disk.remove(path);
+}

@@ -1,0 +1,155 @@
+/**
+ * Makes a store of one node open again whose log is damaged or has lost a part: with what its tree holds, and the entries that follow it and can still be read.
+ *
+ *     log.salvaging/  the new log while it is written
+ *     log.salvaged/   the new log, whole; it takes the place of `log/`
+ *     log.damaged-N/  the old log, as it was; nothing uses it, it may be removed
+ *
+ * Invariants: only where somebody asks for it, since what is missing was acknowledged; never for a member of a cluster, which would have forgotten its vote; nothing of the old log is deleted; after a crash at any
+ * point the same call ends what it began.
+ */
+import type { StorageConfig } from '../../config.ts';
+import { KvError } from '../../errors.ts';
+import type { Ports } from '../../ports.ts';
+import type { Entry } from '../../raft/types.ts';
+import type { Disk } from '../../storage/disk/disk.ts';
+import { verifyLog } from '../../storage/log/recovery/verify.ts';
+import { salvageEntries } from '../../storage/log/salvage.ts';
+import { SegmentedLog } from '../../storage/log/segmented_log.ts';
+import { markPath } from '../../storage/log/segments/durable_mark.ts';
+import { readManifest } from '../../storage/tables/format/manifest.ts';
+import { hasPeers, LOG_ASIDE, wayOutOfDamagedLog } from '../directory/damaged_log.ts';
+import { readIdentity } from '../directory/identity.ts';
+import { lostLog } from '../directory/node_storage.ts';
+import { asStorageError } from '../directory/storage_error.ts';
+import { lockFor } from './check_directory.ts';
+
+export interface SalvageOptions {
+  readonly disk: Disk;
+  /** The data directory. */
+  readonly path: string;
+  readonly ports: Ports;
+  readonly config: StorageConfig;
+}
+
+export interface Salvaged {
+  /** The last entry that the store has now. */
+  readonly lastIndex: number;
+  /** Where the damaged log is. */
+  readonly setAside: string;
+}
+
+/** @throws KvError INVALID_ARGUMENT when the log is sound or others have the data; LOCKED, NOT_FOUND, CORRUPT (more than the log), NO_SPACE, STORAGE_FAILED */
+export async function salvageLog(options: SalvageOptions): Promise<Salvaged> {
+  const { disk, path } = options;
+  if (!(await disk.exists(`${path}/node.json`))) throw new KvError('NOT_FOUND', `${path} holds no node`);
+  const lock = await lockFor(disk, path);
+  try {
+    const isBuilt = !(await disk.exists(`${path}/log`)) && (await disk.exists(`${path}/log.salvaged`));
+    if (!isBuilt) {
+      await disk.removeTree(`${path}/log.salvaged`);
+      await checkUse(options);
+      await build(options);
+    }
+    return { setAside: await swap(disk, path), lastIndex: await lastIndexOf(options) };
+  } catch (error) {
+    throw asStorageError(error);
+  } finally {
+    await lock.release();
+  }
+}
+
+async function checkUse({ disk, path }: SalvageOptions): Promise<void> {
+  // A log that is gone as a whole is an empty one.
+  if (!(await disk.exists(`${path}/log`))) await disk.makeDirectory(`${path}/log`);
+  const identity = await readIdentity(disk, path);
+  if (identity === undefined) throw new KvError('NOT_FOUND', `${path} holds no node`);
+  if (await hasPeers(disk, path, identity)) {
+    const wayOut = await wayOutOfDamagedLog(disk, path, identity);
+    throw new KvError('INVALID_ARGUMENT', `${path} belongs to a member of a cluster: ${wayOut}`);
+  }
+  if (identity.tree !== 'tables')
+    throw new KvError('UNSUPPORTED', `a log beside a tree of the kind "${identity.tree}" cannot be salvaged`);
+  const damages = (await verifyLog(disk, `${path}/log`)).filter(({ severity }) => severity === 'damage');
+  if (damages.length === 0 && (await lostLog(disk, path)) === undefined)
+    throw new KvError('INVALID_ARGUMENT', `the log of ${path} is sound: there is nothing to salvage`);
+}
+
+function openLog({ disk, ports, config }: SalvageOptions, path: string): Promise<SegmentedLog> {
+  const { relaxedFlushMs, segmentSizeBytes, preallocateBytes, logCacheBytes: cacheBytes } = config;
+  const durability = 'fsync';
+  return SegmentedLog.open({
+    disk,
+    path,
+    durability,
+    relaxedFlushMs,
+    segmentSizeBytes,
+    preallocateBytes,
+    cacheBytes,
+    ports,
+  });
+}
+
+/** Writes the new log, beside the old one. */
+async function build(options: SalvageOptions): Promise<void> {
+  const { disk, path } = options;
+  const building = `${path}/log.salvaging`;
+  await disk.removeTree(building);
+  await removeMark(disk, building);
+  const { index, term } = (await readManifest(disk, `${path}/tree`))?.applied ?? { index: 0, term: 0 };
+  const log = await openLog(options, building);
+  try {
+    if (index > 0) await log.reset(index, term);
+    const state = await salvageEntries(disk, `${path}/log`, index, (entries) => append(log, entries));
+    const lastTerm = log.term(log.lastIndex()) ?? term;
+    const newest = { term: Math.max(lastTerm, state?.term ?? 0), vote: 0, commit: index };
+    await log.append(newest, [], true);
+  } finally {
+    await log.close();
+  }
+  // The next start writes one for the log in its place.
+  await removeMark(disk, building);
+  await disk.rename(building, `${path}/log.salvaged`);
+  await disk.syncDirectory(path);
+}
+
+async function append(log: SegmentedLog, entries: readonly Entry[]): Promise<void> {
+  const bytes = entries.reduce((sum, { data }) => sum + data.byteLength, 0);
+  while (!log.hasRoom(bytes, entries.length)) {
+    if (log.diskFull) throw new KvError('NO_SPACE', 'the disk has no room for a second copy of the log');
+    await log.roomMade();
+  }
+  await log.append(undefined, entries, true);
+}
+
+/** Each step durable before the next. Gives the place of the old log. */
+async function swap(disk: Disk, path: string): Promise<string> {
+  const numbers = (await disk.list(path)).map((name) => Number(LOG_ASIDE.exec(name)?.[1] ?? 0));
+  const newest = Math.max(0, ...numbers);
+  const isAside = !(await disk.exists(`${path}/log`));
+  const setAside = `${path}/log.damaged-${isAside ? newest : newest + 1}`;
+  if (!isAside) {
+    await disk.rename(`${path}/log`, setAside);
+    await disk.syncDirectory(path);
+  }
+  await removeMark(disk, `${path}/log`);
+  await disk.rename(`${path}/log.salvaged`, `${path}/log`);
+  await disk.syncDirectory(path);
+  return setAside;
+}
+
+async function removeMark(disk: Disk, logPath: string): Promise<void> {
+  const mark = markPath(logPath);
+  if (!(await disk.exists(mark))) return;
+  await disk.remove(mark);
+  await disk.syncDirectory(logPath.slice(0, logPath.lastIndexOf('/')));
+}
+
+async function lastIndexOf(options: SalvageOptions): Promise<number> {
+  const log = await openLog(options, `${options.path}/log`);
+  try {
+    return log.lastIndex();
+  } finally {
+    await log.close();
+  }
+}

@@ -1,0 +1,143 @@
+/**
+ * What the data directory of a stopped member still holds, for a cluster that lost its majority: how far its log goes, and what is missing.
+ *
+ * Invariant: nothing is changed.
+ */
+import { KvError } from '../../errors.ts';
+import { decodeConfiguration } from '../../raft/configuration.ts';
+import {
+  type Configuration,
+  ENTRY_COMMAND,
+  ENTRY_CONFIGURATION,
+  type Entry,
+  type HardState,
+} from '../../raft/types.ts';
+import type { Disk } from '../../storage/disk/disk.ts';
+import { verifyLog } from '../../storage/log/recovery/verify.ts';
+import { salvageEntries } from '../../storage/log/salvage.ts';
+import { readManifest } from '../../storage/tables/format/manifest.ts';
+import { EntryReader } from '../../wire/commands/entry_codec.ts';
+import { type Identity, readIdentity } from '../directory/identity.ts';
+import { lostLog } from '../directory/node_storage.ts';
+import { asStorageError } from '../directory/storage_error.ts';
+import { decodeNodeState } from '../node_state.ts';
+import { lockFor } from './check_directory.ts';
+
+export interface Survivor {
+  /** The data directory. */
+  readonly path: string;
+  readonly identity: Identity;
+  /** The members as of the last entry. */
+  readonly configuration: Configuration;
+  /** Of the last entry that can be read. The directory with the largest term holds the most; of those with one term, the one with the largest index. */
+  readonly lastTerm: number;
+  readonly lastIndex: number;
+  /** Up to here the node knew that a majority had everything. */
+  readonly committedIndex: number;
+  /** The newest term that the node has seen. */
+  readonly term: number;
+  /** When the newest entry was written, by the store's clock; 0: there is none. */
+  readonly timeMs: number;
+  /** What is missing or damaged in the log; empty: nothing. */
+  readonly damages: readonly string[];
+}
+
+/** As surveySurvivor, of a directory that nobody has locked. @throws KvError LOCKED: its node runs */
+export async function surveyDirectory(disk: Disk, path: string): Promise<Survivor> {
+  if (!(await disk.exists(`${path}/node.json`))) throw noNodeIn(path);
+  const lock = await lockFor(disk, path);
+  try {
+    return await surveySurvivor(disk, path);
+  } catch (error) {
+    throw asStorageError(error);
+  } finally {
+    await lock.release();
+  }
+}
+
+export const noNodeIn = (path: string): KvError =>
+  new KvError('NOT_FOUND', `${path} holds no node: there is no node.json in it`);
+
+/** REQUIRES: the directory is locked. @throws KvError NOT_FOUND, UNSUPPORTED, CORRUPT (the data itself is gone), UNSUPPORTED_VERSION; DiskError */
+export async function surveySurvivor(disk: Disk, path: string): Promise<Survivor> {
+  if (!(await disk.exists(`${path}/node.json`))) throw noNodeIn(path);
+  // A log that is gone as a whole is an empty one.
+  const isLogThere = await disk.exists(`${path}/log`);
+  const identity = isLogThere ? await readIdentity(disk, path) : undefined;
+  if (identity === undefined) throw new KvError('CORRUPT', `${path}/log is missing`);
+  if (identity.tree !== 'tables') {
+    throw new KvError(
+      'UNSUPPORTED',
+      `${path} has a tree of the kind "${identity.tree}", which cannot be recovered in place: start the node, save its data (kvorum snapshot save), and restore that (kvorum restore)`,
+    );
+  }
+  const applied = (await readManifest(disk, `${path}/tree`))?.applied;
+  const held = applied === undefined ? undefined : decodeNodeState(applied.state);
+  const known = applied ?? { index: 0, term: 0 };
+  const damages = await damagesOf(disk, path, known.index);
+  const end = new LogEnd(known.index, known.term, held?.configuration ?? identity.configuration);
+  const hardState = await salvageEntries(disk, `${path}/log`, known.index, async (entries) => {
+    for (const entry of entries) end.add(entry);
+  });
+  if (end.index === 0)
+    throw new KvError('CORRUPT', `${path} holds no data: ${damages[0] ?? 'nothing was ever written'}`);
+  return {
+    path,
+    identity,
+    configuration: end.configuration,
+    lastTerm: end.term,
+    lastIndex: end.index,
+    committedIndex: Math.min(end.index, Math.max(known.index, hardState?.commit ?? 0)),
+    term: termOf(hardState, end),
+    timeMs: Math.max(held?.kv.timeMs ?? 0, end.timeMs),
+    damages,
+  };
+}
+
+/** Which of two holds more. As in an election: the later term counts before the longer log. */
+export function compareSurvivors(a: Survivor, b: Survivor): number {
+  return a.lastTerm - b.lastTerm || a.lastIndex - b.lastIndex;
+}
+
+class LogEnd {
+  index: number;
+  term: number;
+  configuration: Configuration;
+  timeMs = 0;
+
+  constructor(index: number, term: number, configuration: Configuration) {
+    this.index = index;
+    this.term = term;
+    this.configuration = configuration;
+  }
+
+  add({ index, term, kind, data }: Entry): void {
+    this.index = index;
+    this.term = term;
+    if (kind === ENTRY_CONFIGURATION) this.configuration = decodeConfiguration(data);
+    if (kind === ENTRY_COMMAND) this.timeMs = Math.max(this.timeMs, new EntryReader(data).timeMs);
+  }
+}
+
+const termOf = (hardState: HardState | undefined, { term }: LogEnd): number =>
+  Math.max(term, hardState?.term ?? 0);
+
+/** @throws KvError CORRUPT where the log does not go on from what the tree holds */
+async function damagesOf(disk: Disk, path: string, treeIndex: number): Promise<string[]> {
+  const lost = await lostLog(disk, path);
+  if (lost !== undefined) return [lost];
+  let start = 0;
+  const findings = await verifyLog(disk, `${path}/log`, (startIndex) => {
+    start = startIndex;
+  });
+  if (start > treeIndex) {
+    throw new KvError(
+      'CORRUPT',
+      `${path}/tree holds entries up to ${treeIndex} only, and the log begins after entry ${start}: this node was waiting for its data from another one. Take another survivor`,
+    );
+  }
+  // An unfinished write at the end was never acknowledged.
+  return findings
+    .filter(({ severity }) => severity === 'damage')
+    .map(({ file, offset, problem }) => `${file} at byte ${offset}: ${problem}`);
+}

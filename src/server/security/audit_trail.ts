@@ -1,0 +1,106 @@
+/** The audit log of a server, with what has to stand around its service; without a folder there is none, and it costs nothing. */
+import { readFileSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { AuditLog } from '../../audit/audit_log.ts';
+import { AuditMiddleware } from '../../audit/audit_middleware.ts';
+import { HeadSigner } from '../../audit/head_keys.ts';
+import { withRecordedWatches } from '../../audit/recorded_watches.ts';
+import { jsonText, shownText } from '../../audit/shown_text.ts';
+import { KvError, messageOf } from '../../errors.ts';
+import { checkPrivateFile } from '../../foundation/private_file.ts';
+import { VERSION } from '../../foundation/version.ts';
+import type { MemberReplaced } from '../../node/background/member_replacement.ts';
+import type { Logger } from '../../observability/logger.ts';
+import type { Metrics } from '../../observability/metrics/registry.ts';
+import type { Ports } from '../../ports.ts';
+import type { Middleware } from '../../service/pipeline.ts';
+import type { Service } from '../../service/service.ts';
+import type { AuditSettings } from '../../settings/audit_settings.ts';
+import { NodeDisk } from '../../storage/disk/node_disk.ts';
+import { addAuditMetrics } from '../metrics/audit_metrics.ts';
+
+export interface AuditTrail {
+  /** Outside of what may reject a call: rejections are recorded, too. */
+  readonly middleware: readonly Middleware[];
+  /** Gives the service that doors use: ends of watches are recorded. */
+  around(service: Service): Service;
+  addMetrics(metrics: Metrics): void;
+  /** The cluster has done this by itself: nobody called. */
+  replaced(change: MemberReplaced): void;
+  /** To be called when the doors are closed. Does not throw. */
+  close(): Promise<void>;
+}
+
+export interface AuditTrailOptions {
+  readonly ports: Ports;
+  readonly logger: Logger;
+  readonly nodeId: number;
+  readonly clusterId: string;
+}
+
+const NO_AUDIT_TRAIL: AuditTrail = {
+  middleware: [],
+  around: (service) => service,
+  addMetrics: () => undefined,
+  replaced: () => undefined,
+  close: async () => undefined,
+};
+
+/** @throws KvError CONFIG_INVALID, LOCKED, CORRUPT */
+export async function openAuditTrail(
+  settings: AuditSettings,
+  { ports, logger, nodeId, clusterId }: AuditTrailOptions,
+): Promise<AuditTrail> {
+  if (settings.directory === undefined) return NO_AUDIT_TRAIL;
+  const signer = signerOf(settings.signKeyFile);
+  // The program may change its working directory.
+  const directory = resolve(settings.directory);
+  const log = await AuditLog.open({ directory, settings, disk: new NodeDisk(), ports, logger, signer });
+  const options = {
+    log,
+    clock: ports.clock,
+    reads: settings.reads === 'yes',
+    required: settings.required === 'yes',
+  };
+  const { reads, required } = options;
+  const about = {
+    node: nodeId,
+    cluster: clusterId,
+    version: VERSION,
+    reads,
+    required,
+    signed: signer !== undefined,
+  };
+  log.add('start', `"event":"start",${JSON.stringify(about).slice(1, -1)}`);
+  const middleware = new AuditMiddleware({ ...options, afterAnswers: (run) => ports.timers.afterIo(run) });
+  return {
+    middleware: [middleware],
+    around: (service) => withRecordedWatches(service, options),
+    addMetrics: (metrics) => addAuditMetrics(metrics, log),
+    replaced({ member, by, silentMs, error }) {
+      const address = jsonText(shownText(member.peerAddress));
+      const facts = `"member":${member.id},"peerAddress":${address},"replacement":${by.id}`;
+      const silentSeconds = Math.round(silentMs / 1_000);
+      log.add(
+        'memberReplace',
+        `"event":"cluster","operation":"memberReplace",${facts},"silentSeconds":${silentSeconds},"outcome":"${error?.code ?? 'OK'}"`,
+      );
+    },
+    async close() {
+      middleware.flush();
+      log.add('stop', '"event":"stop"');
+      await log.close();
+    },
+  };
+}
+
+function signerOf(file: string | undefined): HeadSigner | undefined {
+  if (file === undefined) return undefined;
+  checkPrivateFile(file);
+  try {
+    return new HeadSigner(readFileSync(file), file);
+  } catch (error) {
+    if (error instanceof KvError) throw error;
+    throw new KvError('CONFIG_INVALID', `audit.signKeyFile can't be read: ${messageOf(error)}`);
+  }
+}

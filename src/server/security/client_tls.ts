@@ -1,0 +1,157 @@
+/**
+ * TLS of the ports for clients, as the section `tls` of the settings says.
+ *
+ * Invariant: settings that would leave a port less protected than they look are refused.
+ */
+import type { X509Certificate } from 'node:crypto';
+import type { Socket } from 'node:net';
+import { TLSSocket } from 'node:tls';
+import { ConnectionCounts } from '../../api/connection_counts.ts';
+import { MetBounds } from '../../api/met_bounds.ts';
+import { PendingConnections } from '../../api/pending_connections.ts';
+import type { Config } from '../../config.ts';
+import { KvError } from '../../errors.ts';
+import type { Logger } from '../../observability/logger.ts';
+import type { Ports } from '../../ports.ts';
+import type { Listen } from '../../streams/byte_stream.ts';
+import { listenTcp, peek } from '../../streams/net_streams.ts';
+import { type ClientCertificates, judgeClient, type ShownCertificate } from '../../tls/client_certificate.ts';
+import { TlsAcceptor } from '../../tls/tls_acceptor.ts';
+import { TlsCredentials } from '../../tls/tls_credentials.ts';
+import { HEAD_BYTES, refusalOf } from '../refusal.ts';
+
+const HANDSHAKE_TIMEOUT_MS = 5_000;
+/** gRPC clients insist on h2. Those of our own protocol ask for none. */
+const PROTOCOLS = ['h2', 'http/1.1'];
+
+export interface ClientTlsMode {
+  readonly mode: 'off' | 'both' | 'require';
+  readonly clientCertificates: ClientCertificates;
+}
+
+/** Fills in what depends on other settings. @throws KvError CONFIG_INVALID */
+export function clientTlsMode(tls: Config['tls']): ClientTlsMode {
+  const { certFile, keyFile, trustedCaFile, crlFile } = tls;
+  const hasCertificate = certFile !== undefined || keyFile !== undefined;
+  const mode = tls.mode ?? (hasCertificate ? 'require' : 'off');
+  const clientCertificates = tls.clientCertAuth ?? (trustedCaFile === undefined ? 'no' : 'yes');
+  const wrong = (problem: string, setting: string): KvError =>
+    new KvError('CONFIG_INVALID', `wrong configuration: ${problem}`, { details: { setting } });
+  if (mode !== 'off' && !hasCertificate)
+    throw wrong(`tls.mode is ${mode}, which needs tls.certFile and tls.keyFile`, 'tls.mode');
+  // Nobody would be asked for a certificate.
+  if (tls.mode === undefined && mode === 'off' && clientCertificates !== 'no')
+    throw wrong(
+      "clients' certificates are checked over TLS only, which needs tls.certFile and tls.keyFile",
+      tls.clientCertAuth === undefined ? 'tls.trustedCaFile' : 'tls.clientCertAuth',
+    );
+  // Any public authority could issue one with the name of any user.
+  if (mode !== 'off' && clientCertificates !== 'no' && trustedCaFile === undefined)
+    throw wrong(
+      `tls.clientCertAuth is ${clientCertificates}, which needs tls.trustedCaFile`,
+      'tls.clientCertAuth',
+    );
+  if (mode !== 'off' && crlFile !== undefined && clientCertificates === 'no')
+    throw wrong('tls.crlFile is about certificates of clients, which nobody asks for', 'tls.crlFile');
+  return { mode, clientCertificates };
+}
+
+export interface ClientTlsOptions {
+  readonly config: Config;
+  readonly ports: Ports;
+  readonly logger: Logger;
+}
+
+export interface ClientTls {
+  /** Listens over TCP, for TLS and, where that is allowed, plain connections. */
+  readonly listen: Listen;
+  /** The one in use; undefined: there is none. */
+  certificate(): X509Certificate | undefined;
+  /** For all that refuses clients. */
+  readonly bounds: MetBounds;
+  /** Calls `listener` after each change of certificates, authorities or revocation lists. */
+  onChange(listener: () => void): void;
+  close(): void;
+}
+
+/** @throws KvError CONFIG_INVALID */
+export function openClientTls({ config, ports, logger }: ClientTlsOptions): ClientTls {
+  const { mode, clientCertificates } = clientTlsMode(config.tls);
+  const bounds = new MetBounds(ports, (message, details) => logger.warn(message, details));
+  if (mode === 'off')
+    return {
+      ...{ bounds, listen: listenTcp, certificate: () => undefined },
+      ...{ onChange: () => undefined, close: () => undefined },
+    };
+  const { certFile, keyFile, trustedCaFile: caFile, crlFile } = config.tls;
+  const credentials = new TlsCredentials({ files: { certFile, keyFile, caFile, crlFile }, ports, logger });
+  const { maxConnections: maxWaiting, maxConnectionsPerAddress } = config.door;
+  const addresses = new ConnectionCounts(maxConnectionsPerAddress);
+  return {
+    bounds,
+    certificate: () => credentials.material.certificate,
+    onChange: (listener) => void credentials.onChange(listener),
+    close: () => credentials.close(),
+    async listen(address, events) {
+      const pending = new PendingConnections({ ports, maxWaiting, addresses, bounds });
+      const places = new WeakMap<object, { release(): void }>();
+      const acceptor = new TlsAcceptor({
+        credentials,
+        clientCertificates: clientCertificates === 'no' ? 'no' : 'judged',
+        // Those that are not served are told why.
+        takesPlain: true,
+        handshakeTimeoutMs: HANDSHAKE_TIMEOUT_MS,
+        protocols: PROTOCOLS,
+        accept(stream, taken) {
+          const { name, refusal } =
+            stream instanceof TLSSocket ? judgeClient(stream, clientCertificates) : judgePlain(mode);
+          if (refusal === undefined) {
+            places.get(taken)?.release();
+            events.accept(Object.assign(stream, { certificateName: name }));
+            return;
+          }
+          bounds.met('tls', 'its connection is not secure enough', stream.remoteAddress, refusal.message);
+          refuse(stream, refusal);
+        },
+        refused: (reason, remote) => bounds.met('tls', 'its TLS handshake failed', remote, reason),
+      });
+      const accept = (stream: Parameters<typeof events.accept>[0]): void => {
+        const place = pending.take(stream);
+        if (place === undefined) return;
+        places.set(stream, place);
+        acceptor.take(stream);
+      };
+      const listener = await listenTcp(address, { accept, failed: (error) => events.failed(error) });
+      return {
+        address: listener.address,
+        async close() {
+          const closed = listener.close();
+          pending.close();
+          await closed;
+          acceptor.close();
+        },
+      };
+    },
+  };
+}
+
+function judgePlain(mode: ClientTlsMode['mode']): ShownCertificate {
+  const refusal =
+    mode === 'require'
+      ? new KvError(
+          'UNSUPPORTED',
+          'the node takes connections over TLS only: connect with tls or https://, on the command line with --cacert',
+        )
+      : undefined;
+  return { name: undefined, refusal };
+}
+
+/** It keeps its place among the connections that are waited for, which bounds its time. */
+function refuse(stream: Socket, refusal: KvError): void {
+  stream.on('error', () => stream.destroy());
+  peek(stream, HEAD_BYTES, (head) => {
+    // Closing while bytes wait to be read would take the answer back.
+    stream.resume();
+    stream.end(refusalOf(head, refusal));
+  });
+}

@@ -1,0 +1,40 @@
+/** What protects a server, opened before the node starts: certificates, tokens. */
+import type { Config } from '../../config.ts';
+import type { Logger } from '../../observability/logger.ts';
+import type { Ports } from '../../ports.ts';
+import type { JwtTokens } from '../../security/jwt/jwt_port.ts';
+import { type ClientTls, openClientTls } from './client_tls.ts';
+import { openJwt } from './jwt.ts';
+import { openPeerTls, type PeerTls } from './peer_tls.ts';
+
+export interface Guards {
+  readonly tls: ClientTls;
+  /** undefined: nodes connect without TLS. */
+  readonly peerTls: PeerTls | undefined;
+  /** undefined: tokens are the simple ones. */
+  readonly jwt: JwtTokens | undefined;
+  close(): void;
+}
+
+/** @throws KvError CONFIG_INVALID; nothing is open then */
+export async function openGuards(config: Config, ports: Ports, logger: Logger): Promise<Guards> {
+  const opened: { close(): void }[] = [];
+  const keep = <T extends { close(): void } | undefined>(guard: T): T => {
+    if (guard !== undefined) opened.unshift(guard);
+    return guard;
+  };
+  const close = (): void => {
+    for (const guard of opened) guard.close();
+  };
+  try {
+    return {
+      tls: keep(openClientTls({ config, ports, logger })),
+      peerTls: keep(openPeerTls(config, ports, logger)),
+      jwt: keep(await openJwt(config, ports, logger)),
+      close,
+    };
+  } catch (error) {
+    close();
+    throw error;
+  }
+}

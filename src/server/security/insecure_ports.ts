@@ -1,0 +1,27 @@
+/** Warns an operator whose clients or nodes connect from other machines without TLS: whoever can read the network reads passwords and data. */
+
+import type { Config } from '../../config.ts';
+import { isLoopback } from '../../foundation/address.ts';
+import type { Logger } from '../../observability/logger.ts';
+import { clientTlsMode } from './client_tls.ts';
+
+/** Where the node listens in fact. */
+export interface ListenAddresses {
+  readonly clientListen: string;
+  readonly peerListen: string | undefined;
+}
+
+export function warnOfInsecurePorts(config: Config, listen: ListenAddresses, logger: Logger): void {
+  const { door, peerTls } = config;
+  if (door.insecure === 'yes') return;
+  const hasPeerTls = (peerTls.mode ?? peerTls.certFile ?? 'off') !== 'off';
+  const forClients = clientTlsMode(config.tls).mode === 'off' ? [listen.clientListen, door.etcdListen] : [];
+  const forPeers = hasPeerTls ? [] : [listen.peerListen];
+  const open = [...forClients, ...forPeers].filter(
+    (address) => address !== undefined && address !== 'none' && !isLoopback(address),
+  );
+  if (open.length === 0) return;
+  logger.warn(
+    `other machines can connect without TLS to ${open.join(', ')}: name certificates (--cert-file, --peer-cert-file), or say --insecure if the network is trusted; version 0.4 will refuse to start`,
+  );
+}

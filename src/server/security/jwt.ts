@@ -1,0 +1,17 @@
+/** JSON Web Tokens where the settings have any. Their library is loaded then, and only then. */
+import type { Config } from '../../config.ts';
+import type { Logger } from '../../observability/logger.ts';
+import type { Ports } from '../../ports.ts';
+import type { JwtTokens } from '../../security/jwt/jwt_port.ts';
+import { readTokenWords } from '../../settings/token_words.ts';
+
+/** undefined: tokens are the simple ones. @throws KvError CONFIG_INVALID */
+export async function openJwt(
+  { auth }: Config,
+  ports: Ports,
+  logger: Logger,
+): Promise<JwtTokens | undefined> {
+  if (auth.jwks === undefined && readTokenWords(auth.token) === undefined) return undefined;
+  const { openJwtTokens } = await import('../../security/jwt/jwt_tokens.ts');
+  return openJwtTokens(auth, ports, logger);
+}

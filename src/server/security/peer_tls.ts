@@ -1,0 +1,65 @@
+/**
+ * TLS between nodes, as the section `peerTls` of the settings says.
+ *
+ * Invariant: both ends always show certificates, and an authority of the operator's choice is needed: any public one would issue a certificate to anybody.
+ */
+import type { X509Certificate } from 'node:crypto';
+import { certificateObjection, type PeerCertificateRules } from '../../../transports/peer_certificate.ts';
+import type { SocketLayer } from '../../../transports/tcp.ts';
+import { TlsSockets } from '../../../transports/tls_sockets.ts';
+import type { Config } from '../../config.ts';
+import { KvError } from '../../errors.ts';
+import type { Logger } from '../../observability/logger.ts';
+import type { Ports } from '../../ports.ts';
+import type { NodeId } from '../../raft/types.ts';
+import { TlsCredentials } from '../../tls/tls_credentials.ts';
+
+export interface PeerTls {
+  /** For one transport. */
+  sockets(): SocketLayer;
+  /** The one in use. */
+  certificate(): X509Certificate | undefined;
+  /** Logs an error when other nodes will refuse this node's own certificate, now and after each change. */
+  expectNode(id: NodeId): void;
+  close(): void;
+}
+
+/** undefined: nodes connect without TLS. @throws KvError CONFIG_INVALID */
+export function openPeerTls({ peerTls }: Config, ports: Ports, logger: Logger): PeerTls | undefined {
+  const { certFile, keyFile, trustedCaFile: caFile, crlFile } = peerTls;
+  const mode = peerTls.mode ?? (certFile === undefined && keyFile === undefined ? 'off' : 'require');
+  if (mode === 'off') {
+    if (
+      peerTls.mode === undefined &&
+      (caFile ?? crlFile ?? peerTls.allowedCn ?? peerTls.allowedHostname) !== undefined
+    )
+      throw missing('certFile', 'other settings of peerTls are there, which have no effect without it');
+    return undefined;
+  }
+  for (const name of ['certFile', 'keyFile', 'trustedCaFile'] as const)
+    if (peerTls[name] === undefined) throw missing(name, `nodes need it for TLS between them`);
+  const credentials = new TlsCredentials({ files: { certFile, keyFile, caFile, crlFile }, ports, logger });
+  const rules: PeerCertificateRules = peerTls;
+  return {
+    sockets: () => new TlsSockets({ credentials, rules, allowsPlain: mode === 'both', ports }),
+    certificate: () => credentials.material.certificate,
+    expectNode(id) {
+      const check = (): void => {
+        const { certificate } = credentials.material;
+        const refusal = certificateObjection({ certificate, invalid: undefined }, { id, places: [] }, rules);
+        if (refusal !== undefined)
+          logger.error(`other nodes will refuse this node: ${refusal.message}`, { certificate: certFile });
+      };
+      check();
+      credentials.onChange(check);
+    },
+    close: () => credentials.close(),
+  };
+}
+
+function missing(name: string, why: string): KvError {
+  const setting = `peerTls.${name}`;
+  return new KvError('CONFIG_INVALID', `wrong configuration: ${setting} is missing: ${why}`, {
+    details: { setting },
+  });
+}

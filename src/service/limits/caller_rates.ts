@@ -1,0 +1,69 @@
+/**
+ * Limits the requests per second of each user and of each remote address, at this node.
+ *
+ * A request takes one token of its user and one of its address; where one has none left, the request is refused and takes none. Other nodes are not limited, nor are keep-alives of leases: a client
+ * that asks too much must not lose its locks. A client finds its nodes by `status` and `clusterStatus`, which anybody may ask.
+ */
+import { KvError } from '../../errors.ts';
+import type { Middleware, ServiceCall } from '../pipeline.ts';
+import { countedAddress } from './counted_address.ts';
+import { TokenBuckets } from './token_buckets.ts';
+
+export interface CallerRatesOptions {
+  /** 0: any number. */
+  readonly userRequestsPerSecond: number;
+  /** 0: any number. */
+  readonly addressRequestsPerSecond: number;
+}
+
+/** `auth.identify` comes with another call. */
+const UNLIMITED: ReadonlySet<string> = new Set([
+  'auth.identify',
+  'leases.keepAlive',
+  'status',
+  'clusterStatus',
+]);
+const SECOND = 1_000;
+
+export class CallerRates implements Middleware {
+  readonly #users: Limit | undefined;
+  readonly #addresses: Limit | undefined;
+
+  constructor({ userRequestsPerSecond, addressRequestsPerSecond }: CallerRatesOptions) {
+    this.#users = limitOf('a user', userRequestsPerSecond);
+    this.#addresses = limitOf('an address', addressRequestsPerSecond);
+  }
+
+  /** @throws KvError RATE_LIMITED */
+  begin(call: ServiceCall): void {
+    if (this.#users === undefined && this.#addresses === undefined) return;
+    if (UNLIMITED.has(call.operation)) return;
+    const user = call.identity?.user;
+    // Another node, which has limited its own caller.
+    if (user === '') return;
+    const address = this.#addresses === undefined ? undefined : call.caller?.address;
+    const network = address === undefined ? undefined : countedAddress(address);
+    const nowMs = call.startedMs;
+    check(this.#users, user, nowMs);
+    check(this.#addresses, network, nowMs);
+    if (user !== undefined) this.#users?.buckets.take(user, nowMs);
+    if (network !== undefined) this.#addresses?.buckets.take(network, nowMs);
+  }
+}
+
+interface Limit {
+  readonly whose: string;
+  readonly perSecond: number;
+  readonly buckets: TokenBuckets;
+}
+
+const limitOf = (whose: string, perSecond: number): Limit | undefined =>
+  perSecond === 0 ? undefined : { whose, perSecond, buckets: new TokenBuckets(perSecond, SECOND) };
+
+function check(limit: Limit | undefined, name: string | undefined, nowMs: number): void {
+  if (limit === undefined || name === undefined) return;
+  const retryAfterMs = limit.buckets.waitMs(name, nowMs);
+  if (retryAfterMs === 0) return;
+  const message = `${limit.whose} may make ${limit.perSecond} requests a second at each node`;
+  throw new KvError('RATE_LIMITED', message, { details: { retryAfterMs } });
+}

@@ -1,0 +1,446 @@
+/**
+ * The writing half of the log: a queue (empty in the usual case), the current segment, group commit and the space ahead.
+ *
+ * Invariants: batches reach the file in the order of their submission; a batch lies in one segment; positions are noted only for what is
+ * written; what the disk has no room for waits, and is written again in its place before anything else; after any other failed write, and after a failed sync, nothing is written any
+ * more; how far the log is durable is noted outside of it (durable_mark.ts) when a segment
+ * begins, when the term or the vote has changed, when the log is idle, and at the close.
+ */
+import { KvError } from '../../../errors.ts';
+import type { TimerHandle } from '../../../ports.ts';
+import type { Entry } from '../../../raft/types.ts';
+import type { MaybePromise } from '../../../record.ts';
+import { DiskError } from '../../disk/disk.ts';
+import type { DurableMark } from '../segments/durable_mark.ts';
+import { KIND_CLOSE, KIND_HARD_STATE, KIND_WATERMARK, recordBytes, writeU64 } from '../segments/format.ts';
+import { RecordEncoder } from '../segments/record_encoder.ts';
+import type { Segment } from '../segments/segment.ts';
+import { isNoSpace, storageFailed } from '../segments/storage_failure.ts';
+import {
+  type Batch,
+  HARD_STATE_BYTES,
+  type LogStart,
+  type Mark,
+  sizeOf,
+  type WriterOptions,
+  type WriterState,
+} from './batch.ts';
+import { BatchQueue } from './batch_queue.ts';
+import { beginSegment } from './begin_segment.ts';
+import { GroupCommit } from './group_commit.ts';
+import { IdleSeal, type SealableLog } from './idle_seal.ts';
+import { ObsoleteSegments } from './obsolete_segments.ts';
+import { SegmentSpace } from './segment_space.ts';
+import { writeIfRoom } from './write_if_room.ts';
+
+/** Relaxed: written at the latest when so much waits. */
+const RELAXED_BATCH_BYTES = 1024 * 1024;
+/** No more entries are taken while so much waits for room; hard states always are. */
+export const SOFT_QUEUE_BYTES = 16 * 1024 * 1024;
+/** How many bytes of entries may go by before the commit index is written along. */
+const COMMIT_EVERY_BYTES = 64 * 1024;
+const NO_ENTRIES: readonly Entry[] = [];
+const NO_DATA = new Uint8Array(0);
+
+export class LogWriter implements SealableLog {
+  /** Oldest first; the last one is written to. */
+  readonly segments: Segment[];
+  readonly commit: GroupCommit;
+  readonly space: SegmentSpace;
+  failure: KvError | undefined;
+  onFailure: ((error: KvError) => void) | undefined;
+  onDrained: (() => void) | undefined;
+  readonly #options: WriterOptions;
+  readonly #state: WriterState;
+  readonly #encoder = new RecordEncoder();
+  /** The list of `writeAtOnce`, used again and again. */
+  readonly #single: Entry[] = [];
+  readonly #vote = new Uint8Array(8);
+  readonly #voteView = new DataView(this.#vote.buffer);
+  #current: Segment;
+  readonly #obsolete: ObsoleteSegments;
+  readonly #queue = new BatchQueue();
+  #paused = false;
+  /** Part of the write that was refused last is still there. */
+  #isTorn = false;
+  #commitPending = false;
+  #bytesSinceCommit = 0;
+  #flushTimer: TimerHandle | undefined;
+  readonly #seal: IdleSeal;
+  readonly #mark: DurableMark;
+  /** Once the log is durable up to here, that is noted outside of it. */
+  #markFrom = Number.POSITIVE_INFINITY;
+
+  /** REQUIRES: the segments are durable, and the last one is the current one. */
+  constructor(options: WriterOptions, state: WriterState, segments: Segment[], mark: DurableMark) {
+    this.#options = options;
+    this.#state = state;
+    this.segments = segments;
+    this.#mark = mark;
+    const current = segments.at(-1)!;
+    this.#current = current;
+    const fail = (error: unknown): void => {
+      this.fail(error);
+    };
+    this.commit = new GroupCommit(current, current.endPosition, fail, options.ports.clock);
+    this.commit.onSynced = (position) => {
+      if (position >= this.#markFrom) void this.markDurable();
+    };
+    this.#seal = new IdleSeal(this, options.ports.timers);
+    const syncZeros = options.durability === 'fsync';
+    this.space = new SegmentSpace({ ...options, syncZeros }, current, () => this.drain(), fail);
+    this.#obsolete = new ObsoleteSegments(options.disk, options.path, this.space);
+  }
+
+  get queuedBytes(): number {
+    return this.#queue.bytes;
+  }
+
+  get endPosition(): number {
+    return this.#current.endPosition;
+  }
+
+  /** Bytes of records that surely fit without new disk space. */
+  get roomBytes(): number {
+    if (this.space.refusing) return 0;
+    const room = Math.max(this.#current.roomBytes, this.space.spareRoomBytes);
+    return Math.max(0, room - this.space.reserveBytes - this.#queue.bytes);
+  }
+
+  hasRoom(bytes: number): boolean {
+    if (this.failure !== undefined) return false;
+    if (bytes <= this.roomBytes) return true;
+    if (!this.space.skipsZeros(bytes + this.#queue.bytes)) this.space.want(bytes);
+    if (!this.space.likely(bytes + this.#queue.bytes)) return false;
+    return this.#queue.bytes === 0 || this.#queue.bytes + bytes <= SOFT_QUEUE_BYTES;
+  }
+
+  /** The commit index moved and nothing else did: it goes along with what is written next. */
+  noteCommit(): void {
+    this.#commitPending = true;
+    this.#seal.arm();
+  }
+
+  get owesCommit(): boolean {
+    return this.#commitPending;
+  }
+
+  get isBusy(): boolean {
+    return this.#paused || this.#queue.length > 0;
+  }
+
+  durable(): Promise<void> {
+    return this.commit.durable();
+  }
+
+  writeWatermark(): boolean {
+    // The mark must not eat what a full disk has left for hard states.
+    if (!this.#mayWriteMark({ kind: KIND_WATERMARK, index: 0, term: 0, data: NO_DATA }, false)) return false;
+    this.#markFrom = this.endPosition;
+    this.commit.request();
+    return true;
+  }
+
+  /** Notes outside of the log how far it is durable. Where that fails, so does the log. */
+  async markDurable(): Promise<void> {
+    this.#markFrom = Number.POSITIVE_INFINITY;
+    const position = this.commit.syncedPosition;
+    const segment = this.segments.findLast((each) => each.position < position);
+    if (segment === undefined) return;
+    try {
+      await this.#mark.write({ position, segment: segment.name, offset: position - segment.position });
+    } catch (error) {
+      this.fail(error);
+    }
+  }
+
+  /** `hardState`: the state's term or vote changed and must be written. See RaftLog.append for the answer. */
+  submit(hardState: boolean, entries: readonly Entry[], mustSync: boolean): MaybePromise<void> {
+    const { durability } = this.#options;
+    if (durability === 'relaxed' && !hardState) return this.#submitRelaxed(entries);
+    const bytes = sizeOf(hardState, entries, undefined);
+    const sync = mustSync && durability === 'fsync';
+    if (this.#queue.length > 0 && durability === 'relaxed') this.drain();
+    if (this.#queue.length === 0 && !this.#paused) {
+      try {
+        if (this.#tryWrite(hardState, entries, undefined, bytes))
+          return sync ? this.commit.durable() : undefined;
+      } catch (error) {
+        return Promise.reject(this.fail(error));
+      }
+    }
+    return this.#enqueue(hardState, entries, undefined, sync);
+  }
+
+  /** Writes one entry now; false, and nothing has happened, when something waits or there is no room yet. Throws STORAGE_FAILED. */
+  writeAtOnce(entry: Entry): boolean {
+    if (this.failure !== undefined) throw this.failure;
+    if (this.#queue.length > 0 || this.#paused) return false;
+    this.#single[0] = entry;
+    this.#isTorn = false;
+    try {
+      if (this.#tryWrite(false, this.#single, undefined, recordBytes(entry.data.byteLength))) return true;
+      // Nobody writes it again, and it might come back with the next start.
+      if (this.#isTorn) throw new Error('the disk is full, and part of an entry cannot be taken back');
+      return false;
+    } catch (error) {
+      throw this.fail(error);
+    }
+  }
+
+  #submitRelaxed(entries: readonly Entry[]): undefined {
+    this.#queue.add(entries, RELAXED_BATCH_BYTES / 4);
+    if (this.#queue.bytes >= RELAXED_BATCH_BYTES) {
+      this.drain();
+    } else {
+      this.#flushTimer ??= this.#options.ports.timers.after(this.#options.relaxedFlushMs, () => {
+        this.#flushTimer = undefined;
+        this.drain();
+      });
+    }
+    return undefined;
+  }
+
+  #enqueue(
+    hardState: boolean,
+    entries: readonly Entry[],
+    mark: Mark | undefined,
+    sync: boolean,
+  ): Promise<void> {
+    if (this.failure !== undefined) return Promise.reject(this.failure);
+    const bytes = sizeOf(hardState, entries, mark);
+    return new Promise((resolve, reject) => {
+      this.#queue.push({ hardState, entries, mark, bytes, sync, waiter: { resolve, reject } });
+      this.drain();
+    });
+  }
+
+  /** Writes a mark; resolves when it, and so everything before it, is durable. */
+  mark(mark: Mark): Promise<void> {
+    return this.#enqueue(this.#commitPending, NO_ENTRIES, mark, true);
+  }
+
+  /** Resolves when everything submitted so far is durable. */
+  flush(): Promise<void> {
+    return this.#enqueue(this.#commitPending, NO_ENTRIES, undefined, true);
+  }
+
+  /** Writes what waits, as far as there is room. */
+  drain(): void {
+    if (this.failure !== undefined || this.#paused) return;
+    try {
+      const stuck = this.#queue.drain(this.#takeBatch);
+      if (stuck !== undefined) this.space.want(stuck.bytes + HARD_STATE_BYTES);
+    } catch (error) {
+      this.fail(error);
+      return;
+    }
+    if (this.#queue.length > 0) return;
+    this.space.satisfied();
+    this.onDrained?.();
+  }
+
+  readonly #takeBatch = (batch: Batch): boolean => {
+    if (!this.#tryWrite(batch.hardState, batch.entries, batch.mark, batch.bytes)) return false;
+    this.#settle(batch);
+    return true;
+  };
+
+  #settle(batch: Batch): void {
+    const waiter = batch.waiter;
+    if (waiter === undefined) return;
+    if (batch.sync) this.commit.durable().then(waiter.resolve, waiter.reject);
+    else waiter.resolve();
+  }
+
+  /** False when there is no room yet; throws what the disk throws. */
+  #tryWrite(hardState: boolean, entries: readonly Entry[], mark: Mark | undefined, bytes: number): boolean {
+    if (bytes === 0) return true;
+    const withCommit = hardState || (this.#commitPending && this.#bytesSinceCommit >= COMMIT_EVERY_BYTES);
+    const total = withCommit && !hardState ? bytes + HARD_STATE_BYTES : bytes;
+    if (!this.#makePlace(total, entries.length === 0)) return false;
+    const segment = this.#current;
+    const encoder = this.#encoder;
+    encoder.begin(segment.seed, this.commit.syncedPosition);
+    if (withCommit) this.#encodeHardState();
+    for (let i = 0; i < entries.length; i++) encoder.entry(entries[i]!);
+    if (mark !== undefined) encoder.record(mark.kind, mark.index, mark.term, mark.data);
+    const outcome = writeIfRoom(segment.file, encoder.finish(), segment.end);
+    if (outcome !== 'written') {
+      this.#isTorn = outcome === 'torn';
+      this.#commitPending ||= withCommit;
+      this.space.refused(segment.end + total <= segment.zeroedEnd);
+      return false;
+    }
+    const { positions } = this.#state;
+    let position = segment.endPosition + (withCommit ? HARD_STATE_BYTES : 0);
+    for (let i = 0; i < entries.length; i++) {
+      const { index, data } = entries[i]!;
+      if (index !== positions.next) positions.truncate(index);
+      positions.push(position, data.byteLength);
+      position += recordBytes(data.byteLength);
+    }
+    if (entries.length > 0) {
+      const last = entries[entries.length - 1]!;
+      this.#state.written.index = last.index;
+      this.#state.written.term = last.term;
+    }
+    segment.end += total;
+    if (segment.end > segment.zeroedEnd) segment.zeroedEnd = segment.end;
+    this.space.appended(total);
+    this.#bytesSinceCommit = withCommit ? 0 : this.#bytesSinceCommit + bytes;
+    if (segment.roomBytes < this.#options.preallocateBytes) this.space.poke();
+    if (hardState) this.#markFrom = segment.endPosition;
+    this.#seal.arm();
+    return true;
+  }
+
+  #encodeHardState(): void {
+    const { term, vote, commit } = this.#state.hardState;
+    writeU64(this.#voteView, 0, vote);
+    this.#encoder.record(KIND_HARD_STATE, commit, term, this.#vote);
+    this.#commitPending = false;
+  }
+
+  /** Sees to it that `bytes` fit into the current segment, if need be by beginning the next one. */
+  #makePlace(bytes: number, mayUseReserve: boolean): boolean {
+    const needed = mayUseReserve ? bytes : bytes + this.space.reserveBytes;
+    if (this.space.refusing) return false;
+    if (needed <= this.#current.roomBytes) return true;
+    if (this.space.mayExtend(bytes)) return true;
+    const segment = this.space.spare;
+    if (segment === undefined || needed > segment.roomBytes) return false;
+    segment.position = this.#current.endPosition;
+    const { start, written } = this.#state;
+    if (!beginSegment(segment, this.#state, start, written, this.commit.syncedPosition)) {
+      this.space.refused(true);
+      return false;
+    }
+    this.space.takeSpare();
+    this.#current = segment;
+    this.segments.push(segment);
+    this.#markFrom = segment.endPosition;
+    this.commit.roll(segment);
+    this.commit.request();
+    return true;
+  }
+
+  /** Removes the oldest segments. REQUIRES: a mark that says so is durable. */
+  async removeOldest(count: number): Promise<void> {
+    try {
+      await this.#obsolete.remove(this.segments.splice(0, count));
+    } catch (error) {
+      throw this.fail(error);
+    }
+  }
+
+  /**
+   * Begins a new log after `start`, in one step that is durable when `adopt` is called; then removes the old segments. What waited to be written
+   * is given up: it belonged to the old log. Throws the disk's error, with nothing changed, when the disk is full.
+   */
+  async reset(start: { index: number; term: number }, adopt: (start: LogStart) => void): Promise<void> {
+    this.#paused = true;
+    let segment: Segment;
+    let whole: LogStart;
+    try {
+      await this.space.stop();
+      await this.commit.idle();
+      segment = this.space.spare ?? (await this.space.create());
+      this.space.spare = segment;
+      segment.position = this.#current.endPosition;
+      whole = { ...start, lowestSequence: segment.sequence };
+      if (!beginSegment(segment, this.#state, whole, start, segment.position)) {
+        throw new DiskError('NO_SPACE', segment.file.path, `${segment.file.path}: no room for a header`);
+      }
+    } catch (error) {
+      if (!isNoSpace(error)) throw this.fail(error);
+      this.#resume();
+      throw error;
+    }
+    const givenUp = this.#queue.takeAll();
+    try {
+      this.space.takeSpare();
+      await segment.file.sync();
+      if (this.failure !== undefined) throw this.failure;
+      const old = this.segments.splice(0, this.segments.length, segment);
+      this.#current = segment;
+      this.commit.reset(segment, segment.endPosition);
+      this.#seal.reset();
+      adopt(whole);
+      await this.markDurable();
+      if (this.failure !== undefined) throw this.failure;
+      await this.#obsolete.remove(old);
+    } catch (error) {
+      // A header that may or may not be there: nothing can be appended to the old log any more, not even after a full disk.
+      const failure = this.fail(error);
+      for (const batch of givenUp) batch.waiter?.reject(failure);
+      throw failure;
+    }
+    for (const batch of givenUp) batch.waiter?.resolve();
+    this.#resume();
+  }
+
+  #resume(): void {
+    this.#paused = false;
+    this.space.resume(this.#current);
+    this.drain();
+  }
+
+  /** Poisons the log for good. */
+  fail(error: unknown): KvError {
+    if (this.failure !== undefined) return this.failure;
+    const failure = storageFailed(error);
+    this.failure = failure;
+    this.stopTimers();
+    void this.space.stop();
+    this.commit.fail(failure);
+    for (const batch of this.#queue.takeAll()) batch.waiter?.reject(failure);
+    this.onFailure?.(failure);
+    return failure;
+  }
+
+  stopTimers(): void {
+    this.#seal.stop();
+    this.#flushTimer?.cancel();
+    this.#flushTimer = undefined;
+  }
+
+  /** Writes what waits, makes it durable and marks the orderly close; what still has no room then is given up (NO_SPACE). Nothing after a failure. */
+  async finish(): Promise<void> {
+    for (this.drain(); this.#queue.length > 0 && !this.space.full; this.drain()) await this.space.settled();
+    this.#giveUp(new KvError('NO_SPACE', 'the log was closed before there was room', { maybeApplied: true }));
+    if (this.failure !== undefined) return;
+    await this.commit.durable();
+    this.#mayWriteMark({ kind: KIND_CLOSE, index: 0, term: 0, data: NO_DATA }, true);
+    await this.commit.durable();
+    await this.markDurable();
+    if (this.failure !== undefined) throw this.failure;
+  }
+
+  /** Writes a mark that the log can do without; false when it has no place. */
+  #mayWriteMark(mark: Mark, mayUseReserve: boolean): boolean {
+    const withHardState = this.#commitPending;
+    const bytes = sizeOf(withHardState, NO_ENTRIES, mark);
+    if (bytes + (mayUseReserve ? 0 : this.space.reserveBytes) > this.#current.roomBytes) return false;
+    try {
+      return this.#tryWrite(withHardState, NO_ENTRIES, mark, bytes);
+    } catch (error) {
+      throw this.fail(error);
+    }
+  }
+
+  async closeFiles(): Promise<void> {
+    this.stopTimers();
+    await this.space.stop();
+    await this.commit.quiet();
+    await this.#mark.idle();
+    if (this.space.spare !== undefined) await this.space.spare.file.close();
+    await this.#obsolete.close();
+    for (const segment of this.segments) await segment.file.close();
+  }
+
+  /** Whoever waits for room is told that there will be none. */
+  #giveUp(error: KvError): void {
+    for (const batch of this.#queue.takeAll()) batch.waiter?.reject(error);
+  }
+}

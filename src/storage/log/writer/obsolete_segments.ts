@@ -1,0 +1,43 @@
+/**
+ * Segments that are no longer part of the log, on their way off the disk.
+ *
+ * Invariants: removed oldest first, each removal durable before the next, so that a crash leaves a log without gaps; a disk that takes room to remove a file and has none is
+ * asked again with the next removal, or at the next start.
+ */
+import type { Disk } from '../../disk/disk.ts';
+import { removeFile } from '../recovery/recovery.ts';
+import type { Segment } from '../segments/segment.ts';
+import { isNoSpace } from '../segments/storage_failure.ts';
+import type { SegmentSpace } from './segment_space.ts';
+
+export class ObsoleteSegments {
+  readonly #disk: Disk;
+  readonly #path: string;
+  readonly #space: SegmentSpace;
+  readonly #segments: Segment[] = [];
+
+  /** @param path the log's directory */
+  constructor(disk: Disk, path: string, space: SegmentSpace) {
+    this.#disk = disk;
+    this.#path = path;
+    this.#space = space;
+  }
+
+  /** REQUIRES: what says that the log begins behind these segments is durable. @throws DiskError */
+  async remove(segments: readonly Segment[]): Promise<void> {
+    this.#segments.push(...segments);
+    try {
+      for (let segment = this.#segments[0]; segment !== undefined; segment = this.#segments[0]) {
+        await this.#space.release(segment);
+        await removeFile(this.#disk, this.#path, segment.file.path, segment.file);
+        this.#segments.shift();
+      }
+    } catch (error) {
+      if (!isNoSpace(error)) throw error;
+    }
+  }
+
+  async close(): Promise<void> {
+    for (const segment of this.#segments) await segment.file.close();
+  }
+}

@@ -1,0 +1,31 @@
+/** The CRC-32 of bytes in WebAssembly memory: assembly/crc_fold.ts shortens them, and zlib does the rest. */
+import { crc32 } from '../../crc32.ts';
+import type { WasmExports } from '../../wasm_module.ts';
+
+// assembly/crc_fold.ts
+const TAIL_BYTES = 304;
+export const CHECKSUM_SCRATCH_BYTES = 3 * TAIL_BYTES + 4096;
+/** Makes zlib start from zero: the tail already holds the initial value. */
+const TAIL_SEED = 0xffffffff;
+
+export class BlockChecksum {
+  readonly #wasm: WasmExports;
+  readonly #scratchAt: number;
+  readonly #tail: Uint8Array;
+
+  /** `scratchAt`: CHECKSUM_SCRATCH_BYTES within `buffer` that each call may overwrite. */
+  constructor(wasm: WasmExports, buffer: ArrayBufferLike, scratchAt: number) {
+    this.#wasm = wasm;
+    this.#scratchAt = scratchAt;
+    this.#tail = new Uint8Array(buffer, scratchAt, TAIL_BYTES);
+  }
+
+  of(address: number, length: number): number {
+    if (length < TAIL_BYTES) {
+      this.#wasm.copyBytes(this.#scratchAt, address, length);
+      return crc32(this.#tail.subarray(0, length));
+    }
+    this.#wasm.foldCrc(address, length, this.#scratchAt);
+    return crc32(this.#tail, TAIL_SEED);
+  }
+}

@@ -1,0 +1,203 @@
+/**
+ * Runs jobs on one thread of its own (job_worker.ts), so that flushes and merges take nothing from the thread that serves requests. The memtable's memory is
+ * shared with it, not copied. For the real disk only: the other thread has a disk of its own.
+ *
+ * Invariants: the thread begins with the first job and ends with `close`; a thread that dies fails its jobs and all later ones, with STORAGE_FAILED: it is never
+ * replaced in silence, as nobody knows what it left half done; where no thread can be started, jobs run on this one, and the next job tries again; an idle thread does not keep the process alive, a job and a closing do; the program's stdout is left alone, its stderr is only
+ * touched when the thread has something to say (warnings of Node).
+ */
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { Worker } from 'node:worker_threads';
+import { KvError, messageOf } from '../../../errors.ts';
+import { workerFile } from '../../../foundation/worker_file.ts';
+import { NodeDisk } from '../../disk/node_disk.ts';
+import type { TableInfo } from '../format/format.ts';
+import { errorOf, type FromWorker, type ToWorker } from './job_messages.ts';
+import {
+  type FlushJob,
+  InlineRunner,
+  type JobRunner,
+  type MergeControl,
+  type MergeJob,
+} from './job_runner.ts';
+
+export interface WorkerRunnerOptions {
+  /** The script of the thread, where it is not job_worker.ts. */
+  readonly script?: URL;
+  /** Whether the process goes on until merges are done. Default true. */
+  readonly mergesKeepProcessAlive?: boolean;
+}
+
+interface PendingJob {
+  readonly resolve: (tables: TableInfo[]) => void;
+  readonly reject: (error: Error) => void;
+  /** Undefined for a flush. */
+  readonly control: MergeControl | undefined;
+  readonly runHere: () => Promise<TableInfo[]>;
+}
+
+let bundledCode: string | undefined;
+
+export class WorkerRunner implements JobRunner {
+  /** undefined: the program was bundled. */
+  readonly #script: URL | undefined;
+  readonly #mergesKeepProcessAlive: boolean;
+  /** For jobs that no thread could be started for. */
+  readonly #here = new InlineRunner({ disk: new NodeDisk(), rest: () => nextTurn() });
+  #worker: Worker | undefined;
+  /** The thread has told something, so it has its code. */
+  #hasStarted = false;
+  #ended: Promise<void> | undefined;
+  #death: KvError | undefined;
+  #closing = false;
+  #lastId = 0;
+  readonly #jobs = new Map<number, PendingJob>();
+
+  constructor(options: WorkerRunnerOptions = {}) {
+    this.#script = options.script ?? workerFile(import.meta.url, 'worker_runner.js', './job_worker.js');
+    this.#mergesKeepProcessAlive = options.mergesKeepProcessAlive ?? true;
+  }
+
+  flush(job: FlushJob): Promise<TableInfo[]> {
+    return this.#order(
+      (id) => ({ type: 'flush', id, job }),
+      undefined,
+      () => this.#here.flush(job),
+    );
+  }
+
+  merge(job: MergeJob, control: MergeControl): Promise<TableInfo[]> {
+    return this.#order(
+      (id) => ({ type: 'merge', id, job }),
+      control,
+      () => this.#here.merge(job, control),
+    );
+  }
+
+  async close(): Promise<void> {
+    this.#closing = true;
+    if (this.#worker === undefined || this.#death !== undefined) return this.#ended;
+    this.#worker.ref();
+    this.#send({ type: 'close' });
+    await this.#ended;
+  }
+
+  async #order(
+    message: (id: number) => ToWorker,
+    control: MergeControl | undefined,
+    runHere: () => Promise<TableInfo[]>,
+  ): Promise<TableInfo[]> {
+    if (this.#closing) throw new KvError('CLOSED', 'the tree is closed');
+    if (this.#death !== undefined) throw this.#death;
+    if (this.#worker === undefined && this.#script === undefined)
+      bundledCode ??= (await import('./job_worker_code.js')).code;
+    try {
+      this.#worker ??= this.#start();
+    } catch (error) {
+      warnOf(error);
+      return runHere();
+    }
+    const id = ++this.#lastId;
+    return new Promise((resolve, reject) => {
+      this.#jobs.set(id, { resolve, reject, control, runHere });
+      this.#keepProcessAlive();
+      this.#send(message(id));
+    });
+  }
+
+  #start(): Worker {
+    const worker = new Worker(this.#script ?? bundledCode ?? '', {
+      eval: this.#script === undefined,
+      name: 'kvorum tables',
+      // The program's flags are for its own code: --input-type keeps a file from being run, and what --require names may not be found from where the program is by now.
+      execArgv: [],
+      env: withoutNodeOptions(),
+      // With streams of its own, which nobody reads: thread_output.ts.
+      stdout: true,
+      stderr: true,
+    });
+    this.#hasStarted = false;
+    worker.unref();
+    worker.on('message', (message: FromWorker) => {
+      this.#hasStarted = true;
+      this.#receive(message);
+    });
+    worker.on('error', (error: unknown) => {
+      // Node and the system give their errors a code; a job has none before the thread has started.
+      const hasCode = typeof error === 'object' && error !== null && 'code' in error;
+      if (!this.#hasStarted && hasCode) this.#takeBack(error);
+      else this.#die(error);
+    });
+    this.#ended = new Promise((resolve) => {
+      worker.on('exit', (code) => {
+        const isMissed = this.#worker === worker && (!this.#closing || this.#jobs.size > 0);
+        if (isMissed) this.#die(new Error(`it exited with code ${code}`));
+        resolve();
+      });
+    });
+    return worker;
+  }
+
+  /** The thread could not start: its jobs were not begun. */
+  #takeBack(error: unknown): void {
+    warnOf(error);
+    this.#worker = undefined;
+    for (const job of this.#jobs.values()) job.runHere().then(job.resolve, job.reject);
+    this.#jobs.clear();
+  }
+
+  #send(message: ToWorker): void {
+    this.#worker?.postMessage(message);
+  }
+
+  #receive(message: FromWorker): void {
+    if (message.type === 'ready') return;
+    const job = this.#jobs.get(message.id);
+    if (job === undefined) return;
+    if (message.type === 'take') {
+      void this.#grant(message.id, message.bytes, job);
+      return;
+    }
+    this.#jobs.delete(message.id);
+    this.#keepProcessAlive();
+    if (message.type === 'done') job.resolve([...message.tables]);
+    else job.reject(errorOf(message.error));
+  }
+
+  async #grant(id: number, bytes: number, { control }: PendingJob): Promise<void> {
+    await control?.take(bytes);
+    this.#send(control?.cancelled === true ? { type: 'cancel', id } : { type: 'granted', id });
+  }
+
+  #die(cause: unknown): void {
+    const message = messageOf(cause);
+    this.#death ??= new KvError('STORAGE_FAILED', `the thread that writes tables died: ${message}`, {
+      cause,
+    });
+    for (const job of this.#jobs.values()) job.reject(this.#death);
+    this.#jobs.clear();
+  }
+
+  #keepProcessAlive(): void {
+    const jobs = [...this.#jobs.values()];
+    const isWanted = this.#mergesKeepProcessAlive
+      ? jobs.length > 0
+      : jobs.some(({ control }) => control === undefined);
+    if (this.#closing || isWanted) this.#worker?.ref();
+    else this.#worker?.unref();
+  }
+}
+
+function warnOf(error: unknown): void {
+  const problem = messageOf(error);
+  process.emitWarning(
+    `tables are written on the store's own thread, no other could be started: ${problem}`,
+    'KvorumWarning',
+  );
+}
+
+function withoutNodeOptions(): NodeJS.ProcessEnv {
+  const env = { ...process.env };
+  delete env['NODE_OPTIONS'];
+  return env;
+}

@@ -1,0 +1,36 @@
+/**
+ * A ByteWriter that sends its bytes to a socket and reuses its buffers.
+ *
+ * A TCP socket usually releases a buffer before `write` returns. A TLS socket releases it later in the turn, so
+ * the writer alternates between two buffers.
+ *
+ * Invariant: the writer reuses a buffer only after it has seen the socket's queue empty.
+ */
+import type { ByteStream } from '../../streams/byte_stream.ts';
+import { ByteWriter } from './varint.ts';
+
+const FIRST_BUFFER_BYTES = 16 * 1024;
+/** The most that an idle connection keeps after a burst. */
+const MAX_REUSED_BUFFER_BYTES = 1024 * 1024;
+
+export class SocketWriter extends ByteWriter {
+  /** The buffer of the previous write, which the socket may still hold. */
+  #lent: Buffer | undefined;
+
+  constructor() {
+    super(FIRST_BUFFER_BYTES);
+  }
+
+  /** Writes everything to the socket and starts over. Always pass the same socket. */
+  sendTo(socket: Pick<ByteStream, 'write' | 'writableLength'>): void {
+    const released = socket.writableLength === 0 ? this.#lent : undefined;
+    socket.write(this.view());
+    if (socket.writableLength === 0 && this.capacityBytes <= MAX_REUSED_BUFFER_BYTES) {
+      this.#lent = undefined;
+      this.reset();
+      return;
+    }
+    const lent = this.replaceBuffer(released);
+    this.#lent = lent.length <= MAX_REUSED_BUFFER_BYTES / 2 ? lent : undefined;
+  }
+}

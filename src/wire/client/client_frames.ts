@@ -1,0 +1,145 @@
+/**
+ * Frames of the client protocol (docs/formats/tcp_protocol.md): their header, their numbers, and the reader that cuts a byte stream into them.
+ *
+ *     frame := length:u32 opcode:u8 requestId:u32 payload      length counts everything after itself; little-endian
+ *
+ * Invariants: a frame longer than the limit is refused as soon as its length is known, before memory is taken for it; the reader holds no more than the
+ * bytes that arrived; a payload is a view of those bytes and stays valid as long as somebody holds it.
+ */
+
+import { KvError } from '../../errors.ts';
+import { FrameSplitter, LENGTH_BYTES } from '../bytes/frame_splitter.ts';
+import type { ByteReader, ByteWriter } from '../bytes/varint.ts';
+
+/** Numbers of the frames; never reused. Below 0x80 from the client (PING and PONG: both ways), from 0x80 the server's. */
+export const OPCODE = {
+  HELLO: 0x01,
+  PING: 0x02,
+  PONG: 0x03,
+  TRACE: 0x04,
+  WRITE: 0x10,
+  GET: 0x11,
+  SCAN: 0x12,
+  WATCH: 0x13,
+  CANCEL: 0x14,
+  CREDIT: 0x15,
+  RANGE: 0x16,
+  SNAPSHOT: 0x17,
+  ARCHIVE_LOG: 0x18,
+  STATUS: 0x20,
+  CLUSTER_STATUS: 0x21,
+  MEMBERS: 0x22,
+  MEMBER_ADD: 0x23,
+  MEMBER_PROMOTE: 0x24,
+  MEMBER_REMOVE: 0x25,
+  MOVE_LEADER: 0x26,
+  MEMBER_UPDATE: 0x27,
+  UPGRADE: 0x28,
+  LEASE_KEEP_ALIVE: 0x30,
+  LEASE_TIME_TO_LIVE: 0x31,
+  LEASES: 0x32,
+  AUTHENTICATE: 0x38,
+  AUTH_CHANGE: 0x39,
+  AUTH_STATUS: 0x3a,
+  USER_GET: 0x3b,
+  USER_LIST: 0x3c,
+  ROLE_GET: 0x3d,
+  ROLE_LIST: 0x3e,
+  COMPACT: 0x40,
+  HASH: 0x41,
+  CLUSTER_HASH: 0x42,
+  ALARMS: 0x43,
+  ALARM: 0x44,
+  QUOTAS: 0x48,
+  QUOTA: 0x49,
+  WELCOME: 0x80,
+  RESULT: 0x81,
+  ERROR: 0x82,
+  STREAM_DATA: 0x83,
+  STREAM_END: 0x84,
+  GOAWAY: 0x85,
+} as const;
+
+/** Bytes before the payload, the length among them. */
+export const FRAME_HEADER_BYTES = 9;
+/** Longest frame of a side that has not been greeted yet. */
+export const MAX_HELLO_BYTES = 1024;
+
+/** Opens a frame in `writer`; gives the position that `endFrame` wants. */
+export function beginFrame(writer: ByteWriter, opcode: number, requestId: number): number {
+  const start = writer.sizeBytes;
+  writer.u32(0).u8(opcode).u32(requestId);
+  return start;
+}
+
+/** Fills in the length of the frame that was opened at `start`; gives the bytes of its payload. */
+export function endFrame(writer: ByteWriter, start: number): number {
+  const sizeBytes = writer.sizeBytes - start;
+  writer.patchU32(start, sizeBytes - LENGTH_BYTES);
+  return sizeBytes - FRAME_HEADER_BYTES;
+}
+
+/** Cuts chunks of a byte stream into frames; the owner pulls them, so that it can stop in the middle of a chunk. */
+export class FrameReader {
+  /** Of the frame that `next` found. */
+  opcode = 0;
+  requestId = 0;
+  private maxFrameBytes: number;
+  private readonly splitter = new FrameSplitter((length) => this.checkLength(length), false);
+
+  constructor(maxFrameBytes: number) {
+    this.maxFrameBytes = maxFrameBytes;
+  }
+
+  /** Bytes that arrived and were not read as frames yet. */
+  get unreadBytes(): number {
+    return this.splitter.unreadBytes;
+  }
+
+  /** Sets the limit for the frames to come (without the length field). */
+  setLimit(maxFrameBytes: number): void {
+    this.maxFrameBytes = maxFrameBytes;
+  }
+
+  /** Takes bytes that arrived; they must not be changed afterwards. */
+  push(chunk: Uint8Array): void {
+    this.splitter.push(chunk);
+  }
+
+  /**
+   * Steps to the next whole frame; false when more bytes are needed.
+   * @throws KvError FRAME_TOO_LARGE, PROTOCOL: the stream cannot be followed any longer.
+   */
+  next(): boolean {
+    if (!this.splitter.next()) return false;
+    const { bytes, start } = this.splitter;
+    this.opcode = bytes[start]!;
+    this.requestId = u32(bytes, start + 1);
+    return true;
+  }
+
+  /** Points `reader` at the payload of the frame that `next` found. */
+  payload(reader: ByteReader): ByteReader {
+    const { bytes, start, end } = this.splitter;
+    return reader.reset(bytes, start + FRAME_HEADER_BYTES - LENGTH_BYTES, end);
+  }
+
+  private checkLength(length: number): void {
+    if (length > this.maxFrameBytes) {
+      throw new KvError(
+        'FRAME_TOO_LARGE',
+        `frame of ${length} bytes, allowed: at most ${this.maxFrameBytes}`,
+        {
+          details: { sizeBytes: length, limitBytes: this.maxFrameBytes },
+        },
+      );
+    }
+    if (length < FRAME_HEADER_BYTES - LENGTH_BYTES) {
+      throw new KvError('PROTOCOL', `malformed frame: ${length} bytes are too few`);
+    }
+  }
+}
+
+function u32(bytes: Uint8Array, at: number): number {
+  return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0;
+}

@@ -1,0 +1,64 @@
+/**
+ * Commands with who asks for them: how a node makes them of a client's command, and what it checks of those that other nodes pass on.
+ *
+ * Invariant: clients send neither these nor changes of users and rights; nodes make both.
+ */
+
+import { REQUEST_SLAB_BYTES, Slab } from '../../foundation/slab.ts';
+import { type AuthChange, MAX_NAME_BYTES } from '../../kv/model/auth_types.ts';
+import type { Command, PlainCommand } from '../../kv/model/command.ts';
+import { ByteWriter } from '../bytes/varint.ts';
+import { actionOf } from './actions.ts';
+import {
+  type ClientCommandLimits,
+  COMMAND_VERSION,
+  checkBound,
+  checkClientCommand,
+  checkEnd,
+  KIND_AS_USER,
+} from './command_codec.ts';
+
+/** What wrapping a command with a user adds besides the user's name, at most. */
+const AS_USER_BYTES = 24;
+
+const slab = new Slab(REQUEST_SLAB_BYTES);
+/** The last header encoded: consecutive commands usually come from one user. */
+let header: { readonly user: string; readonly generation: number; readonly bytes: Uint8Array } | undefined;
+
+/** A command that clients may send, too, as the cluster's own. */
+export function asCluster(command: PlainCommand): Command {
+  return { type: 'asUser', user: '', generation: 0, command };
+}
+
+/** The bytes of a command with who asks for it, around the bytes of the command itself: nothing of it is encoded again. */
+export function encodeAsUser(user: string, generation: number, command: Uint8Array): Uint8Array {
+  if (header?.user !== user || header.generation !== generation) {
+    const writer = new ByteWriter().u8(COMMAND_VERSION).u8(KIND_AS_USER).string(user).varint(generation);
+    header = { user, generation, bytes: writer.copy() };
+  }
+  const bytes = slab.allocate(header.bytes.length + command.length);
+  bytes.set(header.bytes);
+  bytes.set(command, header.bytes.length);
+  return bytes;
+}
+
+/** As checkClientCommand, of what another node passes on: its client's command, with who asks for it. */
+export function checkForwardedCommand(command: Command, limits: ClientCommandLimits, sizeBytes = 0): void {
+  let inner = command;
+  let innerBytes = sizeBytes;
+  if (command.type === 'asUser') {
+    inner = command.command;
+    innerBytes = Math.max(0, sizeBytes - AS_USER_BYTES - MAX_NAME_BYTES);
+  }
+  if (inner.type === 'authChange') checkAuthChange(inner.change, limits);
+  else checkClientCommand(inner, limits, innerBytes);
+}
+
+/** Grants are about keys of users, or an action: nothing else of the store's own space. @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
+export function checkAuthChange(change: AuthChange, limits: Pick<ClientCommandLimits, 'maxKeyBytes'>): void {
+  const keys = change.type === 'roleGrant' ? change.grant : change.type === 'roleRevoke' ? change : undefined;
+  if (keys === undefined) return;
+  if (actionOf(keys) !== undefined && (change.type !== 'roleGrant' || change.grant.kind === 'write')) return;
+  checkBound(keys.key, limits);
+  if (keys.end !== undefined) checkEnd(keys.end, limits);
+}

@@ -1,0 +1,184 @@
+/** The reserve alone, on a disk in memory: a process that ends at any point of its making leaves nothing that refuses a write where there is room. */
+
+import * as assert from 'uvu/assert';
+import { Ballast, type BallastOptions } from '../../src/node/directory/disk_reserve.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
+import { RoomGate } from '../../src/storage/engine/space_gate.ts';
+import { test } from '../suite.ts';
+
+const MIB = 1024 * 1024;
+const PATH = 'data';
+const RESERVE = `${PATH}/reserve`;
+
+interface Life {
+  readonly ballast: Ballast;
+  /** Each change of `released`. */
+  readonly changes: boolean[];
+  readonly warnings: string[];
+}
+
+function begin(
+  disk: MemoryDisk,
+  full: { is: boolean } = { is: false },
+  dataBytes = 64 * MIB,
+  some: Partial<BallastOptions> = {},
+): Life {
+  const changes: boolean[] = [];
+  const warnings: string[] = [];
+  const ballast = new Ballast({
+    disk,
+    path: PATH,
+    maxBytes: 6 * MIB,
+    dataBytes: () => dataBytes,
+    neededBytes: () => 5 * MIB,
+    borrowedBytes: () => 0,
+    writtenBytes: () => 0,
+    gate: new RoomGate(),
+    isFull: () => full.is,
+    onReleased: (released) => changes.push(released),
+    warn: (message) => warnings.push(message),
+    ...some,
+  });
+  return { ballast, changes, warnings };
+}
+
+async function rounds({ ballast }: Pick<Life, 'ballast'>, count: number): Promise<void> {
+  for (let round = 0; round < count; round++) {
+    ballast.run();
+    await ballast.idle();
+  }
+}
+
+async function newDisk(): Promise<MemoryDisk> {
+  const disk = new MemoryDisk({ capacityBytes: 100 * MIB });
+  await disk.makeDirectory(PATH);
+  await disk.syncDirectory('');
+  return disk;
+}
+
+async function names(disk: MemoryDisk): Promise<string[]> {
+  return disk.list(PATH);
+}
+
+for (const rule of ['killed', ...LOSS_RULES] as const) {
+  test(`a process that ended while the reserve was made, at any point, leaves a store that takes writes (${rule})`, async () => {
+    let ended = 0;
+    for (let at = 1; ; at++) {
+      const disk = await newDisk();
+      disk.crashAt(at);
+      await rounds(begin(disk), 2);
+      if (!disk.down) break;
+      ended++;
+      const left = rule === 'killed' ? disk.fork() : disk;
+      if (rule !== 'killed') left.crash(rule, () => 0.5);
+      const next = begin(left);
+      await rounds(next, 3);
+      assert.equal(next.changes, [], `ended at operation ${at}: no write is refused`);
+      assert.equal(next.warnings, []);
+      assert.equal(await names(left), ['reserve'], `ended at operation ${at}`);
+      assert.is((await left.readFile(RESERVE)).length, 6 * MIB);
+    }
+    assert.ok(ended >= 5, `${ended} points`);
+  });
+}
+
+test('an empty reserve refuses writes only while there is no room for another', async () => {
+  const disk = await newDisk();
+  const full = { is: false };
+  const first = begin(disk, full);
+  await rounds(first, 2);
+  full.is = true;
+  await rounds(first, 1);
+  assert.equal(first.changes, [true]);
+  assert.is((await disk.readFile(RESERVE)).length, 0);
+  disk.capacityBytes = 6 * MIB;
+  const second = begin(disk.fork());
+  await rounds(second, 2);
+  assert.equal(second.changes, [true], 'it is remembered over a restart');
+  disk.capacityBytes = 100 * MIB;
+  const third = begin(disk);
+  await rounds(third, 3);
+  assert.equal(third.changes, [], 'there was room again when it started');
+  assert.is((await disk.readFile(RESERVE)).length, 6 * MIB);
+});
+
+test('the reserve shrinks with the store', async () => {
+  const disk = await newDisk();
+  const data = { bytes: 64 * MIB };
+  const life = begin(disk, { is: false }, 0, { dataBytes: () => data.bytes });
+  await rounds(life, 2);
+  assert.is((await disk.readFile(RESERVE)).length, 6 * MIB);
+  data.bytes = 16 * MIB;
+  await rounds(life, 1);
+  assert.is((await disk.readFile(RESERVE)).length, 2 * MIB);
+  data.bytes = 0;
+  await rounds(life, 1);
+  assert.equal(await names(disk), []);
+  assert.equal(life.changes, []);
+});
+
+test('a reserve that could not be written leaves no part of it', async () => {
+  const disk = await newDisk();
+  const life = begin(disk);
+  disk.failSync(1);
+  await rounds(life, 1);
+  assert.is(life.warnings.length, 1);
+  assert.equal(await names(disk), []);
+  await rounds(life, 2);
+  assert.equal(await names(disk), ['reserve']);
+  assert.equal(life.changes, []);
+});
+
+test('writes that could make the store larger end while there is room to work free, and go on when there is more', async () => {
+  const disk = await newDisk();
+  const life = begin(disk, { is: false }, 0);
+  disk.capacityBytes = 5.5 * MIB;
+  await rounds(life, 1);
+  assert.equal(life.changes, []);
+  assert.is(life.ballast.spareBytes, 0.5 * MIB);
+  disk.capacityBytes = 5 * MIB;
+  await rounds(life, 1);
+  assert.equal(life.changes, [true]);
+  disk.capacityBytes = 6 * MIB;
+  await rounds(life, 1);
+  assert.equal(life.changes, [true], 'not to and fro');
+  disk.capacityBytes = 6.5 * MIB;
+  await rounds(life, 1);
+  assert.equal(life.changes, [true, false]);
+  assert.equal(await names(disk), []);
+});
+
+test('the room is measured by what is written, and writes wait for a measure that is late', async () => {
+  const disk = await newDisk();
+  const written = { bytes: 0 };
+  const gate = new RoomGate();
+  const ballast = begin(disk, { is: false }, 0, { gate, writtenBytes: () => written.bytes }).ballast;
+  assert.is(ballast.released, false);
+  await ballast.idle();
+  assert.is(ballast.spareBytes, 95 * MIB);
+  disk.capacityBytes = 3 * MIB;
+  written.bytes = 10 * MIB;
+  assert.is(ballast.released, false);
+  await ballast.idle();
+  assert.is(ballast.released, false, 'not looked at yet');
+  written.bytes = 12 * MIB;
+  assert.is(ballast.released, false);
+  assert.is(gate.held, undefined);
+  await ballast.idle();
+  assert.is(ballast.released, true);
+});
+
+test('writes wait for a measure where more was written than the last one allows', async () => {
+  const written = { bytes: 0 };
+  const gate = new RoomGate();
+  const { ballast } = begin(await newDisk(), { is: false }, 0, { gate, writtenBytes: () => written.bytes });
+  await rounds({ ballast }, 1);
+  written.bytes = 50 * MIB;
+  assert.is(ballast.released, false);
+  assert.ok(gate.held !== undefined);
+  await gate.held;
+  assert.is(gate.held, undefined);
+});
+
+test.run();
