@@ -17,7 +17,7 @@ import { type AdminClient, connectAdmin } from '../src/client/cluster/admin.ts';
 import type { Store } from '../src/client/types/store_types.ts';
 import { connect } from '../src/index.ts';
 import { realPorts } from '../src/real_ports.ts';
-import type { NodeStatus } from '../src/service/messages.ts';
+import type { NodeStatus } from '../src/wire/messages/messages.ts';
 import { eventually, freePorts, startChild, stopChild } from './processes.ts';
 import type { BenchOptions, Emit } from './result.ts';
 

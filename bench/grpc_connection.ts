@@ -9,7 +9,7 @@
 
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
-import { ByteOutput } from '../src/api/grpc/byte_output.ts';
+import { ByteOutput } from '../src/api/http2/byte_output.ts';
 import {
   beginFrame,
   DEFAULT_WINDOW,
@@ -24,8 +24,8 @@ import {
   writeSettings,
   writeSettingsAck,
   writeWindowUpdate,
-} from '../src/api/grpc/http2/frames.ts';
-import { HeaderDecoder } from '../src/api/grpc/http2/hpack/decoder.ts';
+} from '../src/api/http2/frames.ts';
+import { HeaderDecoder } from '../src/api/http2/hpack/decoder.ts';
 import { PendingMap } from '../src/foundation/pending_map.ts';
 
 const WINDOW_BYTES = 16 * 1024 * 1024;

@@ -21,6 +21,7 @@ import { KvorumNode } from './node/node.ts';
 import type { Logger } from './observability/logger.ts';
 import type { Tracer } from './observability/tracing/tracer.ts';
 import { realPorts } from './real_ports.ts';
+import { type AuditTrail, openAuditTrail } from './server/audit_trail.ts';
 import { callObservers } from './server/call_observers.ts';
 import { openDoors } from './server/doors.ts';
 import { checkFounders, type Founders, ownIdIn, withOwnId } from './server/founders.ts';
@@ -36,7 +37,6 @@ import {
   type WaysOptions,
 } from './server/peer_ways.ts';
 import { openProbes, type Probes } from './server/probes.ts';
-import { type AuditTrail, openAuditTrail } from './server/security/audit_trail.ts';
 import { type Guards, openGuards } from './server/security/guards.ts';
 import { warnOfInsecurePorts } from './server/security/insecure_ports.ts';
 import { warnIfReadable } from './server/security/readable_directory.ts';
@@ -44,9 +44,9 @@ import { CallActivity } from './service/call_activity.ts';
 import { CallerRates } from './service/limits/caller_rates.ts';
 import { FailedLogins } from './service/limits/failed_logins.ts';
 import { RequestRates } from './service/limits/request_rates.ts';
-import type { MemberAddRequest } from './service/messages.ts';
 import { type Middleware, throughPipeline } from './service/pipeline.ts';
 import { NodeDisk } from './storage/disk/node_disk.ts';
+import type { MemberAddRequest } from './wire/messages/messages.ts';
 
 export interface ServerOptions {
   readonly path: string;

@@ -5,7 +5,7 @@
 
 import { parseConfig } from '../../src/config.ts';
 import { storedKey, USER_SPACE_END, USER_SPACE_START } from '../../src/kv/model/keyspace.ts';
-import { openStorage, type ReplicaStorage } from '../../src/node/directory/node_storage.ts';
+import { type NodeStorage, openStorage } from '../../src/node/directory/node_storage.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { keyAfter } from '../../src/record.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
@@ -22,11 +22,11 @@ const PAGE_BYTES = 1024 * 1024;
 
 export class EngineLevel {
   readonly note = 'the engine alone, no log, no promises';
-  readonly #storage: ReplicaStorage;
+  readonly #storage: NodeStorage;
   /** Space for one stored key: the engine does not keep it. */
   readonly #key = storedKey(new Uint8Array(16));
 
-  private constructor(storage: ReplicaStorage) {
+  private constructor(storage: NodeStorage) {
     this.#storage = storage;
   }
 

@@ -5,9 +5,9 @@ import type { KeptLease } from '../client/types/lease_types.ts';
 import { KvError } from '../errors.ts';
 import type { Ports } from '../ports.ts';
 import { Contention } from '../recipes/contention.ts';
-import { lineOf, type Place } from '../recipes/lock_queue.ts';
+import { lineOf, type QueueEntry } from '../recipes/lock_queue.ts';
 import type { RecipeStore } from '../recipes/recipe_store.ts';
-import { Patience, pauseAfter } from '../recipes/retry_backoff.ts';
+import { pauseAfter, RetryBackoff } from '../recipes/retry_backoff.ts';
 import type { CallOptions, Service } from '../service/service.ts';
 import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import { watchBatches } from './watch_batches.ts';
@@ -58,16 +58,16 @@ export class Contender {
     lease: bigint,
     value: Uint8Array,
     { ttlMs = OWN_LEASE_TTL_MS, store = this.store }: WinOptions = {},
-  ): Promise<Place> {
-    const patience = new Patience(this.#ports, this.#waiting.timeoutMs, this.#waiting.signal);
+  ): Promise<QueueEntry> {
+    const backoff = new RetryBackoff(this.#ports, this.#waiting.timeoutMs, this.#waiting.signal);
     try {
       if (lease !== 0n) {
         const undo = (contention: Contention, options: CallOptions): Promise<unknown> =>
           contention.leave(recipeStoreOf(this.#service, this.#ports, options));
-        return await this.#contend(new Contention(lineOf(name), lease), store, value, patience.signal, undo);
+        return await this.#contend(new Contention(lineOf(name), lease), store, value, backoff.signal, undo);
       }
       const own = await this.#grant(ttlMs);
-      const signal = AbortSignal.any([patience.signal, own.signal]);
+      const signal = AbortSignal.any([backoff.signal, own.signal]);
       const command = { type: 'leaseRevoke', id: NO_WRITE_ID, lease: own.id } as const;
       const undo = (_: Contention, options: CallOptions): Promise<unknown> =>
         write(this.#service, command, 'done', options);
@@ -77,7 +77,7 @@ export class Contender {
         own.close();
       }
     } finally {
-      patience.end();
+      backoff.end();
     }
   }
 
@@ -87,7 +87,7 @@ export class Contender {
     value: Uint8Array,
     signal: AbortSignal,
     undo: (contention: Contention, options: CallOptions) => Promise<unknown>,
-  ): Promise<Place> {
+  ): Promise<QueueEntry> {
     try {
       return (await contention.reachFront(store, value, signal)).place;
     } catch (error) {

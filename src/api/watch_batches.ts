@@ -5,8 +5,8 @@
  */
 import { KvError } from '../errors.ts';
 import type { KvEvent } from '../kv/model/command.ts';
-import type { WatchBatch, WatchRequest } from '../service/messages.ts';
 import type { CallOptions, Service, WatchHandle, WatchSink } from '../service/service.ts';
+import type { WatchBatch, WatchRequest } from '../wire/messages/messages.ts';
 
 /** Delivers until the signal aborts; ends only by throwing. @throws KvError CANCELLED, and what ends the watch */
 export async function* watchBatches(

@@ -6,10 +6,10 @@
 
 import type { Command, Operation, TxnBody } from '../kv/model/command.ts';
 import { USER_SPACE_END } from '../kv/model/keyspace.ts';
-import type { AuthRequest } from '../service/auth_messages.ts';
 import type { ServiceCall } from '../service/pipeline.ts';
 import { writtenCommand } from '../service/written_command.ts';
 import { actionOf } from '../wire/commands/actions.ts';
+import type { AuthRequest } from '../wire/messages/auth_messages.ts';
 import { ConcernedKeys } from './concerned_keys.ts';
 import { jsonText, shownText } from './shown_text.ts';
 

@@ -5,7 +5,7 @@ import { addAuditCommands } from './admin/audit_command.ts';
 import { addAuthCommands } from './admin/auth_commands.ts';
 import { addCheckHistory } from './admin/check_history_command.ts';
 import { addClusterCommands } from './admin/cluster_commands.ts';
-import { addUpkeepCommands } from './admin/maintenance_commands.ts';
+import { addMaintenanceCommands } from './admin/maintenance_commands.ts';
 import { addQuotaCommands } from './admin/quota_commands.ts';
 import { addUpgradeCommands } from './admin/upgrade_commands.ts';
 import { addBackupCommands } from './backup/backup_command.ts';
@@ -42,7 +42,7 @@ function addAllCommands(program: Command): void {
   addUpgradeCommands(program);
   addTop(program);
   addAuthCommands(program);
-  addUpkeepCommands(program);
+  addMaintenanceCommands(program);
   addQuotaCommands(program);
   addCertsCommands(program);
   addSnapshot(program);

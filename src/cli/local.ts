@@ -10,7 +10,7 @@ import type { Command } from 'commander';
 import { connectAdmin } from '../client/cluster/admin.ts';
 import { isError, KvError } from '../errors.ts';
 import { realPorts } from '../real_ports.ts';
-import type { NodeStatus } from '../service/messages.ts';
+import type { NodeStatus } from '../wire/messages/messages.ts';
 import { CLIENT_VARIABLES, NODE_VARIABLES } from './config/variables.ts';
 import { FIRST_PORT, PORT_STEP, positiveInteger } from './endpoints.ts';
 import { isFree, mustBeFree } from './free_address.ts';

@@ -2,7 +2,6 @@
 import { KvError } from '../errors.ts';
 import type { PermissionKind } from '../kv/model/auth_types.ts';
 import { userKey } from '../kv/model/keyspace.ts';
-import type { AuthRequest, AuthStatus, UserInfo } from '../service/auth_messages.ts';
 import {
   ACTIONS,
   type AdminAction,
@@ -11,6 +10,7 @@ import {
   actionOf,
   parseAction,
 } from '../wire/commands/actions.ts';
+import type { AuthRequest, AuthStatus, UserInfo } from '../wire/messages/auth_messages.ts';
 import { rangeOf, storedKeyOf } from './requests/key_range.ts';
 import type { GrantKeys, RoleInfo, StoreAuth } from './types/auth_types.ts';
 import type { AuthCalls, ChannelOptions } from './types/channel.ts';

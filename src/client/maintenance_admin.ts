@@ -3,7 +3,7 @@ import { KvError } from '../errors.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import { storedPrefixOf } from './requests/key_range.ts';
 import { checkRevision } from './requests/operations.ts';
-import type { ChannelOptions, UpkeepCalls } from './types/channel.ts';
+import type { ChannelOptions, MaintenanceCalls } from './types/channel.ts';
 import type {
   AlarmOf,
   HashComparison,
@@ -17,10 +17,10 @@ import type { Key } from './types/store_types.ts';
 
 const NO_OPTIONS: ChannelOptions = {};
 
-export class UpkeepAdmin implements StoreUpkeep {
-  readonly #calls: UpkeepCalls;
+export class MaintenanceAdmin implements StoreUpkeep {
+  readonly #calls: MaintenanceCalls;
 
-  constructor(calls: UpkeepCalls) {
+  constructor(calls: MaintenanceCalls) {
     this.#calls = calls;
   }
 

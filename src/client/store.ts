@@ -7,13 +7,13 @@
 import { KvError } from '../errors.ts';
 import type { CommandResult, Operation } from '../kv/model/command.ts';
 import type { StoredRecord } from '../record.ts';
-import type { GetRequest, GetResponse } from '../service/messages.ts';
 import { encodePut } from '../wire/commands/command_codec.ts';
+import type { GetRequest, GetResponse } from '../wire/messages/messages.ts';
 import { AuthAdmin } from './auth_admin.ts';
 import { Counters } from './increment.ts';
 import type { ContenderParts } from './locks/contender.ts';
 import { LineElection, lockOf } from './locks/locks.ts';
-import { UpkeepAdmin } from './maintenance_admin.ts';
+import { MaintenanceAdmin } from './maintenance_admin.ts';
 import { withinOptions } from './requests/call_options.ts';
 import { checkKey, storedKeyOf } from './requests/key_range.ts';
 import {
@@ -292,7 +292,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     const { channel } = this.core;
     if (channel.upkeep === undefined)
       throw new KvError('UNSUPPORTED', 'the upkeep of the store is not for threads that read');
-    return new UpkeepAdmin(channel.upkeep);
+    return new MaintenanceAdmin(channel.upkeep);
   }
 
   increment(key: Key, options: IncrementOptions = NO_OPTIONS): Promise<number> {

@@ -28,7 +28,7 @@ const CLOSE_SESSION_TIMEOUT_MS = 500;
 /** A call that ran out of time says so at the latest so much later: what kept a session from being opened tells more than that it was. */
 const OPENING_GRACE_MS = 150;
 /** Memory kept for the next command. */
-const MAX_SPARE_BYTES = 256 * 1024;
+const MAX_REUSED_BUFFER_BYTES = 256 * 1024;
 
 export interface StoreOptions {
   readonly channel: Channel;
@@ -95,7 +95,8 @@ export class StoreCore {
     writeCommand(writer.reset(), command);
     const result = this.channel.write(writer.view(), options, command);
     // With a promise the bytes may still be needed.
-    if (!(result instanceof Promise) && writer.sizeBytes <= MAX_SPARE_BYTES) this.spareWriter = writer;
+    if (!(result instanceof Promise) && writer.sizeBytes <= MAX_REUSED_BUFFER_BYTES)
+      this.spareWriter = writer;
     return result;
   }
 

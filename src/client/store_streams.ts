@@ -8,7 +8,7 @@
 import { KvError } from '../errors.ts';
 import type { KvEvent } from '../kv/model/command.ts';
 import { keyAfter, type MaybePromise, type StoredRecord } from '../record.ts';
-import type { ScanPageRequest, ScanPageResponse } from '../service/messages.ts';
+import type { ScanPageRequest, ScanPageResponse } from '../wire/messages/messages.ts';
 import { PageItems } from './page_items.ts';
 import { keysOf, rangeOf } from './requests/key_range.ts';
 import { checkRevision, type StoreLimits } from './requests/operations.ts';

@@ -11,8 +11,8 @@ import {
   type Channel,
   type ChannelOptions,
   type LeaseCalls,
+  type MaintenanceCalls,
   NOT_AT_ONCE,
-  type UpkeepCalls,
 } from '../client/types/channel.ts';
 import type { StoreSnapshot } from '../client/types/snapshot_types.ts';
 import { KvError } from '../errors.ts';
@@ -21,6 +21,7 @@ import type { Command, CommandResult } from '../kv/model/command.ts';
 import type { Timers } from '../ports.ts';
 import { copyRecord, copyWith, isLent, type MaybePromise, type StoredRecord } from '../record.ts';
 import { THE_CLUSTER } from '../security/identity.ts';
+import type { CallOptions, LocalService } from '../service/service.ts';
 import type {
   GetRequest,
   GetResponse,
@@ -30,14 +31,13 @@ import type {
   ScanPageResponse,
   WatchBatch,
   WatchRequest,
-} from '../service/messages.ts';
-import type { CallOptions, LocalService } from '../service/service.ts';
+} from '../wire/messages/messages.ts';
 
 export class EmbeddedChannel implements Channel {
   readonly needsSession = false;
   readonly auth: AuthCalls;
   readonly leases: LeaseCalls;
-  readonly upkeep: UpkeepCalls;
+  readonly upkeep: MaintenanceCalls;
   readonly #service: LocalService;
   readonly #stop: () => Promise<void>;
   readonly #timers: Timers | undefined;

@@ -8,11 +8,11 @@
 import { copyRecord, FLAG_TOMBSTONE, type StoredRecord } from '../record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import { expiryRowKey } from './expiry.ts';
-import { leaseRowKey } from './lease_rows.ts';
 import type { LeaseTable } from './lease_table.ts';
 import type { KvEvent, TouchOp } from './model/command.ts';
 import { SPACE_USER } from './model/keyspace.ts';
-import { MAX_SPARE_BYTES } from './model/limits.ts';
+import { leaseRowKey } from './model/lease_rows.ts';
+import { MAX_WRITE_AMPLIFICATION_BYTES } from './model/limits.ts';
 import { EMPTY_BYTES, live } from './model/records.ts';
 import { type QuotaTable, quotaBytes } from './quotas.ts';
 
@@ -30,8 +30,8 @@ export class KeyWriter {
   revision: number = FIRST_REVISION;
   /** The store's clock: the largest entry time so far, wall-clock milliseconds. */
   timeMs = 0;
-  /** Of MAX_SPARE_BYTES, what the entry under way has left. */
-  spareBytes = MAX_SPARE_BYTES;
+  /** Of MAX_WRITE_AMPLIFICATION_BYTES, what the entry under way has left. */
+  spareBytes = MAX_WRITE_AMPLIFICATION_BYTES;
 
   private readonly engine: KvEngine;
   private readonly leases: LeaseTable;

@@ -8,7 +8,6 @@
 import { copyRecord, copyWithoutValue, type StoredRecord } from '../record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import type { KeyWriter } from './key_writer.ts';
-import { keyOfLeaseRow, leaseRows } from './lease_rows.ts';
 import type { LeaseTable } from './lease_table.ts';
 import type {
   CommandResult,
@@ -18,7 +17,8 @@ import type {
   LeaseRevokeCommand,
   PutOp,
 } from './model/command.ts';
-import { MAX_SPARE_BYTES, type StateMachineLimits } from './model/limits.ts';
+import { keyOfLeaseRow, leaseRows } from './model/lease_rows.ts';
+import { MAX_WRITE_AMPLIFICATION_BYTES, type StateMachineLimits } from './model/limits.ts';
 import { live, RECORD_OVERHEAD_BYTES, tombstoneBytes } from './model/records.ts';
 import type { Refusal } from './model/refusal.ts';
 import { walkRange } from './ranges/walk.ts';
@@ -121,7 +121,7 @@ export class Leases {
   }
 
   /**
-   * What ends with a lease, if the entry of the log has room for it (MAX_SPARE_BYTES): undefined where it has not. One that has written nothing of the kind yet has room for any lease, since what is attached
+   * What ends with a lease, if the entry of the log has room for it (MAX_WRITE_AMPLIFICATION_BYTES): undefined where it has not. One that has written nothing of the kind yet has room for any lease, since what is attached
    * to one is bounded.
    */
   private victimsOf(id: bigint): StoredRecord[] | undefined {
@@ -129,7 +129,7 @@ export class Leases {
     const victims = this.keysOf(id, writer.previousWanted);
     let bytes = 0;
     for (const record of victims) bytes += tombstoneBytes(record);
-    if (bytes > writer.spareBytes && writer.spareBytes < MAX_SPARE_BYTES) return undefined;
+    if (bytes > writer.spareBytes && writer.spareBytes < MAX_WRITE_AMPLIFICATION_BYTES) return undefined;
     writer.spareBytes = Math.max(0, writer.spareBytes - bytes);
     return victims;
   }
@@ -154,7 +154,7 @@ export class Leases {
 export function maxAttachedKeyBytes(maxLeaseKeys: number): number {
   return Math.max(
     MIN_ATTACHED_KEY_BYTES,
-    Math.floor(MAX_SPARE_BYTES / (3 * maxLeaseKeys)) - RECORD_OVERHEAD_BYTES,
+    Math.floor(MAX_WRITE_AMPLIFICATION_BYTES / (3 * maxLeaseKeys)) - RECORD_OVERHEAD_BYTES,
   );
 }
 

@@ -5,8 +5,8 @@
  * may be expected: earlier commands of the same entry can change it, and what was not brought is then read in apply.
  */
 import type { KeyVersion, LoadRange, LoadRequest } from '../storage/engine/engine_port.ts';
-import { leaseRows, namingRows } from './lease_rows.ts';
 import type { Command, DeleteOp, Operation, PlainCommand, RangeOp, TxnBody } from './model/command.ts';
+import { leaseRows, namingRows } from './model/lease_rows.ts';
 import { feedsReverse, looksAtAll, needsNoValues } from './ranges/range_selection.ts';
 
 const NOTHING: LoadRequest = { keys: [], ranges: [] };

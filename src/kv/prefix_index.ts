@@ -42,7 +42,7 @@ export class PrefixIndex<T extends PrefixEntry<T>> {
   }
 
   /** Adds to `found` every entry that some key of [start, end) could fall under. */
-  addMeeting(start: Uint8Array, end: Uint8Array, found: Set<T>): void {
+  addAndFindConflict(start: Uint8Array, end: Uint8Array, found: Set<T>): void {
     for (let entry = this.deepest(start); entry !== undefined; entry = entry.parent) found.add(entry);
     for (let at = this.notAfter(start) + 1; at < this.entries.length; at++) {
       const entry = this.entries[at] as T;

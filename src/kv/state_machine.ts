@@ -29,7 +29,11 @@ import type {
   WriteCommand,
 } from './model/command.ts';
 import type { LeasesState } from './model/lease_state.ts';
-import { limitsOfOldEntries, MAX_SPARE_BYTES, type StateMachineLimits } from './model/limits.ts';
+import {
+  limitsOfOldEntries,
+  MAX_WRITE_AMPLIFICATION_BYTES,
+  type StateMachineLimits,
+} from './model/limits.ts';
 import type { Alarm, AlarmCommand } from './model/maintenance_command.ts';
 import type { QuotaCommand, QuotaCountedCommand } from './model/quota_command.ts';
 import { live } from './model/records.ts';
@@ -142,7 +146,7 @@ export class StateMachine {
     const before = this.writer.revision;
     if (context.index !== this.entryIndex) {
       this.entryIndex = context.index;
-      this.writer.spareBytes = MAX_SPARE_BYTES;
+      this.writer.spareBytes = MAX_WRITE_AMPLIFICATION_BYTES;
     }
     try {
       const result = this.carryOut(context, command);
@@ -159,14 +163,14 @@ export class StateMachine {
   private carryOut(context: ApplyContext, command: Command): CommandResult {
     if (context.timeMs > this.writer.timeMs) this.writer.timeMs = context.timeMs;
     if (command.type === 'asUser') return this.asUser(context, command);
-    if (this.auth.enabled && !FROM_NODES.has(command.type)) return this.refuse(NOBODY_NAMED);
+    if (this.auth.enabled && !INTERNAL_COMMANDS.has(command.type)) return this.refuse(AUTH_REQUIRED);
     return this.carryOutPlain(context, command);
   }
 
   /** The right to a command is decided here, by the state that it meets: what the proposing node found was about an earlier one. */
   private asUser(context: ApplyContext, { user, generation, command }: AsUserCommand): CommandResult {
     if (!this.auth.enabled || user === '') return this.carryOutPlain(context, command);
-    if (this.auth.user(user)?.generation !== generation) return this.refuse(SOMEBODY_ELSE);
+    if (this.auth.user(user)?.generation !== generation) return this.refuse(STALE_AUTH);
     const refusal = refuseCommand(this.auth, user, command, this.leaseKeys);
     if (refusal !== undefined) return this.refuse(refusal);
     const result = this.carryOutPlain(context, command);
@@ -338,16 +342,16 @@ export class StateMachine {
   }
 }
 
-const SOMEBODY_ELSE: Refusal = {
+const STALE_AUTH: Refusal = {
   code: 'UNAUTHENTICATED',
   message: 'the user or the password has changed: authenticate again',
 };
-const NOBODY_NAMED: Refusal = {
+const AUTH_REQUIRED: Refusal = {
   code: 'AUTH_STALE',
   message: 'rights came to be enforced meanwhile; try again',
 };
 /** What nodes propose for the cluster and no client can send: needs no name where rights are enforced. */
-const FROM_NODES: ReadonlySet<Command['type']> = new Set([
+const INTERNAL_COMMANDS: ReadonlySet<Command['type']> = new Set([
   'expire',
   'leaseRenew',
   'leaseExpire',

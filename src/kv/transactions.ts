@@ -41,7 +41,7 @@ import {
   type TxnPlan,
   VersionSet,
 } from './txn_plan.ts';
-import { type Meeting, txnMeeting } from './write_conflict.ts';
+import { findConflict, type WriteConflict } from './write_conflict.ts';
 
 export interface TransactionsOptions {
   readonly engine: KvEngine;
@@ -98,7 +98,7 @@ export class Transactions {
   txn(txn: TxnBody, limits: StateMachineLimits): CommandResult {
     const refusal = refuseTxn(txn);
     if (refusal !== undefined) return this.refuse(refusal);
-    const meeting = txnMeeting(txn);
+    const meeting = findConflict(txn);
     if (meeting === 'writes') return this.refuse(DUPLICATE);
     const context = this.context(limits);
     const decision = decide(txn, context);
@@ -139,7 +139,9 @@ export class Transactions {
   private only(operation: WriteCommand['operation'], limits: StateMachineLimits): CommandResult {
     const decision: Decision = { succeeded: true, operations: [operation], nested: [] };
     const plan = planDecision(decision, this.context(limits));
-    return 'code' in plan ? this.refuse(plan) : (this.execute(plan, 'apart').results[0] as OperationResult);
+    return 'code' in plan
+      ? this.refuse(plan)
+      : (this.execute(plan, 'disjoint').results[0] as OperationResult);
   }
 
   private context(limits: StateMachineLimits): PlanContext {
@@ -159,7 +161,7 @@ export class Transactions {
   }
 
   /** Carries out a plan that was checked whole: nothing here may fail. */
-  private execute(plan: TxnPlan, meeting: Meeting): TxnResult {
+  private execute(plan: TxnPlan, meeting: WriteConflict): TxnResult {
     const { engine, writer } = this;
     const before = writer.revision;
     if (plan.writes) writer.revision = before + 1;
@@ -188,7 +190,7 @@ class Execution {
   /** Where deletes meet: what the earlier ones have removed. Nothing else can have. */
   private readonly removed = new VersionSet();
 
-  constructor(engine: KvEngine, writer: KeyWriter, plan: TxnPlan, before: number, meeting: Meeting) {
+  constructor(engine: KvEngine, writer: KeyWriter, plan: TxnPlan, before: number, meeting: WriteConflict) {
     this.engine = engine;
     this.writer = writer;
     this.plan = plan;

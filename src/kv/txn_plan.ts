@@ -19,10 +19,10 @@ import type {
 } from './model/command.ts';
 import {
   MAX_KEY_BYTES,
-  MAX_SPARE_BYTES,
   MAX_TXN_DEPTH,
   MAX_TXN_OPERATIONS,
   MAX_VALUE_BYTES,
+  MAX_WRITE_AMPLIFICATION_BYTES,
   type StateMachineLimits,
 } from './model/limits.ts';
 import { live, recordBytes, tombstoneBytes } from './model/records.ts';
@@ -50,7 +50,7 @@ export interface TxnPlan {
   writes: boolean;
   /** Bytes of records that ranges with a limit may still put into the result. */
   resultBytesLeft: number;
-  /** See MAX_SPARE_BYTES. */
+  /** See MAX_WRITE_AMPLIFICATION_BYTES. */
   spareBytesLeft: number;
 }
 /** Whether puts may attach their keys to leases (leases.ts). Asked once per put of a plan. */
@@ -66,7 +66,7 @@ export interface PlanContext {
   readonly valuesWanted: boolean;
   /** What comparisons and ranges may still look at. */
   readonly looks: LooksLeft;
-  /** What may be written beyond what commands carry: MAX_SPARE_BYTES, less what the entry's earlier commands took. */
+  /** What may be written beyond what commands carry: MAX_WRITE_AMPLIFICATION_BYTES, less what the entry's earlier commands took. */
   readonly spareBytes: number;
   readonly attachments: AttachmentRules;
   readonly quotas: QuotaTable;
@@ -363,7 +363,7 @@ function resultTooLarge(limits: StateMachineLimits): Refusal {
 
 const WRITES_TOO_MUCH: Refusal = {
   code: 'REQUEST_TOO_LARGE',
-  message: `deletes of ranges, touches and puts that keep their value may write ${MAX_SPARE_BYTES} bytes within one entry of the log`,
+  message: `deletes of ranges, touches and puts that keep their value may write ${MAX_WRITE_AMPLIFICATION_BYTES} bytes within one entry of the log`,
 };
 
 function tooManyVictims(limits: StateMachineLimits): Refusal {

@@ -15,7 +15,7 @@ import { equalKeys, hashKey } from './model/key_order.ts';
 const FEW = 16;
 
 /** 'deletes': some deletes share a key or a possible key, and that is all. 'writes': a put or touch shares one with another write. */
-export type Meeting = 'apart' | 'deletes' | 'writes';
+export type WriteConflict = 'disjoint' | 'deletes' | 'writes';
 
 interface Interval {
   readonly start: Uint8Array;
@@ -26,12 +26,12 @@ interface Interval {
 }
 
 /** How the writes of a transaction meet, in the worse of its branches. */
-export function txnMeeting(txn: TxnBody): Meeting {
-  return worse(writesMeeting(txn.success), writesMeeting(txn.failure));
+export function findConflict(txn: TxnBody): WriteConflict {
+  return worse(findWriteConflict(txn.success), findWriteConflict(txn.failure));
 }
 
 /** How the writes of a list meet. */
-export function writesMeeting(operations: readonly Operation[]): Meeting {
+export function findWriteConflict(operations: readonly Operation[]): WriteConflict {
   let writes = 0;
   let simple = true;
   for (const operation of operations) {
@@ -40,9 +40,9 @@ export function writesMeeting(operations: readonly Operation[]): Meeting {
     if (operation.type === 'txn' || (operation.type === 'delete' && operation.end !== undefined))
       simple = false;
   }
-  if (writes === 0 || (writes === 1 && simple)) return 'apart';
-  if (simple && distinct(singleKeys(operations))) return 'apart';
-  const found: { meeting: Meeting } = { meeting: 'apart' };
+  if (writes === 0 || (writes === 1 && simple)) return 'disjoint';
+  if (simple && distinct(singleKeys(operations))) return 'disjoint';
+  const found: { meeting: WriteConflict } = { meeting: 'disjoint' };
   intervalsOf(operations, found);
   return found.meeting;
 }
@@ -81,7 +81,7 @@ function distinctHashes(keys: readonly Uint8Array[]): boolean {
 }
 
 /** What a list may write, sorted; `found` learns of the worst meeting within it. */
-function intervalsOf(operations: readonly Operation[], found: { meeting: Meeting }): Interval[] {
+function intervalsOf(operations: readonly Operation[], found: { meeting: WriteConflict }): Interval[] {
   const intervals: Interval[] = [];
   for (let item = 0; item < operations.length; item++) {
     const operation = operations[item] as Operation;
@@ -107,10 +107,10 @@ function intervalsOf(operations: readonly Operation[], found: { meeting: Meeting
 }
 
 /** How sorted intervals of different items meet. */
-function sweep(intervals: readonly Interval[]): Meeting {
+function sweep(intervals: readonly Interval[]): WriteConflict {
   const deletes = new Furthest();
   const puts = new Furthest();
-  let meeting: Meeting = 'apart';
+  let meeting: WriteConflict = 'disjoint';
   for (const interval of intervals) {
     if (puts.reaches(interval)) return 'writes';
     if (deletes.reaches(interval)) {
@@ -146,7 +146,7 @@ class Furthest {
   }
 }
 
-function worse(a: Meeting, b: Meeting): Meeting {
+function worse(a: WriteConflict, b: WriteConflict): WriteConflict {
   if (a === 'writes' || b === 'writes') return 'writes';
   return a === 'deletes' ? a : b;
 }

@@ -2,13 +2,13 @@
 import type { KvError } from '../errors.ts';
 import type { Logger } from '../observability/logger.ts';
 import type { RaftCore } from '../raft/types.ts';
-import type { NodeStatus } from '../service/messages.ts';
 import type { EngineStats } from '../storage/engine/engine_port.ts';
-import type { ReplicaStorage } from './directory/node_storage.ts';
+import type { NodeStatus } from '../wire/messages/messages.ts';
+import type { NodeStorage } from './directory/node_storage.ts';
 import { type EndReason, failedFor, STOPPING } from './stop_reason.ts';
 
 export interface HealthOptions {
-  readonly storage: ReplicaStorage;
+  readonly storage: NodeStorage;
   readonly raft: RaftCore;
   readonly appliedIndex: () => number;
   readonly nowMs: () => number;

@@ -6,14 +6,14 @@ import { MemberSilence } from './background/member_silence.ts';
 import type { MemberStatuses } from './background/member_statuses.ts';
 import type { Membership } from './calls/membership.ts';
 import type { NodeOptions } from './node_options.ts';
-import type { Consensus } from './replication/replication_parts.ts';
+import type { ReplicationParts } from './replication/replication_parts.ts';
 
 /** A joint change is two entries; nobody else is kept waiting by it. */
 const REPLACE_MS = 10_000;
 
 export function makeMemberDuties(
   { ports: { clock }, config, logger, onReplaced }: NodeOptions,
-  { raft, replica, health }: Consensus,
+  { raft, readyLoop, health }: ReplicationParts,
   membership: Membership,
   statuses: MemberStatuses,
 ): { run(): void } {
@@ -22,7 +22,7 @@ export function makeMemberDuties(
   const placement = new LeaderPlacement({
     ...shared,
     priority: config.membership.priority,
-    schedule: () => replica.schedule(),
+    schedule: () => readyLoop.schedule(),
     info: (message, facts) => logger.info(message, facts),
   });
   const replacement = new MemberReplacement({
@@ -35,7 +35,7 @@ export function makeMemberDuties(
   membership.rankSuccessor = (id) => placement.rank(id);
   health.metrics.push(() => ({
     ...priorityMetrics(config.membership.priority),
-    ...conditionMetrics(replacement.conditions()),
+    ...conditionMetrics(replacement.waiters()),
   }));
   return {
     run() {

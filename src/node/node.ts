@@ -10,37 +10,37 @@ import type { Configuration } from '../raft/types.ts';
 import { PEER_STATUS } from '../wire/peer_codec.ts';
 import { FollowerNeeds, Housekeeping } from './background/housekeeping.ts';
 import type { LeaderDuties } from './background/leader_duties.ts';
+import type { MaintenanceDuties } from './background/maintenance_duties.ts';
 import type { Repair } from './background/repair.ts';
-import type { UpkeepDuties } from './background/upkeep_duties.ts';
 import { answerPeer, Forwarding } from './calls/forwarding.ts';
 import { handOver } from './calls/hand_over.ts';
 import { KvService } from './calls/kv_service.ts';
 import { Membership } from './calls/membership.ts';
 import { Watches } from './calls/reads/watches.ts';
-import { KeptState, keepState } from './directory/applied_state_backup.ts';
-import type { Ballast } from './directory/disk_reserve.ts';
+import { AppliedStateBackup, backUpAppliedState } from './directory/applied_state_backup.ts';
+import type { DiskReserve } from './directory/disk_reserve.ts';
 import { EpochRecord } from './directory/epoch_record.ts';
 import type { Identity } from './directory/identity.ts';
-import { openStorage, type ReplicaStorage } from './directory/node_storage.ts';
+import { type NodeStorage, openStorage } from './directory/node_storage.ts';
 import { StartCheck } from './directory/start_check.ts';
 import { asStorageError } from './directory/storage_error.ts';
 import {
-  makeBallast,
+  makeDiskReserve,
   makeFeatureGate,
   makeLeaderDuties,
+  makeMaintenance,
   makeRepair,
-  makeUpkeep,
 } from './maintenance_parts.ts';
 import type { NodeOptions } from './node_options.ts';
 import type { NodeParts } from './node_parts.ts';
 import { PeerFrames } from './peers/peer_frames.ts';
 import { PeerRpc } from './peers/peer_rpc.ts';
 import { answerQuestion } from './peers/status_questions.ts';
-import { TimeTelling } from './replication/clock_sync.ts';
+import { ClockSync } from './replication/clock_sync.ts';
 import { fitToDisk } from './replication/fitted_sizes.ts';
-import { Pins } from './replication/pinned_revisions.ts';
-import { Consensus } from './replication/replication_parts.ts';
-import { LoneWriter } from './replication/single_node_writer.ts';
+import { PinnedRevisions } from './replication/pinned_revisions.ts';
+import { ReplicationParts } from './replication/replication_parts.ts';
+import { SingleNodeWriter } from './replication/single_node_writer.ts';
 import { STOPPING } from './stop_reason.ts';
 import type { FeatureGate } from './upgrade/feature_gate.ts';
 
@@ -52,8 +52,8 @@ const REMOVED_LINGER_MS = 250;
 
 export class KvorumNode {
   readonly #options: NodeOptions;
-  readonly #storage: ReplicaStorage;
-  readonly #consensus: Consensus;
+  readonly #storage: NodeStorage;
+  readonly #replication: ReplicationParts;
   readonly #rpc: PeerRpc;
   readonly #startCheck: StartCheck;
   readonly #frames: PeerFrames;
@@ -61,15 +61,15 @@ export class KvorumNode {
   readonly #membership: Membership;
   readonly #watches: Watches;
   readonly #housekeeping: Housekeeping;
-  readonly #ballast: Ballast;
+  readonly #diskReserve: DiskReserve;
   readonly #repair: Repair;
   readonly #duties: LeaderDuties;
-  readonly #time: TimeTelling;
-  readonly #upkeepDuties: UpkeepDuties;
+  readonly #time: ClockSync;
+  readonly #maintenanceDuties: MaintenanceDuties;
   readonly #timers: TimerHandle[] = [];
   #closed = false;
   /** How often time has passed without a tick for longer than an election takes: the process was stopped, or very busy. */
-  #sleeps = 0;
+  #stallCount = 0;
   #stopping: Promise<void> | undefined;
   readonly service: KvService;
   /** To be asked before anything is used that earlier releases cannot handle. */
@@ -88,7 +88,7 @@ export class KvorumNode {
       if (node !== undefined) {
         node.#closed = true;
         node.#abandonCallers();
-        await Promise.all([node.#consensus.transport.close(), node.#startCheck.close()]);
+        await Promise.all([node.#replication.transport.close(), node.#startCheck.close()]);
       }
       await storage.close();
       throw asStorageError(error);
@@ -96,14 +96,14 @@ export class KvorumNode {
     return node;
   }
 
-  private constructor(options: NodeOptions, storage: ReplicaStorage, record: EpochRecord) {
+  private constructor(options: NodeOptions, storage: NodeStorage, record: EpochRecord) {
     this.#options = options;
     this.#storage = storage;
     const { config, ports, logger } = options;
     const { engine, log, stateMachine, identity } = storage;
     const nowMs = (): number => ports.clock.monotonicMs();
-    const fail = (error: unknown): void => this.#consensus.replica.fail(error);
-    this.#consensus = new Consensus(options, storage, {
+    const fail = (error: unknown): void => this.#replication.readyLoop.fail(error);
+    this.#replication = new ReplicationParts(options, storage, {
       configurationApplied: (configuration, before) => this.#configurationApplied(configuration, before),
       roleChanged: () => this.#roleChanged(),
       beforeRestore: () => this.#watches.beforeRestore(),
@@ -111,33 +111,33 @@ export class KvorumNode {
       damaged: (error, stuck) => this.#repair.noticed(error, stuck),
       isWhole: () => this.#repair.blocked === undefined,
     });
-    const consensus = this.#consensus;
-    const replaced = (): Promise<void> | undefined => this.#repair.blocked ?? consensus.snapshots.replaced;
-    const alone = (): boolean => consensus.raft.status().configuration.members.length <= 1;
-    this.#rpc = new PeerRpc(consensus.transport, nowMs, ports.random, (operation, body, timeoutMs) =>
+    const replication = this.#replication;
+    const replaced = (): Promise<void> | undefined => this.#repair.blocked ?? replication.snapshots.replaced;
+    const alone = (): boolean => replication.raft.status().configuration.members.length <= 1;
+    this.#rpc = new PeerRpc(replication.transport, nowMs, ports.random, (operation, body, timeoutMs) =>
       operation === PEER_STATUS && body.length > 0
         ? answerQuestion(body, {
             epoch: (question) => this.#startCheck.answer(question),
             upgrade: (question) => this.features.answer(question),
           })
-        : answerPeer(this.service, () => consensus.raft.role === 'leader', operation, body, timeoutMs),
+        : answerPeer(this.service, () => replication.raft.role === 'leader', operation, body, timeoutMs),
     );
     this.#startCheck = new StartCheck({
-      ...{ record, raft: consensus.raft, rpc: this.#rpc, logger, path: options.path },
+      ...{ record, raft: replication.raft, rpc: this.#rpc, logger, path: options.path },
       ...{ timers: ports.timers, random: ports.random, onFailure: fail },
       keepsAcknowledged: config.storage.durability === 'fsync',
       onLogEnd: (id, lastIndex) => {
-        consensus.raft.followerLostEntries(id, lastIndex);
-        consensus.replica.scheduleIfNeeded();
+        replication.raft.followerLostEntries(id, lastIndex);
+        replication.readyLoop.scheduleIfNeeded();
       },
     });
     this.#membership = new Membership({
-      raft: consensus.raft,
-      applier: consensus.applier,
-      conditions: consensus.conditions,
+      raft: replication.raft,
+      applier: replication.applier,
+      waiters: replication.waiters,
       clock: ports.clock,
       clusterId: identity.clusterId,
-      schedule: () => consensus.replica.schedule(),
+      schedule: () => replication.readyLoop.schedule(),
     });
     this.#watches = new Watches({
       engine,
@@ -148,74 +148,75 @@ export class KvorumNode {
       alone,
       onFailure: fail,
     });
-    this.#repair = makeRepair(options, storage, consensus, {
+    this.#repair = makeRepair(options, storage, replication, {
       rpc: this.#rpc,
       stepAside: async () => {
         await this.#membership.moveLeader(0, nowMs() + HAND_OVER_MS);
       },
       onFailure: fail,
     });
-    this.features = makeFeatureGate(options, storage, consensus, { rpc: this.#rpc, replaced });
+    this.features = makeFeatureGate(options, storage, replication, { rpc: this.#rpc, replaced });
     if (storage.lost !== undefined) {
       this.#repair.lost();
-      void consensus.applier.pause();
+      void replication.applier.pause();
     }
-    const pins = new Pins(nowMs);
-    const kept = new KeptState(options.disk, options.path);
+    const pinnedRevisions = new PinnedRevisions(nowMs);
+    const kept = new AppliedStateBackup(options.disk, options.path);
     const needs = new FollowerNeeds();
-    this.#ballast = makeBallast(options, storage, consensus);
+    this.#diskReserve = makeDiskReserve(options, storage, replication);
     this.#housekeeping = new Housekeeping({
       engine,
       log,
-      applier: consensus.applier,
+      applier: replication.applier,
       config: config.storage,
-      isShortOfRoom: () => this.#ballast.released,
-      followersNeedAfter: () => needs.lowest(consensus.raft, consensus.snapshots.latest()?.index ?? 0),
-      archivedUpTo: () => upkeep.hold.neededAfter(),
-      beforeCut: (index, applied) => keepState(kept, consensus.applier.appliedConfiguration, index, applied),
+      isShortOfRoom: () => this.#diskReserve.released,
+      followersNeedAfter: () => needs.lowest(replication.raft, replication.snapshots.latest()?.index ?? 0),
+      archivedUpTo: () => maintenance.hold.neededAfter(),
+      beforeCut: (index, applied) =>
+        backUpAppliedState(kept, replication.applier.appliedConfiguration, index, applied),
       onFailure: (error) => this.#housekeepingFailed(error),
     });
-    this.#duties = makeLeaderDuties(options, storage, consensus, {
+    this.#duties = makeLeaderDuties(options, storage, replication, {
       alone,
-      ballast: this.#ballast,
-      lowestPin: () => Math.min(pins.lowest(), this.#watches.lowestNeeded()),
+      diskReserve: this.#diskReserve,
+      lowestPin: () => Math.min(pinnedRevisions.lowest(), this.#watches.lowestNeeded()),
     });
-    this.#time = new TimeTelling(consensus.raft, consensus.transport, consensus.storeClock);
-    this.#frames = new PeerFrames({ ...consensus, rpc: this.#rpc, time: this.#time, logger, ports });
+    this.#time = new ClockSync(replication.raft, replication.transport, replication.storeClock);
+    this.#frames = new PeerFrames({ ...replication, rpc: this.#rpc, time: this.#time, logger, ports });
     this.#forwarding = new Forwarding({
-      ...{ ...consensus, rpc: this.#rpc, clock: ports.clock },
+      ...{ ...replication, rpc: this.#rpc, clock: ports.clock },
       revision: () => stateMachine.revision,
     });
-    const { upkeep, upkeepDuties } = makeUpkeep(options, storage, consensus, {
+    const { maintenance, maintenanceDuties } = makeMaintenance(options, storage, replication, {
       ...{ rpc: this.#rpc, forwarding: this.#forwarding, membership: this.#membership },
-      pins,
+      pinnedRevisions,
       replaced,
       checkOpen: () => this.#checkOpen(),
       write: (command, callOptions) => this.service.write(command, callOptions),
-      isShortOfRoom: () => this.#ballast.released,
+      isShortOfRoom: () => this.#diskReserve.released,
     });
-    this.#upkeepDuties = upkeepDuties;
+    this.#maintenanceDuties = maintenanceDuties;
     this.service = new KvService({
-      ...consensus,
+      ...replication,
       config,
-      loneWriter: new LoneWriter({ ...consensus, ...storage, clock: ports.clock }),
+      singleNodeWriter: new SingleNodeWriter({ ...replication, ...storage, clock: ports.clock }),
       engine,
       stateMachine,
       forwarding: this.#forwarding,
       features: this.features,
       membership: this.#membership,
       watches: this.#watches,
-      pins,
+      pinnedRevisions,
       ports,
-      storeClock: consensus.storeClock,
+      storeClock: replication.storeClock,
       ...{ passwords: options.passwords, jwt: options.jwt, tracer: options.tracer },
       replaced,
       expireKeys: () => this.#duties.expireKeys(),
-      upkeep,
-      sleeps: () => this.#sleeps,
-      status: () => consensus.health.status(),
+      maintenance,
+      stallCount: () => this.#stallCount,
+      status: () => replication.health.status(),
       checkOpen: () => this.#checkOpen(),
-      onlyMakesRoom: () => this.#ballast.released || this.#upkeepDuties.clusterIsFull,
+      onlyMakesRoom: () => this.#diskReserve.released || this.#maintenanceDuties.clusterIsFull,
       onRemoved: () => this.#removed(),
       answerRepair: (operation, body) => this.#repair.answer(operation, body),
     });
@@ -228,15 +229,15 @@ export class KvorumNode {
   /** To be looked at between two turns, never to be changed or called into action. */
   get parts(): NodeParts {
     return {
-      ...{ storage: this.#storage, consensus: this.#consensus, watches: this.#watches },
-      ...{ forwarding: this.#forwarding, ballast: this.#ballast },
+      ...{ storage: this.#storage, replication: this.#replication, watches: this.#watches },
+      ...{ forwarding: this.#forwarding, diskReserve: this.#diskReserve },
     };
   }
 
   async #start(): Promise<void> {
     const { ports, config, logger } = this.#options;
     await this.#startCheck.begin();
-    await this.#consensus.transport.start({
+    await this.#replication.transport.start({
       frame: ({ from, payload }) => {
         if (!this.#closed && this.#startCheck.admits(from, payload)) this.#frames.received(from, payload);
       },
@@ -252,46 +253,46 @@ export class KvorumNode {
         this.#startCheck.observe();
         this.#rpc.disconnected(peer);
         this.features.disconnected(peer);
-        this.#consensus.raft.peerUnreachable(peer);
-        this.#consensus.replica.schedule();
+        this.#replication.raft.peerUnreachable(peer);
+        this.#replication.readyLoop.schedule();
       },
       receiving: (peer) => {
-        this.#consensus.raft.receivingFrom(peer);
-        this.#consensus.replica.scheduleIfNeeded();
+        this.#replication.raft.receivingFrom(peer);
+        this.#replication.readyLoop.scheduleIfNeeded();
       },
-      unreachable: (peer) => this.#consensus.raft.reconnectFailed(peer),
+      unreachable: (peer) => this.#replication.raft.reconnectFailed(peer),
     });
     if (this.#storage.lost !== undefined) this.#repair.noticed(this.#storage.lost, true);
     const { voters } = this.#storage.appliedConfiguration;
     const isAlone = voters.length === 1 && voters[0] === this.identity.nodeId;
-    if (isAlone && this.#startCheck.passed) this.#consensus.raft.campaign();
+    if (isAlone && this.#startCheck.passed) this.#replication.raft.campaign();
     const { timers } = ports;
     this.#timers.push(
       timers.every(config.raft.tickMs, () => {
         if (!this.#startCheck.passed) return;
-        if (this.#consensus.replica.sinceTickMs > config.raft.tickMs * config.raft.electionTicks)
-          this.#sleeps++;
-        this.#consensus.replica.tick();
+        if (this.#replication.readyLoop.sinceTickMs > config.raft.tickMs * config.raft.electionTicks)
+          this.#stallCount++;
+        this.#replication.readyLoop.tick();
       }),
       timers.every(SWEEP_MS, () => this.#sweep()),
       timers.every(DUTIES_MS, () => {
-        if (this.#consensus.raft.role !== 'leader' || this.#consensus.replica.failed) return;
+        if (this.#replication.raft.role !== 'leader' || this.#replication.readyLoop.failed) return;
         this.#time.tellAll();
-        this.#duties.run(this.#consensus.raft.term);
-        this.#upkeepDuties.run();
+        this.#duties.run(this.#replication.raft.term);
+        this.#maintenanceDuties.run();
       }),
       timers.every(HOUSEKEEPING_MS, () => {
-        const { replica, snapshots } = this.#consensus;
-        if (replica.failed) return;
-        this.#ballast.run();
+        const { readyLoop, snapshots } = this.#replication;
+        if (readyLoop.failed) return;
+        this.#diskReserve.run();
         this.features.run();
         // Nobody may be writing: it is asked for, too, when there is room again.
-        if (this.#consensus.health.state === 'NO_SPACE') this.#consensus.health.hasRoom(0);
-        snapshots.sweep(this.#ballast.released);
+        if (this.#replication.health.state === 'NO_SPACE') this.#replication.health.hasRoom(0);
+        snapshots.sweep(this.#diskReserve.released);
         if (!snapshots.installing && this.#repair.blocked === undefined) this.#housekeeping.run();
       }),
     );
-    this.#consensus.replica.schedule();
+    this.#replication.readyLoop.schedule();
   }
 
   /** Resolves when this node knows a leader. @throws KvError NO_LEADER at the time-out. */
@@ -301,20 +302,20 @@ export class KvorumNode {
       const { waitingFor } = this.#startCheck;
       return new KvError('NO_LEADER', `no leader after ${timeoutMs} ms${waitingFor && `: ${waitingFor}`}`);
     };
-    return this.#consensus.conditions.until(() => this.#consensus.raft.leader !== 0, deadlineMs, late);
+    return this.#replication.waiters.until(() => this.#replication.raft.leader !== 0, deadlineMs, late);
   }
 
   /** Somebody here waits for a write. */
   get pending(): boolean {
-    return this.#consensus.proposals.pending;
+    return this.#replication.proposals.pending;
   }
 
   /** Resolves when everything that is known to be committed has been applied, the leader's own first entry included. */
   whenApplied(timeoutMs: number): Promise<void> {
     const deadlineMs = this.#options.ports.clock.monotonicMs() + timeoutMs;
     const late = (): KvError => new KvError('TIMEOUT', `the log was not replayed within ${timeoutMs} ms`);
-    return this.#consensus.conditions.until(
-      () => this.#consensus.applier.appliedTerm === this.#consensus.raft.term,
+    return this.#replication.waiters.until(
+      () => this.#replication.applier.appliedTerm === this.#replication.raft.term,
       deadlineMs,
       late,
     );
@@ -322,47 +323,47 @@ export class KvorumNode {
 
   /** Resolves when what was due at the start is gone, for programs that open a store only briefly. REQUIRES: this node leads. */
   whenExpired(): Promise<void> {
-    return this.#duties.expireAll(this.#consensus.raft.term);
+    return this.#duties.expireAll(this.#replication.raft.term);
   }
 
   #sweep(): void {
     const nowMs = this.#options.ports.clock.monotonicMs();
-    this.#consensus.proposals.sweep(nowMs);
-    this.#consensus.reads.sweep();
+    this.#replication.proposals.sweep(nowMs);
+    this.#replication.reads.sweep();
     this.#rpc.sweep();
-    this.#consensus.conditions.sweep(nowMs);
-    this.#consensus.replica.scheduleIfNeeded();
+    this.#replication.waiters.sweep(nowMs);
+    this.#replication.readyLoop.scheduleIfNeeded();
   }
 
   #roleChanged(): void {
-    const { role, leader, term } = this.#consensus.raft;
+    const { role, leader, term } = this.#replication.raft;
     this.#options.logger.info('role', { role, leader, term });
     this.#startCheck.observe();
     if (role === 'leader') {
       this.#repair.leads();
       this.#time.tellAll();
-    } else this.#consensus.proposals.refuseQueued(this.service.notLeader());
-    this.#consensus.conditions.check();
+    } else this.#replication.proposals.refuseQueued(this.service.notLeader());
+    this.#replication.waiters.check();
   }
 
   #housekeepingFailed(error: unknown): void {
     if (error instanceof KvError && error.code === 'NO_SPACE') {
       this.#options.logger.warn('no room for a checkpoint; trying again', { error });
     } else if (isDamage(error)) this.#repair.noticed(error, false);
-    else this.#consensus.replica.fail(error);
+    else this.#replication.readyLoop.fail(error);
   }
 
   #checkOpen(): void {
     if (this.#closed) throw new KvError('UNAVAILABLE', 'the node is stopping');
-    if (this.#consensus.health.state === 'REMOVED')
+    if (this.#replication.health.state === 'REMOVED')
       throw new KvError('UNAVAILABLE', 'this node was removed from the cluster');
-    if (this.#consensus.replica.failed) throw this.#consensus.health.endReason(false);
+    if (this.#replication.readyLoop.failed) throw this.#replication.health.endReason(false);
   }
 
   #failed(error: KvError): void {
     // What is cut short by stopping is no failure.
     if (this.#closed) return;
-    this.#consensus.health.failed(error);
+    this.#replication.health.failed(error);
     this.#options.logger.error('the node has failed and takes no more calls', { error });
     this.#abandonCallers();
     this.#options.onEnd(error);
@@ -379,15 +380,15 @@ export class KvorumNode {
         this.#forwarding.farewell(id).catch((error) => {
           this.#options.logger.info('a removed node could not be told', { node: id, error });
           // It may have dialed before this node, started anew, had applied the removal: it has to dial again, to be refused and so told.
-          this.#consensus.transport.removePeer(id);
+          this.#replication.transport.removePeer(id);
         });
       }
     }
   }
 
   #removed(): void {
-    if (this.#consensus.health.state === 'REMOVED') return;
-    this.#consensus.health.state = 'REMOVED';
+    if (this.#replication.health.state === 'REMOVED') return;
+    this.#replication.health.state = 'REMOVED';
     this.#options.logger.info('this node was removed from the cluster');
     // Whoever waits for the removal itself gets an answer first, which may have to go through another node. The others need not wait for their deadlines.
     this.#options.ports.timers.after(REMOVED_LINGER_MS, () => {
@@ -398,12 +399,12 @@ export class KvorumNode {
   }
 
   #abandonCallers(): void {
-    const { health, proposals, reads, conditions } = this.#consensus;
+    const { health, proposals, reads, waiters } = this.#replication;
     const reason = health.endReason;
     proposals.close(reason);
     reads.close(reason);
     this.#rpc.close();
-    conditions.close(reason);
+    waiters.close(reason);
     this.#watches.close(reason === STOPPING ? undefined : reason);
   }
 
@@ -411,12 +412,12 @@ export class KvorumNode {
   halt(): void {
     this.#closed = true;
     for (const timer of this.#timers.splice(0)) timer.cancel();
-    this.#consensus.snapshots.close();
+    this.#replication.snapshots.close();
     this.#repair.close();
-    this.#consensus.replica.halt();
+    this.#replication.readyLoop.halt();
     this.#abandonCallers();
     void this.#startCheck.close();
-    void this.#consensus.transport.close();
+    void this.#replication.transport.close();
   }
 
   /** Hands leadership over, finishes what is under way, and closes everything. Safe to call twice. */
@@ -426,11 +427,11 @@ export class KvorumNode {
   }
 
   async #stop(): Promise<void> {
-    const { raft, replica, applier, proposals, conditions } = this.#consensus;
-    if (!replica.failed) {
+    const { raft, readyLoop, applier, proposals, waiters } = this.#replication;
+    if (!readyLoop.failed) {
       await handOver({
         membership: this.#membership,
-        conditions,
+        waiters,
         deadlineMs: this.#options.ports.clock.monotonicMs() + HAND_OVER_MS,
         leads: raft.role === 'leader' && applier.appliedConfiguration.voters.length > 1,
         pending: () => proposals.pending,
@@ -439,12 +440,12 @@ export class KvorumNode {
     }
     this.#closed = true;
     for (const timer of this.#timers.splice(0)) timer.cancel();
-    this.#consensus.snapshots.close();
+    this.#replication.snapshots.close();
     this.#repair.close();
     this.#abandonCallers();
-    await Promise.all([this.#consensus.transport.close(), this.#startCheck.close()]);
-    await this.#ballast.idle();
-    const ends = [this.#consensus.replica.stop(), this.#consensus.applier.pause()];
+    await Promise.all([this.#replication.transport.close(), this.#startCheck.close()]);
+    await this.#diskReserve.idle();
+    const ends = [this.#replication.readyLoop.stop(), this.#replication.applier.pause()];
     // Appends, checkpoints and snapshots under way end with this: waited for before, they might wait for room on a full disk.
     await this.#storage.close();
     await Promise.all([...ends, this.#housekeeping.idle()]);

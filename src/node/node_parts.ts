@@ -1,14 +1,14 @@
 /** What a node is made of, for those who look at it from outside: the checks of the simulator, metrics. To be read only. */
 import type { Forwarding } from './calls/forwarding.ts';
 import type { Watches } from './calls/reads/watches.ts';
-import type { Ballast } from './directory/disk_reserve.ts';
-import type { ReplicaStorage } from './directory/node_storage.ts';
-import type { Consensus } from './replication/replication_parts.ts';
+import type { DiskReserve } from './directory/disk_reserve.ts';
+import type { NodeStorage } from './directory/node_storage.ts';
+import type { ReplicationParts } from './replication/replication_parts.ts';
 
 export interface NodeParts {
-  readonly storage: ReplicaStorage;
-  readonly consensus: Consensus;
+  readonly storage: NodeStorage;
+  readonly replication: ReplicationParts;
   readonly watches: Watches;
   readonly forwarding: Forwarding;
-  readonly ballast: Ballast;
+  readonly diskReserve: DiskReserve;
 }

@@ -18,7 +18,7 @@ interface Waiter {
   readonly reject: (error: KvError) => void;
 }
 
-export class Conditions {
+export class Waiters {
   #waiters: Waiter[] = [];
   #ended: EndReason | undefined;
 

@@ -57,7 +57,7 @@ export function propose(state: RaftState, data: readonly Uint8Array[]): ProposeR
  * The entry of a command whose fate this node decides alone: it is the only member, and all that came before is durable, decided and handed out. An entry of
  * this term is committed, so that its being durable decides it (section 5.4.2). No follower, not even a learner, has to be sent anything.
  */
-export function entryAlone(state: RaftState, data: Uint8Array): Entry | undefined {
+export function appendSingleNode(state: RaftState, data: Uint8Array): Entry | undefined {
   const { view, configuration } = state;
   if (state.role !== 'leader' || !state.ownTermCommitted || state.transferee !== 0) return undefined;
   if (configuration.members.length !== 1 || state.followers.length > 0) return undefined;

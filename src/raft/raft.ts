@@ -16,8 +16,8 @@ import {
 } from './follower.ts';
 import {
   addRead,
+  appendSingleNode,
   canStartReadRound,
-  entryAlone,
   onOwnAppendDurable,
   propose,
   startReadRound,
@@ -120,15 +120,15 @@ export class Raft implements RaftCore {
     return proposeConfiguration(this.#state, change);
   }
 
-  entryAlone(data: Uint8Array): Entry | undefined {
-    return entryAlone(this.#state, data);
+  appendSingleNode(data: Uint8Array): Entry | undefined {
+    return appendSingleNode(this.#state, data);
   }
 
-  decidedAlone(entry: Entry): void {
+  commitSingleNode(entry: Entry): void {
     const state = this.#state;
     if (state.role !== 'leader' || entry.term !== state.term)
       throw new Error('decided alone, but not as the leader of this term');
-    state.view.decidedAlone(entry);
+    state.view.commitSingleNode(entry);
   }
 
   readIndex(context: number): boolean {

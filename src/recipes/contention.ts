@@ -7,21 +7,21 @@
 import { KvError } from '../errors.ts';
 import {
   checkSignal,
-  type Line,
-  type Place,
+  type LockQueue,
   placeKey,
-  sayAnew,
+  type QueueEntry,
   takePlace,
+  updateValue,
   waitForTurn,
 } from './lock_queue.ts';
 import type { RecipeStore } from './recipe_store.ts';
 
 export class Contention {
-  readonly #line: Line;
+  readonly #line: LockQueue;
   readonly #lease: bigint;
   #mayStand = false;
 
-  constructor(line: Line, lease: bigint) {
+  constructor(line: LockQueue, lease: bigint) {
     this.#line = line;
     this.#lease = lease;
   }
@@ -35,10 +35,10 @@ export class Contention {
     store: RecipeStore,
     value: Uint8Array,
     signal: AbortSignal,
-  ): Promise<{ readonly place: Place; readonly revision: number }> {
+  ): Promise<{ readonly place: QueueEntry; readonly revision: number }> {
     checkSignal(signal);
     const { place, before } = await this.#take(store, value);
-    await sayAnew(store, place, before, value);
+    await updateValue(store, place, before, value);
     const revision = await waitForTurn(store, this.#line, place, signal);
     // Nobody may be there any more to hear of it.
     checkSignal(signal);

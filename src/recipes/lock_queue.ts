@@ -9,8 +9,8 @@ import { KvError } from '../errors.ts';
 import type { Compare, Operation, PutOp } from '../kv/model/command.ts';
 import { storedKey } from '../kv/model/keyspace.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../record.ts';
-import type { RangeRequest, RangeResponse } from '../service/messages.ts';
 import { PLAIN_SELECTION } from '../wire/commands/selection_codec.ts';
+import type { RangeRequest, RangeResponse } from '../wire/messages/messages.ts';
 import type { RecipeStore } from './recipe_store.ts';
 
 const SLASH = 0x2f;
@@ -18,7 +18,7 @@ const NO_BYTES = new Uint8Array(0);
 const ONLY_DELETES = { noPut: true, noDelete: false };
 
 /** A contender's key. */
-export interface Place {
+export interface QueueEntry {
   /** As it is stored. */
   readonly key: Uint8Array;
   readonly createRevision: number;
@@ -26,14 +26,14 @@ export interface Place {
 }
 
 /** Where the keys of a name lie. */
-export interface Line {
+export interface LockQueue {
   /** Stored keys: [start, end). */
   readonly start: Uint8Array;
   readonly end: Uint8Array;
 }
 
 /** @param name the user's key, without its space byte */
-export function lineOf(name: Uint8Array): Line {
+export function lineOf(name: Uint8Array): LockQueue {
   const start = Uint8Array.of(...storedKey(name), SLASH);
   const end = Uint8Array.from(start);
   end[end.length - 1] = SLASH + 1;
@@ -41,7 +41,7 @@ export function lineOf(name: Uint8Array): Line {
 }
 
 /** A place of that lease: signed, in hexadecimal, as etcd's clients write it. */
-export function placeKey({ start }: Line, lease: bigint): Uint8Array {
+export function placeKey({ start }: LockQueue, lease: bigint): Uint8Array {
   return Buffer.concat([start, Buffer.from(lease.toString(16))]);
 }
 
@@ -52,10 +52,10 @@ export function placeKey({ start }: Line, lease: bigint): Uint8Array {
  */
 export async function takePlace(
   store: RecipeStore,
-  line: Line,
+  line: LockQueue,
   lease: bigint,
   value: Uint8Array,
-): Promise<{ readonly place: Place; readonly before: Uint8Array | undefined }> {
+): Promise<{ readonly place: QueueEntry; readonly before: Uint8Array | undefined }> {
   const key = placeKey(line, lease);
   const { succeeded, revision, results } = await store.txn({
     compares: [createdAt(key, 0)],
@@ -76,19 +76,19 @@ export async function takePlace(
  */
 export async function waitForTurn(
   store: RecipeStore,
-  line: Line,
-  place: Place,
+  line: LockQueue,
+  place: QueueEntry,
   signal: AbortSignal,
 ): Promise<number> {
   for (let waited = false; ; ) {
     checkSignal(signal);
     try {
-      const { records, revision } = await inFront(store, line, place.createRevision);
+      const { records, revision } = await predecessors(store, line, place.createRevision);
       const neighbour = records[0];
       if (neighbour === undefined) {
         if (!waited) return place.createRevision;
         // Whoever waited may have outlived its lease.
-        return await standsAt(store, place);
+        return await position(store, place);
       }
       waited = true;
       await waitUntilGone(store, neighbour, revision + 1, signal);
@@ -137,7 +137,7 @@ export async function waitUntilGone(
 }
 
 /** @throws KvError LEASE_EXPIRED when the key is not there any more as it was put */
-async function standsAt(store: RecipeStore, { key, createRevision }: Place): Promise<number> {
+async function position(store: RecipeStore, { key, createRevision }: QueueEntry): Promise<number> {
   const { records, revision } = await store.range(rangeOf(key, undefined));
   if (records[0]?.createRevision !== createRevision) throw lost();
   return revision;
@@ -146,7 +146,7 @@ async function standsAt(store: RecipeStore, { key, createRevision }: Place): Pro
 /** Writes another value to a place; false: it is gone. */
 export async function announce(
   store: RecipeStore,
-  { key, createRevision, lease }: Place,
+  { key, createRevision, lease }: QueueEntry,
   value: Uint8Array,
 ): Promise<{ readonly done: boolean; readonly revision: number }> {
   const { succeeded, revision } = await store.txn({
@@ -158,9 +158,9 @@ export async function announce(
 }
 
 /** Whoever had a place before they came says what they have to say now. @throws KvError LEASE_EXPIRED */
-export async function sayAnew(
+export async function updateValue(
   store: RecipeStore,
-  place: Place,
+  place: QueueEntry,
   before: Uint8Array | undefined,
   value: Uint8Array,
 ): Promise<void> {
@@ -171,7 +171,7 @@ export async function sayAnew(
 /** Gives a place up, if it is there still. */
 export async function leave(
   store: RecipeStore,
-  { key, createRevision }: Pick<Place, 'key' | 'createRevision'>,
+  { key, createRevision }: Pick<QueueEntry, 'key' | 'createRevision'>,
 ): Promise<{ readonly done: boolean; readonly revision: number }> {
   const { succeeded, revision } = await store.txn({
     compares: [createdAt(key, createRevision)],
@@ -184,7 +184,7 @@ export async function leave(
 /** Who is first in the line. */
 export async function firstOf(
   store: RecipeStore,
-  line: Line,
+  line: LockQueue,
 ): Promise<{ readonly record: StoredRecord | undefined; readonly revision: number }> {
   const { records, revision } = await store.range({
     ...rangeOf(line.start, line.end),
@@ -210,7 +210,7 @@ export function lost(): KvError {
 }
 
 /** The nearest of those in front. */
-function inFront(store: RecipeStore, line: Line, createRevision: number): Promise<RangeResponse> {
+function predecessors(store: RecipeStore, line: LockQueue, createRevision: number): Promise<RangeResponse> {
   return store.range({
     ...rangeOf(line.start, line.end),
     limit: 1,

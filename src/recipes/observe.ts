@@ -7,14 +7,14 @@
 import { KvError } from '../errors.ts';
 import type { KvEvent } from '../kv/model/command.ts';
 import { keyAfter, type StoredRecord } from '../record.ts';
-import type { WatchRequest } from '../service/messages.ts';
-import { checkSignal, firstOf, type Line } from './lock_queue.ts';
+import type { WatchRequest } from '../wire/messages/messages.ts';
+import { checkSignal, firstOf, type LockQueue } from './lock_queue.ts';
 import type { RecipeStore } from './recipe_store.ts';
 
 /** Gives out the leader's record, now and whenever it changes, until the signal aborts. @throws KvError */
 export async function* observeLine(
   store: RecipeStore,
-  line: Line,
+  line: LockQueue,
   signal: AbortSignal,
 ): AsyncGenerator<StoredRecord, void, undefined> {
   let last: StoredRecord | undefined;

@@ -1,6 +1,6 @@
 /** What the recipes need of a store: the public client has it over its channel, the gRPC door over the service. */
 import type { TxnBody, TxnResult } from '../kv/model/command.ts';
-import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../service/messages.ts';
+import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../wire/messages/messages.ts';
 
 export interface RecipeStore {
   /** @throws KvError, for what is refused when it is applied as well */

@@ -26,7 +26,7 @@ export function pauseAfter(error: unknown, signal: AbortSignal, { random, timers
 }
 
 /** A caller's signal and the time that it gives. */
-export class Patience {
+export class RetryBackoff {
   /** Aborts with the caller's, or with a KvError TIMEOUT when the time is over. */
   readonly signal: AbortSignal;
   readonly #timer: TimerHandle | undefined;

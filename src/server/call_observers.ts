@@ -13,7 +13,7 @@ export interface ObserverOptions {
   readonly config: Config;
   readonly logger: Logger;
   readonly clock: Clock;
-  readonly service: Pick<Service, 'standing'>;
+  readonly service: Pick<Service, 'summary'>;
   readonly tracer: Tracer | undefined;
 }
 
@@ -22,8 +22,8 @@ export function callObservers({ config, logger, clock, service, tracer }: Observ
   const { slowCallMs: slowMs } = config.log;
   if (slowMs > 0) {
     const warnings = new BoundedWarnings(logger, clock);
-    observers.push(new SlowCalls({ slowMs, warnings, standing: () => service.standing() }));
+    observers.push(new SlowCalls({ slowMs, warnings, summary: () => service.summary() }));
   }
-  if (tracer !== undefined) observers.push(new TraceCalls(tracer, service.standing().nodeId));
+  if (tracer !== undefined) observers.push(new TraceCalls(tracer, service.summary().nodeId));
   return observers;
 }

@@ -18,7 +18,7 @@ import type {
   MemberAddResponse,
   MemberInfo,
   MembersResponse,
-} from '../service/messages.ts';
+} from '../wire/messages/messages.ts';
 
 const PROBE_TIMEOUT_MS = 2_000;
 /** A leader may have just changed, or be restarting: it is tried again for so long. */

@@ -92,7 +92,7 @@ async function untilCaughtUp(
 ): Promise<void> {
   const leaderDueMs = clock.monotonicMs() + LEADER_WAIT_MS;
   while (!life.isStopping && life.failure === undefined) {
-    if (service.standing().leader !== 0) {
+    if (service.summary().leader !== 0) {
       if (await answersReads(service)) return;
     } else if (clock.monotonicMs() >= leaderDueMs) return;
     await new Promise<void>((resolve) => timers.after(POLL_MS, resolve));
@@ -112,7 +112,7 @@ async function answersReads(service: Service): Promise<boolean> {
 
 /** Before the doors close, so that calls which come meanwhile find a leader. The node hands over once more when it stops, should it lead again. */
 async function handOver({ service }: KvorumNode, logger: Logger): Promise<void> {
-  const { nodeId, leader } = service.standing();
+  const { nodeId, leader } = service.summary();
   if (leader !== nodeId || service.knownMembers().length < 2) return;
   try {
     await service.moveLeader(0, { identity: THE_CLUSTER, timeoutMs: HAND_OVER_MS });

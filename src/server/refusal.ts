@@ -1,7 +1,7 @@
 /** How a port for clients refuses a connection before any door has it: in the words of the client's own protocol. */
-import { ByteOutput } from '../api/grpc/byte_output.ts';
-import { writeGoAway, writeSettings } from '../api/grpc/http2/frames.ts';
-import { REASON } from '../api/grpc/http2/http2_error.ts';
+import { ByteOutput } from '../api/http2/byte_output.ts';
+import { writeGoAway, writeSettings } from '../api/http2/frames.ts';
+import { REASON } from '../api/http2/http2_error.ts';
 import type { KvError } from '../errors.ts';
 import { ByteWriter } from '../wire/bytes/varint.ts';
 import { beginFrame, endFrame, OPCODE } from '../wire/client/client_frames.ts';

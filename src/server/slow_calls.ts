@@ -6,14 +6,14 @@
 import { KvError } from '../errors.ts';
 import type { BoundedWarnings } from '../observability/bounded_warnings.ts';
 import type { Middleware, ServiceCall } from '../service/pipeline.ts';
-import type { Standing } from '../service/service.ts';
+import type { NodeSummary } from '../service/service.ts';
 import { stageTimes } from '../service/write_stages.ts';
 
 export interface SlowCallsOptions {
   /** From how many milliseconds on a call is slow. */
   readonly slowMs: number;
   readonly warnings: BoundedWarnings;
-  readonly standing: () => Pick<Standing, 'leader' | 'nodeId'>;
+  readonly summary: () => Pick<NodeSummary, 'leader' | 'nodeId'>;
 }
 
 export class SlowCalls implements Middleware {
@@ -40,7 +40,7 @@ export class SlowCalls implements Middleware {
 
   #whereTimeWent({ operation, startedMs, stages }: ServiceCall, tookMs: number): Record<string, number> {
     if (stages === undefined) {
-      const { leader, nodeId } = this.#options.standing();
+      const { leader, nodeId } = this.#options.summary();
       // Its log has the stages.
       return operation === 'write' && leader !== 0 && leader !== nodeId ? { leader } : {};
     }

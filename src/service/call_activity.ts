@@ -7,7 +7,7 @@
  * Invariant: a call costs one logarithm and an increment; the memory is fixed.
  */
 import type { Clock } from '../ports.ts';
-import type { NodeStatus } from './messages.ts';
+import type { NodeStatus } from '../wire/messages/messages.ts';
 import type { Middleware, ServiceCall } from './pipeline.ts';
 import type { Service, WatchSink } from './service.ts';
 

@@ -49,7 +49,7 @@ export const CALL_RIGHTS = {
   members: 'nothing',
   knownMembers: 'nothing',
   status: 'nothing',
-  standing: 'nothing',
+  summary: 'nothing',
   clusterStatus: 'nothing',
   memberAdd: 'members',
   memberPromote: 'members',

@@ -6,7 +6,7 @@
  *     member_replaced_in_seconds{member="3"}   when it is due to be replaced; none where nobody is replaced
  *     member_spare{member="4"}                 1: a learner that could take its place
  */
-import type { NodeStatus } from './messages.ts';
+import type { NodeStatus } from '../wire/messages/messages.ts';
 
 /** The default of `membership.priority`, and what nodes of earlier releases have, which tell none. */
 export const USUAL_PRIORITY = 1;

@@ -57,7 +57,7 @@ const third = (_: unknown, __: unknown, options?: CallOptions): CallOptions | un
 
 /**
  * The service with `around` put around each of its calls, the first outermost. What doors ask on their own account, at every turn, and which costs nothing, is handed on as it is: `knownMembers`,
- * `standing`, `quotas.inForce`, `auth.identifyCertificate`.
+ * `summary`, `quotas.inForce`, `auth.identifyCertificate`.
  */
 export function throughPipeline(service: Service, clock: Clock, around: readonly Middleware[]): Service {
   if (around.length === 0) return service;
@@ -115,7 +115,7 @@ export function throughPipeline(service: Service, clock: Clock, around: readonly
     watch: told('watch', service.watch.bind(service), third),
     status: told('status', service.status.bind(service), none),
     knownMembers: () => service.knownMembers(),
-    standing: () => service.standing(),
+    summary: () => service.summary(),
     clusterStatus: told('clusterStatus', service.clusterStatus.bind(service), first),
     members: told('members', service.members.bind(service), first),
     memberAdd: told('memberAdd', service.memberAdd.bind(service), second),

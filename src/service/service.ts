@@ -11,6 +11,12 @@ import type { QuotaState } from '../kv/quotas.ts';
 import type { MaybePromise, StoredRecord } from '../record.ts';
 import type { Identity } from '../security/identity.ts';
 import type { LogPage, LogPageRequest } from '../wire/client/log_page_codec.ts';
+import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../wire/messages/auth_messages.ts';
+import type {
+  LeaseKeepAliveResponse,
+  LeasesResponse,
+  LeaseTimeToLiveResponse,
+} from '../wire/messages/lease_messages.ts';
 import type {
   AlarmsResponse,
   ClusterHash,
@@ -19,10 +25,7 @@ import type {
   KeyHash,
   QuotasResponse,
   UpgradeStatus,
-} from '../wire/client/maintenance_messages.ts';
-import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from './auth_messages.ts';
-import type { Caller } from './caller.ts';
-import type { LeaseKeepAliveResponse, LeasesResponse, LeaseTimeToLiveResponse } from './lease_messages.ts';
+} from '../wire/messages/maintenance_messages.ts';
 import type {
   GetRequest,
   GetResponse,
@@ -38,7 +41,8 @@ import type {
   ScanPageResponse,
   WatchBatch,
   WatchRequest,
-} from './messages.ts';
+} from '../wire/messages/messages.ts';
+import type { Caller } from './caller.ts';
 import type { RequestContext } from './request_context.ts';
 import type { WriteStages } from './write_stages.ts';
 
@@ -145,7 +149,7 @@ export interface UpgradeService {
 }
 
 /** What a node knows of itself and its cluster, at no cost. */
-export interface Standing {
+export interface NodeSummary {
   readonly nodeId: number;
   /** Decimal, 64 bits. */
   readonly clusterId: string;
@@ -224,7 +228,7 @@ export interface Service {
   status(): NodeStatus;
   /** The members as this node knows them at the moment, perhaps behind the others: the same array until they or their addresses change. */
   knownMembers(): readonly { readonly id: number; readonly clientAddress: string }[];
-  standing(): Standing;
+  summary(): NodeSummary;
   /** Statuses of all members as far as they can be reached from here; an unreachable one is left out. */
   clusterStatus(options?: CallOptions): Promise<NodeStatus[]>;
   members(options?: CallOptions): Promise<MembersResponse>;

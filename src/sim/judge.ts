@@ -11,7 +11,7 @@ import { checkCompactions } from '../history/guarantees/compaction_check.ts';
 import { checkContention } from '../history/guarantees/contention_check.ts';
 import { checkLives, checkStoreTime, type Disturbance, ttlLives } from '../history/guarantees/lease_check.ts';
 import { LeaseHistory } from '../history/guarantees/lease_history.ts';
-import { checkUpkeep, timesWithoutExpiry } from '../history/guarantees/maintenance_check.ts';
+import { checkMaintenance, timesWithoutExpiry } from '../history/guarantees/maintenance_check.ts';
 import { checkNested } from '../history/guarantees/nested_check.ts';
 import { checkReadLevels } from '../history/guarantees/read_level_check.ts';
 import { checkRevisions } from '../history/guarantees/revision_check.ts';
@@ -73,7 +73,7 @@ export function judge(recorder: Recorder, options: JudgeOptions): readonly Viola
     ...(contention === undefined
       ? []
       : checkContention(operations, watchers, history, contention, clocks.clocks.right).violations),
-    ...(upkeep === undefined ? [] : checkUpkeep(operations, upkeep)),
+    ...(upkeep === undefined ? [] : checkMaintenance(operations, upkeep)),
     ...linearizable(recorder, options.maxSteps),
   ];
 }

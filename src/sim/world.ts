@@ -243,7 +243,7 @@ export class World {
     let best: SimNode | undefined;
     let bestTerm = -1;
     for (const node of this.running()) {
-      const raft = node.node?.parts.consensus.raft;
+      const raft = node.node?.parts.replication.raft;
       if (raft?.role !== 'leader' || raft.term <= bestTerm) continue;
       best = node;
       bestTerm = raft.term;

@@ -4,6 +4,9 @@ import { cancelled } from '../client/requests/deadline.ts';
 import type { Channel, ChannelOptions } from '../client/types/channel.ts';
 import { KvError } from '../errors.ts';
 import type { CommandResult } from '../kv/model/command.ts';
+import { ByteWriter } from '../wire/bytes/varint.ts';
+import { readPage, writeScan } from '../wire/client/client_codec.ts';
+import { decodeResult } from '../wire/commands/result_codec.ts';
 import type {
   GetRequest,
   GetResponse,
@@ -11,10 +14,7 @@ import type {
   ScanPageRequest,
   ScanPageResponse,
   WatchBatch,
-} from '../service/messages.ts';
-import { ByteWriter } from '../wire/bytes/varint.ts';
-import { readPage, writeScan } from '../wire/client/client_codec.ts';
-import { decodeResult } from '../wire/commands/result_codec.ts';
+} from '../wire/messages/messages.ts';
 import { REQUEST } from './mailbox.ts';
 import type { MailboxClient } from './mailbox_client.ts';
 

@@ -9,11 +9,11 @@ import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
 import { KvError } from '../errors.ts';
 import { PendingMap } from '../foundation/pending_map.ts';
 import type { Clock } from '../ports.ts';
-import type { GetResponse, ScanPageRequest, ScanPageResponse } from '../service/messages.ts';
 import type { MemoryMessage } from '../storage/shared/shared_reads.ts';
 import { ByteReader, ByteWriter } from '../wire/bytes/varint.ts';
 import { readGot, readPage, writeGet, writeScan } from '../wire/client/client_codec.ts';
 import { decodeError } from '../wire/error_codec.ts';
+import type { GetResponse, ScanPageRequest, ScanPageResponse } from '../wire/messages/messages.ts';
 import {
   Doorbell,
   isPortMessage,

@@ -10,12 +10,12 @@ import { KvError } from '../errors.ts';
 import { REQUEST_SLAB_BYTES, Slab } from '../foundation/slab.ts';
 import type { CommandResult } from '../kv/model/command.ts';
 import { THE_CLUSTER } from '../security/identity.ts';
-import type { GetResponse, ScanPageResponse } from '../service/messages.ts';
 import type { Service } from '../service/service.ts';
 import { ByteReader, ByteWriter } from '../wire/bytes/varint.ts';
 import { readGet, readScan, writeGot, writePage } from '../wire/client/client_codec.ts';
 import { encodeResult } from '../wire/commands/result_codec.ts';
 import { asKvError, encodeError } from '../wire/error_codec.ts';
+import type { GetResponse, ScanPageResponse } from '../wire/messages/messages.ts';
 import {
   isPortMessage,
   type Mailbox,

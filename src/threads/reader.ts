@@ -15,13 +15,13 @@ import type { Key, KeyEntry, PutOptions, Store, Value } from '../client/types/st
 import { KvError } from '../errors.ts';
 import type { Ports } from '../ports.ts';
 import { copyRecord, FLAG_TOMBSTONE, type StoredRecord } from '../record.ts';
-import type { GetResponse } from '../service/messages.ts';
 import type { MemtableReads } from '../storage/memtable/memtable_reads.ts';
 import { SharedView } from '../storage/shared/shared_view.ts';
 import { ASK, TableReader } from '../storage/tables/lookup/table_reader.ts';
 import { encodeCommand, encodePut } from '../wire/commands/command_codec.ts';
 import { decodeResult } from '../wire/commands/result_codec.ts';
 import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
+import type { GetResponse } from '../wire/messages/messages.ts';
 import { REQUEST, type ReaderHandle } from './mailbox.ts';
 import { MailboxChannel } from './mailbox_channel.ts';
 import { MailboxClient } from './mailbox_client.ts';

@@ -7,7 +7,7 @@ import { rangeOf } from '../client/requests/key_range.ts';
 import type { Key, KeyEntry } from '../client/types/store_types.ts';
 import { KvError } from '../errors.ts';
 import { keyAfter, type StoredRecord } from '../record.ts';
-import type { ScanPageRequest } from '../service/messages.ts';
+import type { ScanPageRequest } from '../wire/messages/messages.ts';
 import type { ReaderLimits } from './mailbox.ts';
 import type { MailboxClient } from './mailbox_client.ts';
 

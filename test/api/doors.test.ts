@@ -92,7 +92,7 @@ test('every door goes through the pipeline: hooks hear each call, and its counts
     assert.ok((before.get('kvorum_call_duration_seconds_sum{method="write"}') ?? 0) > 0);
     assert.ok(before.has('kvorum_revision'), 'and what there was before');
     assert.not(
-      [...before.keys()].some((name) => name.includes('knownMembers') || name.includes('standing')),
+      [...before.keys()].some((name) => name.includes('knownMembers') || name.includes('summary')),
       'what doors ask for themselves is no call',
     );
     etcd.close();

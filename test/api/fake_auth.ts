@@ -2,8 +2,8 @@
 
 import { KvError } from '../../src/errors.ts';
 import type { Identity } from '../../src/security/identity.ts';
-import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../src/service/auth_messages.ts';
 import type { AuthService, SignedIn } from '../../src/service/service.ts';
+import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../src/wire/messages/auth_messages.ts';
 
 export class FakeAuth implements AuthService {
   readonly passwords = new Map<string, string>();

@@ -11,6 +11,15 @@ import { feedsReverse } from '../../src/kv/ranges/range_selection.ts';
 import { readRangePage } from '../../src/node/calls/reads/range_page.ts';
 import type { MaybePromise, StoredRecord } from '../../src/record.ts';
 import type {
+  CallOptions,
+  LeaseService,
+  NodeSummary,
+  Service,
+  WatchHandle,
+  WatchSink,
+} from '../../src/service/service.ts';
+import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
+import type {
   GetRequest,
   GetResponse,
   MemberAddRequest,
@@ -25,18 +34,9 @@ import type {
   ScanPageRequest,
   ScanPageResponse,
   WatchRequest,
-} from '../../src/service/messages.ts';
-import type {
-  CallOptions,
-  LeaseService,
-  Service,
-  Standing,
-  WatchHandle,
-  WatchSink,
-} from '../../src/service/service.ts';
-import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
+} from '../../src/wire/messages/messages.ts';
 import { FakeAuth } from './fake_auth.ts';
-import { FakeUpkeep } from './fake_upkeep.ts';
+import { FakeMaintenance } from './fake_maintenance.ts';
 
 interface Watcher {
   readonly request: WatchRequest;
@@ -250,7 +250,7 @@ export class FakeStore {
 }
 
 /** One node's service over a store. Hooks let a test hold calls back or make them fail. */
-export class FakeService extends FakeUpkeep implements Service {
+export class FakeService extends FakeMaintenance implements Service {
   readonly id: number;
   readonly store: FakeStore;
   readonly auth = new FakeAuth();
@@ -352,7 +352,7 @@ export class FakeService extends FakeUpkeep implements Service {
     return this.store.members;
   }
 
-  standing(): Standing {
+  summary(): NodeSummary {
     const { id, clusterId, term, leader, revision } = this.status();
     return { nodeId: id, clusterId, term, leader, revision };
   }

@@ -4,8 +4,8 @@ import { NodeLife } from '../../src/api/probes/node_life.ts';
 import { probePage } from '../../src/api/probes/probe_pages.ts';
 import { KvError } from '../../src/errors.ts';
 import { test } from '../suite.ts';
+import { SOME_ALARM } from './fake_maintenance.ts';
 import { FakeService } from './fake_service.ts';
-import { SOME_ALARM } from './fake_upkeep.ts';
 
 const QUERY = new URLSearchParams();
 

@@ -7,10 +7,10 @@ import { type ClientHttp2Session, connect as connectHttp2, constants } from 'nod
 import { connect as connectTcp } from 'node:net';
 import * as assert from 'uvu/assert';
 import { AnswerBudget } from '../../src/api/answer_budget.ts';
-import { ByteOutput } from '../../src/api/grpc/byte_output.ts';
 import { EtcdDoor } from '../../src/api/grpc/door.ts';
 import { RangeRequest, RangeResponse } from '../../src/api/grpc/messages/kv.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
+import { ByteOutput } from '../../src/api/http2/byte_output.ts';
 import { startTcpDoor } from '../../src/api/tcp/door.ts';
 import { parseConfig } from '../../src/config.ts';
 import { RangeReads } from '../../src/node/calls/reads/range_reads.ts';

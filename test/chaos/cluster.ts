@@ -11,7 +11,7 @@ import { type AdminClient, connectAdmin } from '../../src/client/cluster/admin.t
 import type { ConfigInput } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import type { MembersResponse, NodeStatus } from '../../src/service/messages.ts';
+import type { MembersResponse, NodeStatus } from '../../src/wire/messages/messages.ts';
 import { Command, eventually, signal } from '../end_to_end/processes.ts';
 import { DirectNode } from './direct_node.ts';
 import { nodeEnd } from './hello_names.ts';

@@ -7,11 +7,11 @@ import { KvError } from '../../src/errors.ts';
 import { userKey } from '../../src/kv/model/keyspace.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { copyRecord, keyAfter, type StoredRecord } from '../../src/record.ts';
-import type { NodeStatus } from '../../src/service/messages.ts';
 import type { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { readStatus } from '../../src/wire/client/client_admin_codec.ts';
 import { readBatch, readPage, writeScan, writeWatch } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
+import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 
 const ATTEMPT_MS = 3_000;
 const PAGE_KEYS = 1_000;

@@ -10,6 +10,7 @@ import type { Channel, ChannelOptions } from '../../src/client/types/channel.ts'
 import type { Store } from '../../src/client/types/store_types.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
 import { realPorts } from '../../src/real_ports.ts';
+import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
 import type {
   GetRequest,
   GetResponse,
@@ -17,8 +18,7 @@ import type {
   RangeResponse,
   ScanPageRequest,
   ScanPageResponse,
-} from '../../src/service/messages.ts';
-import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
+} from '../../src/wire/messages/messages.ts';
 
 /** What one call of the store did beneath. */
 export interface Beneath {

@@ -1,7 +1,7 @@
 /** `kvorum serve --join`, `status`, `member ...` and `move-leader` as processes, on a cluster that grows from one node to three. */
 
 import * as assert from 'uvu/assert';
-import type { NodeStatus } from '../../src/service/messages.ts';
+import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import {
   endAll,
   eventually,

@@ -8,7 +8,7 @@ import {
   priorityOf,
   USUAL_PRIORITY,
 } from '../../src/service/member_metrics.ts';
-import type { MemberInfo, NodeStatus } from '../../src/service/messages.ts';
+import type { MemberInfo, NodeStatus } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 
 const NOW_MS = Date.UTC(2026, 11, 24, 8, 30);

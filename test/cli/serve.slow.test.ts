@@ -2,7 +2,7 @@
 import { closeSync, openSync, readdirSync, readFileSync, statSync, writeFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import type { NodeStatus } from '../../src/service/messages.ts';
+import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import {
   Command,
   type Ended,

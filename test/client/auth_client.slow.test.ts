@@ -30,10 +30,10 @@ const as = (nodes: readonly FakeNode[], user: string, password: string) =>
   );
 
 test('a client authenticates once, and shows its token to the other nodes', () =>
-  withCluster(3, async (nodes, _store, openNameless) => {
+  withCluster(3, async (nodes, _store, openUnauthenticated) => {
     enable(nodes);
-    const nameless = await openNameless(500);
-    assert.is(await codeOf(() => nameless.get('a')), 'USER_EMPTY');
+    const unauthenticatedAttempts = await openUnauthenticated(500);
+    assert.is(await codeOf(() => unauthenticatedAttempts.get('a')), 'USER_EMPTY');
     const kv = await as(nodes.slice(0, 1), 'ann', 'pa');
     try {
       await kv.put('a', '1');

@@ -4,7 +4,7 @@ import { connectWith } from '../../src/client/connect.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { type ConfigInput, parseConfig } from '../../src/config.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import type { MemberInfo } from '../../src/service/messages.ts';
+import type { MemberInfo } from '../../src/wire/messages/messages.ts';
 import { FakeService, FakeStore } from '../api/fake_service.ts';
 import { FaultyProxy } from './faulty_proxy.ts';
 

@@ -14,14 +14,14 @@ import type { Command, CommandResult } from '../../src/kv/model/command.ts';
 import { prefixEnd } from '../../src/kv/model/keyspace.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { keyAfter } from '../../src/record.ts';
+import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
 import type {
   GetRequest,
   RangeRequest,
   RangeResponse,
   ScanPageRequest,
   WatchBatch,
-} from '../../src/service/messages.ts';
-import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
+} from '../../src/wire/messages/messages.ts';
 import { FakeStore } from '../api/fake_service.ts';
 import { test } from '../suite.ts';
 

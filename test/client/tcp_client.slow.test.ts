@@ -6,7 +6,7 @@ import { jsonCodec } from '../../src/client/codecs.ts';
 import { connectWith } from '../../src/client/connect.ts';
 import { type ErrorCode, KvError } from '../../src/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { SOME_ALARM, SOME_HASH, SOME_UPGRADE } from '../api/fake_upkeep.ts';
+import { SOME_ALARM, SOME_HASH, SOME_UPGRADE } from '../api/fake_maintenance.ts';
 import { test } from '../suite.ts';
 import { connectedTo, type FakeNode, withCluster } from './fake_cluster.ts';
 import { FaultyProxy } from './faulty_proxy.ts';

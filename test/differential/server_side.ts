@@ -9,11 +9,11 @@ import {
   connect,
   type IncomingHttpHeaders,
 } from 'node:http2';
-import { ByteOutput } from '../../src/api/grpc/byte_output.ts';
 import type { Method } from '../../src/api/grpc/method.ts';
 import type { GenericMessage } from '../../src/api/grpc/protobuf/message_type.ts';
 import { WireReader } from '../../src/api/grpc/protobuf/wire_reader.ts';
 import { CODE } from '../../src/api/grpc/status.ts';
+import { ByteOutput } from '../../src/api/http2/byte_output.ts';
 import { type Answer, type Ask, Mapping, messageOf, PLAIN_START, type Plain, plainOf } from './asks.ts';
 import { askInJson, hasRoute } from './json_call.ts';
 

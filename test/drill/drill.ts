@@ -1,7 +1,7 @@
 /** The steps of the drill, in order. Each does what the page of the manual for its case says, by the command line, and then looks whether it is so. */
 import type { Store } from '../../src/client/types/store_types.ts';
 import { connect } from '../../src/connect.ts';
-import type { MemberInfo, NodeStatus } from '../../src/service/messages.ts';
+import type { MemberInfo, NodeStatus } from '../../src/wire/messages/messages.ts';
 import { startSeaweed } from '../backup/seaweed.ts';
 import { requireBinaries } from '../binaries.ts';
 import { Command, type Ended, eventually, kvorum } from '../end_to_end/processes.ts';

@@ -7,7 +7,6 @@ import * as assert from 'uvu/assert';
 import { type ErrorCode, KvError } from '../../src/errors.ts';
 import { decodeConfiguration, encodeConfiguration } from '../../src/raft/configuration.ts';
 import type { StoredRecord } from '../../src/record.ts';
-import type { RangeRequest } from '../../src/service/messages.ts';
 import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import {
   readMembers,
@@ -50,6 +49,7 @@ import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_co
 import { decodeEntry, EntryBuilder } from '../../src/wire/commands/entry_codec.ts';
 import { decodeResult, encodeResult } from '../../src/wire/commands/result_codec.ts';
 import { decodeError, encodeError } from '../../src/wire/error_codec.ts';
+import type { RangeRequest } from '../../src/wire/messages/messages.ts';
 import {
   decodeAnswer,
   decodeJson,

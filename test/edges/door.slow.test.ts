@@ -9,7 +9,7 @@ import { parseConfig } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
 import type { Operation } from '../../src/kv/model/command.ts';
 import { USER_SPACE_END } from '../../src/kv/model/keyspace.ts';
-import { Conditions } from '../../src/node/waiters.ts';
+import { Waiters } from '../../src/node/waiters.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import type { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { writeCredentials } from '../../src/wire/client/client_auth_codec.ts';
@@ -393,7 +393,7 @@ test('a session whose sequences end at the largest number can be closed', () => 
 });
 
 test('calls that wait for revisions far away are bounded', async () => {
-  const conditions = new Conditions();
+  const conditions = new Waiters();
   const late = () => new KvError('TIMEOUT', 'late');
   const wait = () =>
     conditions.until(() => false, Number.MAX_SAFE_INTEGER, late).then(String, (error: KvError) => error.code);

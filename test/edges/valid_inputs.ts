@@ -10,12 +10,6 @@ import {
   ENTRY_NOOP,
   type Message,
 } from '../../src/raft/types.ts';
-import type {
-  LeaseKeepAliveResponse,
-  LeasesResponse,
-  LeaseTimeToLiveResponse,
-} from '../../src/service/lease_messages.ts';
-import type { MembersResponse, NodeStatus } from '../../src/service/messages.ts';
 import { type ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import {
   readKeptAlive,
@@ -29,6 +23,12 @@ import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { EntryBuilder } from '../../src/wire/commands/entry_codec.ts';
 import { encodeResult } from '../../src/wire/commands/result_codec.ts';
 import { encodeError } from '../../src/wire/error_codec.ts';
+import type {
+  LeaseKeepAliveResponse,
+  LeasesResponse,
+  LeaseTimeToLiveResponse,
+} from '../../src/wire/messages/lease_messages.ts';
+import type { MembersResponse, NodeStatus } from '../../src/wire/messages/messages.ts';
 import { encodeMessage } from '../../src/wire/raft_codec.ts';
 import { encodeState } from '../../src/wire/state_codec.ts';
 import {

@@ -1,7 +1,7 @@
 /** Three nodes as `kvorum local` runs them: the leader killed under load, a whole cluster stopped and started, killed and started. */
 
 import * as assert from 'uvu/assert';
-import type { NodeStatus } from '../../src/service/messages.ts';
+import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 import {
   endAll,

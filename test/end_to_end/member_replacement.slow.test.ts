@@ -2,7 +2,7 @@
 // waits: for a dead member to be replaced
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import type { NodeStatus } from '../../src/service/messages.ts';
+import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 import {
   endAll,

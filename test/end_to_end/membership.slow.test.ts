@@ -2,7 +2,7 @@
 import { readdirSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
-import type { NodeStatus } from '../../src/service/messages.ts';
+import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 import {
   type Ended,

@@ -12,7 +12,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import type { NodeStatus } from '../../src/service/messages.ts';
+import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 
 /** The command line, in modules. */
 export const MAIN = fileURLToPath(new URL('../../src/cli/main.js', import.meta.url));

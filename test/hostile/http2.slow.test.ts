@@ -3,8 +3,8 @@
  * test/api/grpc/http2_attacks.test.ts.
  */
 import { gzipSync } from 'node:zlib';
-import { HeaderDecoder } from '../../src/api/grpc/http2/hpack/decoder.ts';
 import { type Code, goNameOf } from '../../src/api/grpc/status.ts';
+import { HeaderDecoder } from '../../src/api/http2/hpack/decoder.ts';
 import { literalBlock, RawClient, rawFrame, rawPreface } from '../api/grpc/h2_server.ts';
 import { endAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';

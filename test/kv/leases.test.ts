@@ -1,10 +1,10 @@
 /** Leases in the state machine: granting, attaching, renewing, and both ends. */
 
 import * as assert from 'uvu/assert';
-import { keyOfLeaseRow, leaseRowKey, leaseRows } from '../../src/kv/lease_rows.ts';
 import { LeaseTable } from '../../src/kv/lease_table.ts';
 import { MAX_LEASE_TTL_MS } from '../../src/kv/leases.ts';
 import type { CommandResult, KvEvent } from '../../src/kv/model/command.ts';
+import { keyOfLeaseRow, leaseRowKey, leaseRows } from '../../src/kv/model/lease_rows.ts';
 import { compareKeys } from '../../src/record.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../suite.ts';

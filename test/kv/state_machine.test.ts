@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { allExpiryRows, dueKeysRange, expiryRowKey, parseExpiryRow } from '../../src/kv/expiry.ts';
 import type { KvEvent } from '../../src/kv/model/command.ts';
 import { MAX_KEY_BYTES, MAX_TXN_OPERATIONS, MAX_VALUE_BYTES } from '../../src/kv/model/limits.ts';
-import { writesMeeting } from '../../src/kv/write_conflict.ts';
+import { findWriteConflict } from '../../src/kv/write_conflict.ts';
 import { test } from '../suite.ts';
 import {
   asTxn,
@@ -258,16 +258,16 @@ test('a key written twice in one transaction is refused whatever the branch, and
     assert.is(store.engine.dump().length, 1);
   }
   assert.is(
-    writesMeeting([remove('a', 'c'), put('c', '1'), range('a'), range('a', 'z'), remove('x', 'x')]),
+    findWriteConflict([remove('a', 'c'), put('c', '1'), range('a'), range('a', 'z'), remove('x', 'x')]),
     'apart',
   );
 });
 
 test('many keys in one transaction: duplicates are found in any order', () => {
   const names = Array.from({ length: 20 }, (_, i) => `k${(i * 7) % 20}`);
-  assert.is(writesMeeting(names.map((name) => put(name, ''))), 'apart');
-  assert.is(writesMeeting([...names].sort().map((name) => put(name, ''))), 'apart');
-  assert.is(writesMeeting([...names, 'k3'].map((name) => put(name, ''))), 'writes');
+  assert.is(findWriteConflict(names.map((name) => put(name, ''))), 'apart');
+  assert.is(findWriteConflict([...names].sort().map((name) => put(name, ''))), 'apart');
+  assert.is(findWriteConflict([...names, 'k3'].map((name) => put(name, ''))), 'writes');
 });
 
 test('limits are checked before anything is written', () => {

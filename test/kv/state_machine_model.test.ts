@@ -5,7 +5,6 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { allExpiryRows, parseExpiryRow } from '../../src/kv/expiry.ts';
-import { keyOfLeaseRow, leaseRows } from '../../src/kv/lease_rows.ts';
 import type {
   Command,
   CommandResult,
@@ -17,6 +16,7 @@ import type {
   TxnBody,
   TxnOp,
 } from '../../src/kv/model/command.ts';
+import { keyOfLeaseRow, leaseRows } from '../../src/kv/model/lease_rows.ts';
 import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../suite.ts';

@@ -3,7 +3,7 @@
 import * as assert from 'uvu/assert';
 import type { CommandResult, Operation } from '../../src/kv/model/command.ts';
 import { MAX_KEY_BYTES, MAX_TXN_DEPTH, MAX_TXN_OPERATIONS } from '../../src/kv/model/limits.ts';
-import { type Meeting, writesMeeting } from '../../src/kv/write_conflict.ts';
+import { findWriteConflict, type WriteConflict } from '../../src/kv/write_conflict.ts';
 import { test } from '../suite.ts';
 import {
   asTxn,
@@ -92,17 +92,17 @@ test('results carry the revision at which their turn was over, as in etcd', () =
 });
 
 test('writes that may run together must not share a key, unless all of them are deletes', () => {
-  const cases: readonly (readonly [Meeting, readonly Operation[]])[] = [
+  const cases: readonly (readonly [WriteConflict, readonly Operation[]])[] = [
     ['deletes', [remove('a'), remove('a')]],
     ['deletes', [remove('a', 'c'), remove('b')]],
     ['deletes', [remove('a', 'c'), remove('b', 'd'), put('d', '')]],
     ['deletes', [remove('a'), nested([remove('a')])]],
-    ['apart', [remove('b', 'b'), put('b', '')]],
-    ['apart', [remove('c', 'a'), put('b', '')]],
-    ['apart', [nested([put('a', '')], [], [put('a', '')])]],
-    ['apart', [nested([put('a', '')], [], [remove('a', 'c')])]],
-    ['apart', [nested([put('a', '')], [], [nested([remove('a')], [], [put('a', '')])])]],
-    ['apart', [nested([put('a', '')]), put('b', ''), nested([remove('c', 'd')])]],
+    ['disjoint', [remove('b', 'b'), put('b', '')]],
+    ['disjoint', [remove('c', 'a'), put('b', '')]],
+    ['disjoint', [nested([put('a', '')], [], [put('a', '')])]],
+    ['disjoint', [nested([put('a', '')], [], [remove('a', 'c')])]],
+    ['disjoint', [nested([put('a', '')], [], [nested([remove('a')], [], [put('a', '')])])]],
+    ['disjoint', [nested([put('a', '')]), put('b', ''), nested([remove('c', 'd')])]],
     ['writes', [nested([put('a', ''), put('a', '')])]],
     ['writes', [nested([], [], [put('a', ''), remove('a', 'b')])]],
     ['writes', [put('a', ''), nested([], [], [put('a', '')])]],
@@ -115,7 +115,7 @@ test('writes that may run together must not share a key, unless all of them are 
     ['deletes', [nested([remove('a', 'z'), remove('b')])]],
   ];
   for (const [expected, operations] of cases) {
-    assert.is(writesMeeting(operations), expected);
+    assert.is(findWriteConflict(operations), expected);
     const store = filled('a', 'b');
     const outcome = code(store.run(txn([], [compare('version', '=', 'a', 1)], operations)));
     assert.is(

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { AuthGate } from '../../src/node/calls/auth/auth_gate.ts';
 import { AuthWatches } from '../../src/node/calls/auth/auth_watches.ts';
-import type { WatchRequest } from '../../src/service/messages.ts';
+import type { WatchRequest } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 
 /** Takes the right away from a watch; `backWhenFresh`: it was given again in what this node has not applied yet. Gives what the reader is told, and how often it was delivered to. */

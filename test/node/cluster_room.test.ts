@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { ClusterRoom, type ClusterRoomOptions } from '../../src/node/background/cluster_room.ts';
 import { MemberStatuses } from '../../src/node/background/member_statuses.ts';
-import type { NodeStatus } from '../../src/service/messages.ts';
+import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 
 /** The leader is node 1 of `voters`; `health` is what the others answer, if they do. */

@@ -42,18 +42,18 @@ async function fill(lab: ClusterLab): Promise<number> {
   let count = 0;
   for (; count < 400; count++)
     assert.ok(await isPut(store, keyOf(count), `${count}:`.padEnd(40 * KIB, 'x')), `put ${count}`);
-  await until(async () => (await ballastBytes(lab)) >= MIB, 'the reserve');
+  await until(async () => (await reserveFileBytes(lab)) >= MIB, 'the reserve');
   disk.capacityBytes = disk.usedBytes() + 2 * MIB;
   for (; ; count++) {
     const refused = await failureOf(store.put(keyOf(count), `${count}:`.padEnd(40 * KIB, 'x')));
     if (refused === undefined) continue;
     assert.is(refused.code, 'NO_SPACE', refused.message);
-    if ((await ballastBytes(lab)) === 0 && health(lab.node(1)) === 'NO_SPACE') return count;
+    if ((await reserveFileBytes(lab)) === 0 && health(lab.node(1)) === 'NO_SPACE') return count;
     count--;
   }
 }
 
-async function ballastBytes(lab: ClusterLab): Promise<number> {
+async function reserveFileBytes(lab: ClusterLab): Promise<number> {
   const disk = lab.disks.get(1)!;
   return (await disk.exists('node-1/reserve')) ? (await disk.readFile('node-1/reserve')).length : 0;
 }
@@ -91,7 +91,7 @@ for (const restarted of [false, true]) {
       await until(() => disk.usedBytes() < disk.capacityBytes / 2, 'the room to come back');
       for (let i = 0; i < 250; i++)
         await until(() => isPut(store, `after-${i}`, 'y'.repeat(40 * KIB)), `put ${i}`);
-      await until(async () => (await ballastBytes(lab)) > 0, 'the reserve to be made anew');
+      await until(async () => (await reserveFileBytes(lab)) > 0, 'the reserve to be made anew');
       await lab.stopNode(1);
       assert.equal((await checkDirectory(disk, 'node-1', () => undefined)).damages, []);
     } finally {
@@ -104,14 +104,14 @@ test('a node starts on a full disk with the help of its reserve', async () => {
   const lab = await ClusterLab.start(1, CONFIG, new Map(), HURRY);
   try {
     for (let i = 0; i < 300; i++) await lab.node(1).store.put(keyOf(i), 'x'.repeat(40 * KIB));
-    await until(async () => (await ballastBytes(lab)) >= MIB, 'the reserve');
+    await until(async () => (await reserveFileBytes(lab)) >= MIB, 'the reserve');
     await lab.stopNode(1);
     const disk = lab.disks.get(1)!;
     await disk.removeTree('node-1/snapshots');
     disk.fillAt(1);
     const { store } = await lab.startNode(1);
     await lab.leader();
-    assert.is(await ballastBytes(lab), 0);
+    assert.is(await reserveFileBytes(lab), 0);
     assert.is((await store.get(keyOf(299)))?.length, 40 * KIB);
   } finally {
     await lab.stop();
@@ -123,7 +123,7 @@ test('a store that is small keeps no reserve', async () => {
   try {
     for (let i = 0; i < 20; i++) await lab.node(1).store.put(keyOf(i), 'x'.repeat(40 * KIB));
     await lab.stopNode(1);
-    assert.is(await ballastBytes(lab), 0);
+    assert.is(await reserveFileBytes(lab), 0);
   } finally {
     await lab.stop();
   }

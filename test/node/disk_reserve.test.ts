@@ -1,10 +1,10 @@
 /** The reserve alone, on a disk in memory: a process that ends at any point of its making leaves nothing that refuses a write where there is room. */
 
 import * as assert from 'uvu/assert';
-import { Ballast, type BallastOptions } from '../../src/node/directory/disk_reserve.ts';
+import { DiskReserve, type DiskReserveOptions } from '../../src/node/directory/disk_reserve.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
-import { RoomGate } from '../../src/storage/engine/space_gate.ts';
+import { SpaceGate } from '../../src/storage/engine/space_gate.ts';
 import { test } from '../suite.ts';
 
 const MIB = 1024 * 1024;
@@ -12,7 +12,7 @@ const PATH = 'data';
 const RESERVE = `${PATH}/reserve`;
 
 interface Life {
-  readonly ballast: Ballast;
+  readonly diskReserve: DiskReserve;
   /** Each change of `released`. */
   readonly changes: boolean[];
   readonly warnings: string[];
@@ -22,11 +22,11 @@ function begin(
   disk: MemoryDisk,
   full: { is: boolean } = { is: false },
   dataBytes = 64 * MIB,
-  some: Partial<BallastOptions> = {},
+  some: Partial<DiskReserveOptions> = {},
 ): Life {
   const changes: boolean[] = [];
   const warnings: string[] = [];
-  const ballast = new Ballast({
+  const diskReserve = new DiskReserve({
     disk,
     path: PATH,
     maxBytes: 6 * MIB,
@@ -34,19 +34,19 @@ function begin(
     neededBytes: () => 5 * MIB,
     borrowedBytes: () => 0,
     writtenBytes: () => 0,
-    gate: new RoomGate(),
+    gate: new SpaceGate(),
     isFull: () => full.is,
     onReleased: (released) => changes.push(released),
     warn: (message) => warnings.push(message),
     ...some,
   });
-  return { ballast, changes, warnings };
+  return { diskReserve, changes, warnings };
 }
 
-async function rounds({ ballast }: Pick<Life, 'ballast'>, count: number): Promise<void> {
+async function rounds({ diskReserve }: Pick<Life, 'diskReserve'>, count: number): Promise<void> {
   for (let round = 0; round < count; round++) {
-    ballast.run();
-    await ballast.idle();
+    diskReserve.run();
+    await diskReserve.idle();
   }
 }
 
@@ -136,7 +136,7 @@ test('writes that could make the store larger end while there is room to work fr
   disk.capacityBytes = 5.5 * MIB;
   await rounds(life, 1);
   assert.equal(life.changes, []);
-  assert.is(life.ballast.spareBytes, 0.5 * MIB);
+  assert.is(life.diskReserve.spareBytes, 0.5 * MIB);
   disk.capacityBytes = 5 * MIB;
   await rounds(life, 1);
   assert.equal(life.changes, [true]);
@@ -152,30 +152,33 @@ test('writes that could make the store larger end while there is room to work fr
 test('the room is measured by what is written, and writes wait for a measure that is late', async () => {
   const disk = await newDisk();
   const written = { bytes: 0 };
-  const gate = new RoomGate();
-  const ballast = begin(disk, { is: false }, 0, { gate, writtenBytes: () => written.bytes }).ballast;
-  assert.is(ballast.released, false);
-  await ballast.idle();
-  assert.is(ballast.spareBytes, 95 * MIB);
+  const gate = new SpaceGate();
+  const diskReserve = begin(disk, { is: false }, 0, { gate, writtenBytes: () => written.bytes }).diskReserve;
+  assert.is(diskReserve.released, false);
+  await diskReserve.idle();
+  assert.is(diskReserve.spareBytes, 95 * MIB);
   disk.capacityBytes = 3 * MIB;
   written.bytes = 10 * MIB;
-  assert.is(ballast.released, false);
-  await ballast.idle();
-  assert.is(ballast.released, false, 'not looked at yet');
+  assert.is(diskReserve.released, false);
+  await diskReserve.idle();
+  assert.is(diskReserve.released, false, 'not looked at yet');
   written.bytes = 12 * MIB;
-  assert.is(ballast.released, false);
+  assert.is(diskReserve.released, false);
   assert.is(gate.held, undefined);
-  await ballast.idle();
-  assert.is(ballast.released, true);
+  await diskReserve.idle();
+  assert.is(diskReserve.released, true);
 });
 
 test('writes wait for a measure where more was written than the last one allows', async () => {
   const written = { bytes: 0 };
-  const gate = new RoomGate();
-  const { ballast } = begin(await newDisk(), { is: false }, 0, { gate, writtenBytes: () => written.bytes });
-  await rounds({ ballast }, 1);
+  const gate = new SpaceGate();
+  const { diskReserve } = begin(await newDisk(), { is: false }, 0, {
+    gate,
+    writtenBytes: () => written.bytes,
+  });
+  await rounds({ diskReserve }, 1);
   written.bytes = 50 * MIB;
-  assert.is(ballast.released, false);
+  assert.is(diskReserve.released, false);
   assert.ok(gate.held !== undefined);
   await gate.held;
   assert.is(gate.held, undefined);

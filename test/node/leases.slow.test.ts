@@ -105,12 +105,12 @@ test('a lease and its keys are there after a restart, from the tree and the log'
     const node = await lab.leader();
     const lease = await grant(node, 60_000, 0x1234n);
     for (let i = 0; i < 50; i++) await attach(node, `k${i}`, lease);
-    await node.node.parts.consensus.replica.propose(
+    await node.node.parts.replication.readyLoop.propose(
       encodeCommand({ type: 'leaseRenew', leases: [lease] }),
       Number.MAX_SAFE_INTEGER,
     );
     const { engine, stateMachine } = node.node.parts.storage;
-    const { applier } = node.node.parts.consensus;
+    const { applier } = node.node.parts.replication;
     await engine.checkpoint(applier.appliedIndex, applier.appliedTerm, applier.capture);
     await grant(node, 60_000, 0x1235n);
     const before = stateMachine.leases.get(lease)?.expiresAtMs;

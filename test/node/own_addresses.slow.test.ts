@@ -2,8 +2,8 @@
 import * as assert from 'uvu/assert';
 import { OwnAddresses } from '../../src/node/directory/own_addresses.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import type { MemberAddRequest } from '../../src/service/messages.ts';
 import type { Service } from '../../src/service/service.ts';
+import type { MemberAddRequest } from '../../src/wire/messages/messages.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';

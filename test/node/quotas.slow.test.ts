@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import type { KvService } from '../../src/node/calls/kv_service.ts';
 import { QuotaCount } from '../../src/node/calls/quota_count.ts';
-import type { QuotaUsage } from '../../src/wire/client/maintenance_messages.ts';
+import type { QuotaUsage } from '../../src/wire/messages/maintenance_messages.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { until, withLab } from './cluster_lab.ts';
@@ -110,7 +110,7 @@ test('a count that compaction overtakes, or that nobody waits for any more, is g
         },
       }),
       stateMachine,
-      pins: { touch: () => undefined } as never,
+      pinnedRevisions: { touch: () => undefined } as never,
       timers: { afterIo: (call: () => void) => void setImmediate(call) } as never,
       replaced: () => undefined,
       leads: () => true,

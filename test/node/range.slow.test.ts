@@ -4,8 +4,8 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { SortOrder, SortTarget } from '../../src/kv/model/command.ts';
 import { storedKey, USER_SPACE_END, USER_SPACE_START } from '../../src/kv/model/keyspace.ts';
-import type { RangeRequest, RangeResponse } from '../../src/service/messages.ts';
 import { PLAIN_SELECTION } from '../../src/wire/commands/selection_codec.ts';
+import type { RangeRequest, RangeResponse } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 import { ClusterLab } from './cluster_lab.ts';
 

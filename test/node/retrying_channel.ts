@@ -15,7 +15,7 @@ import type {
   ScanPageResponse,
   WatchBatch,
   WatchRequest,
-} from '../../src/service/messages.ts';
+} from '../../src/wire/messages/messages.ts';
 import type { ClusterLab, LabNode } from './cluster_lab.ts';
 
 const ATTEMPT_MS = 700;

@@ -120,7 +120,7 @@ async function copyOfFollower(lab: ClusterLab): Promise<{ id: number; old: Memor
   const old = copyOf(lab, id);
   await persistentPut(lab, 'order', 'paid');
   await until(() => {
-    const { progress, commit } = leader.node.parts.consensus.raft.status();
+    const { progress, commit } = leader.node.parts.replication.raft.status();
     return progress.find((peer) => peer.id === id)?.match === commit;
   }, 'the follower to acknowledge it');
   return { id, old };

@@ -1,7 +1,7 @@
 /** Calls that wait for something at a node. */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import { Conditions } from '../../src/node/waiters.ts';
+import { Waiters } from '../../src/node/waiters.ts';
 import { test } from '../suite.ts';
 
 const late = (): KvError => new KvError('TIMEOUT', 'late');
@@ -12,12 +12,12 @@ const codeOf = (waiting: Promise<void>): Promise<string> =>
   );
 
 test('whoever begins to wait after the node has ended is told so at once, as those before are', async () => {
-  const conditions = new Conditions();
-  const before = codeOf(conditions.until(() => false, Number.POSITIVE_INFINITY, late));
-  conditions.close();
+  const waiters = new Waiters();
+  const before = codeOf(waiters.until(() => false, Number.POSITIVE_INFINITY, late));
+  waiters.close();
   assert.is(await before, 'UNAVAILABLE');
-  assert.is(await codeOf(conditions.until(() => false, Number.POSITIVE_INFINITY, late)), 'UNAVAILABLE');
-  assert.is(await codeOf(conditions.until(() => true, Number.POSITIVE_INFINITY, late)), 'done');
+  assert.is(await codeOf(waiters.until(() => false, Number.POSITIVE_INFINITY, late)), 'UNAVAILABLE');
+  assert.is(await codeOf(waiters.until(() => true, Number.POSITIVE_INFINITY, late)), 'done');
 });
 
 test.run();

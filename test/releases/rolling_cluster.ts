@@ -1,7 +1,7 @@
 /** A cluster of real processes whose members change their release: each keeps its directory and its addresses. */
 import { type AdminClient, connectAdmin } from '../../src/client/cluster/admin.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import type { NodeStatus } from '../../src/service/messages.ts';
+import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { DirectNode, type HeldEntry, type HeldEvent } from '../chaos/direct_node.ts';
 import {
   eventually,

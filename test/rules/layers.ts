@@ -48,8 +48,8 @@ const BYTE_STREAMS = [
 const INSTRUMENTS = 'src/observability/metrics/instruments.ts';
 /** What a key is. */
 const KEYSPACE = 'src/kv/model/keyspace.ts';
-/** Requests and answers of the service, which the codecs of the wire know. */
-const MESSAGES = ['src/service/messages.ts', 'src/service/auth_messages.ts', 'src/service/lease_messages.ts'];
+/** Requests and responses of the service. */
+const MESSAGES = ['src/wire/messages/'];
 
 export const LAYERS: readonly Layer[] = [
   { name: 'durations', paths: ['src/foundation/durations.ts'], mayImport: ['src/errors.ts'], pure: true },

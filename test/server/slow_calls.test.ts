@@ -28,7 +28,7 @@ test('a write that waited for the disk says so, once; fast ones say nothing', as
     const observer = new SlowCalls({
       slowMs: SLOW_MS,
       warnings: new BoundedWarnings(logger, clock),
-      standing: () => service.standing(),
+      summary: () => service.summary(),
     });
     const observed = throughPipeline(service, clock, [observer]);
     const options = (id: string): CallOptions => ({
@@ -95,7 +95,7 @@ test('a write of another node is told by the leader; one of a door is left to th
 test('a follower names the leader, whose log has the stages', () => {
   const logger = new RecordedLogger();
   const warnings = new BoundedWarnings(logger, realPorts().clock);
-  const calls = new SlowCalls({ slowMs: 5, warnings, standing: () => ({ leader: 2, nodeId: 1 }) });
+  const calls = new SlowCalls({ slowMs: 5, warnings, summary: () => ({ leader: 2, nodeId: 1 }) });
   const call = {
     operation: 'write',
     identity: undefined,

@@ -1,9 +1,9 @@
 /** How busy a node is with its clients, as it tells in its status. */
 import * as assert from 'uvu/assert';
 import { CallActivity, countedBy, timeOf } from '../../src/service/call_activity.ts';
-import type { NodeStatus } from '../../src/service/messages.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
 import type { Service, WatchSink } from '../../src/service/service.ts';
+import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 
 function activityAt() {

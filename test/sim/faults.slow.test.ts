@@ -258,7 +258,7 @@ test('a disk that fails a read', () =>
 test('the cluster changes: a member more, a member less, another leader', () =>
   scene(3, async ({ world, hazards, begin }) => {
     const voters = (): number =>
-      world.leader()?.node?.parts.consensus.raft.status().configuration.voters.length ?? 0;
+      world.leader()?.node?.parts.replication.raft.status().configuration.voters.length ?? 0;
     await begin({ kind: 'removeMember', durationMs: 0, node: 2 });
     assert.is(hazards.faults.counts['removeMember'], undefined, 'three need all three');
     await begin({ kind: 'addMember', durationMs: 0 });

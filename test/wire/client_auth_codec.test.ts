@@ -2,7 +2,6 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import type { AuthRequest } from '../../src/service/auth_messages.ts';
 import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import {
   readAuthRequest,
@@ -18,6 +17,7 @@ import {
   writeRole,
   writeUser,
 } from '../../src/wire/client/client_auth_codec.ts';
+import type { AuthRequest } from '../../src/wire/messages/auth_messages.ts';
 import { test } from '../suite.ts';
 import { authChange, authState, mutation, plain, safeInteger, spoil } from './command_arbitraries.ts';
 

@@ -3,7 +3,6 @@ import { readFileSync } from 'node:fs';
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import type { GetRequest, RangeRequest, ScanPageRequest } from '../../src/service/messages.ts';
 import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import {
   readMembers,
@@ -40,6 +39,7 @@ import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { encodeResult } from '../../src/wire/commands/result_codec.ts';
 import { encodeError } from '../../src/wire/error_codec.ts';
+import type { GetRequest, RangeRequest, ScanPageRequest } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 import { alarms, rangeSelection } from './command_arbitraries.ts';
 

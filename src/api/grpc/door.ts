@@ -14,10 +14,13 @@ import type { Service } from '../../service/service.ts';
 import type { ByteStream, Listen, StreamListener } from '../../streams/byte_stream.ts';
 import { listenTcp, peek } from '../../streams/net_streams.ts';
 import { AnswerBudget } from '../answer_budget.ts';
+import { ByteBudget } from '../byte_budget.ts';
 import { ConnectionCounts } from '../connection_counts.ts';
 import type { Http1, Http1Options, HttpHandler } from '../http/exchange.ts';
 import { beginExchange } from '../http/http2.ts';
 import { guardAgainstPages } from '../http/web_guard.ts';
+import { Http2Connection, type Http2Limits } from '../http2/connection.ts';
+import { fieldOf } from '../http2/request_head.ts';
 import { CERTIFICATES_CHANGED, LeavingClients, showedCertificate } from '../leaving_clients.ts';
 import { MetBounds } from '../met_bounds.ts';
 import type { NodeLife } from '../probes/node_life.ts';
@@ -25,9 +28,6 @@ import { RequestIds } from '../request_contexts.ts';
 import { gateway } from './gateway/gateway.ts';
 import { beginCall, isGrpc, RunningCalls } from './grpc_call.ts';
 import { GrpcCounts } from './grpc_counts.ts';
-import { Http2Connection, type Http2Limits } from './http2/connection.ts';
-import { fieldOf } from './http2/request_head.ts';
-import { ByteBudget } from './message_assembler.ts';
 import { etcdMethods } from './services/methods.ts';
 
 /** A client that has not said anything by then is closed. */

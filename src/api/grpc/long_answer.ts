@@ -7,10 +7,10 @@
  */
 import { KvError } from '../../errors.ts';
 import type { HttpParts } from '../http/exchange.ts';
+import { ByteOutput } from '../http2/byte_output.ts';
+import { REASON } from '../http2/http2_error.ts';
+import type { Http2Stream } from '../http2/stream.ts';
 import type { Turnstile } from '../turnstile.ts';
-import { ByteOutput } from './byte_output.ts';
-import { REASON } from './http2/http2_error.ts';
-import type { Http2Stream } from './http2/stream.ts';
 import { toJson } from './protobuf/json.ts';
 import { type AnyMessageType, genericOf } from './protobuf/message_type.ts';
 

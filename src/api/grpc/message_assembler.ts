@@ -6,35 +6,12 @@
  * Invariants: no message longer than the bound, before and after decompression; memory is taken as bytes arrive, not as lengths announce it; what incomplete messages hold is counted in a
  * budget that all connections of a door share.
  */
+
 import { gunzipSync } from 'node:zlib';
+import type { ByteBudget } from '../byte_budget.ts';
 import { CODE, GrpcError } from './status.ts';
 
 const PREFIX_BYTES = 5;
-
-/** Bytes of incomplete messages, of a whole door. */
-export class ByteBudget {
-  readonly #limit: number;
-  #used = 0;
-
-  constructor(limit: number) {
-    this.#limit = limit;
-  }
-
-  get used(): number {
-    return this.#used;
-  }
-
-  /** False: used up; nothing was taken then. */
-  take(bytes: number): boolean {
-    if (this.#used + bytes > this.#limit) return false;
-    this.#used += bytes;
-    return true;
-  }
-
-  give(bytes: number): void {
-    this.#used -= bytes;
-  }
-}
 
 export class MessageAssembler {
   readonly #maxBytes: number;

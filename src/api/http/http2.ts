@@ -1,10 +1,10 @@
 /** The gateway over HTTP/2: for requests that are no gRPC. */
 import type { RemoteEnd } from '../../service/caller.ts';
 import type { AnswerRoom } from '../../service/service.ts';
-import { REASON } from '../grpc/http2/http2_error.ts';
-import { fieldOf, type RequestHead } from '../grpc/http2/request_head.ts';
-import type { Http2Stream, StreamReceiver } from '../grpc/http2/stream.ts';
-import type { ByteBudget } from '../grpc/message_assembler.ts';
+import type { ByteBudget } from '../byte_budget.ts';
+import { REASON } from '../http2/http2_error.ts';
+import { fieldOf, type RequestHead } from '../http2/request_head.ts';
+import type { Http2Stream, StreamReceiver } from '../http2/stream.ts';
 import { REQUEST_ID, type RequestIds } from '../request_contexts.ts';
 import { type HttpAnswer, type HttpHandler, partsOfUrl } from './exchange.ts';
 

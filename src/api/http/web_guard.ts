@@ -7,8 +7,10 @@
  *
  * Programs send none of these headers, and notice nothing.
  */
-import { CODE } from '../grpc/status.ts';
 import type { HttpAnswer, HttpHandler, HttpRequest } from './exchange.ts';
+
+/** etcd's JSON errors carry the gRPC status code. */
+const GRPC_PERMISSION_DENIED = 7;
 
 export interface WebGuardOptions {
   /** `https://HOST[:PORT]`, separated by commas; `*`: every page. */
@@ -46,7 +48,7 @@ export function guardAgainstPages(handler: HttpHandler, options: WebGuardOptions
     const refusal = refusalOf(request, origin, isKnownHost);
     if (refusal === undefined) handler(request, answer);
     else {
-      const body = JSON.stringify({ error: refusal, message: refusal, code: CODE.PERMISSION_DENIED });
+      const body = JSON.stringify({ error: refusal, message: refusal, code: GRPC_PERMISSION_DENIED });
       answer.send(403, 'application/json', body);
     }
   };

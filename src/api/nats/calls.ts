@@ -52,7 +52,7 @@ export class Calls {
     this.#options = options;
     const names = new Set([...OPCODE_OF_CALL.keys(), ...ROUTE_OF_CALL.keys()]);
     this.endpoints = [...names].map((name) => new Endpoint(name, subjects.call(name)));
-    const { nodeId } = service.standing();
+    const { nodeId } = service.summary();
     const maxStreams = config.maxRequestsPerConnection;
     const streams = new MessageStreams({ bus, subjects, nodeId, ports, maxStreams });
     const output = new AnswerOutput({

@@ -22,7 +22,7 @@ export class Discovery {
   readonly #subscriptions: readonly BusSubscription[];
 
   constructor({ bus, cluster, service, clock, endpoints }: DiscoveryOptions) {
-    const { nodeId, clusterId } = service.standing();
+    const { nodeId, clusterId } = service.summary();
     const id = `${cluster}-${nodeId}`;
     const metadata = { cluster, node: String(nodeId), clusterId };
     const own = { name: NAME, id, version: VERSION, metadata };

@@ -24,7 +24,7 @@ export interface NatsDoor {
 export async function startNatsDoor(options: NatsDoorOptions): Promise<NatsDoor> {
   const { bus, cluster, service, ports } = options;
   const subjects = subjectsOf(cluster);
-  const streams = new ClientStreams(bus, subjects, service.standing().nodeId, ports);
+  const streams = new ClientStreams(bus, subjects, service.summary().nodeId, ports);
   const listen = options.traffic?.counted('nats', streams.listen) ?? streams.listen;
   const protocol = await startTcpDoor({ ...options, door: 'nats', listen });
   const calls = new Calls({ ...options, subjects });

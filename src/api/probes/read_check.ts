@@ -25,7 +25,7 @@ export function readFailure(service: Service, level: Level): Promise<string | un
 }
 
 async function read(service: Service, level: Level): Promise<string | undefined> {
-  if (level === 'linearizable' && service.standing().leader === 0) return 'no leader';
+  if (level === 'linearizable' && service.summary().leader === 0) return 'no leader';
   const call = { identity: THE_CLUSTER, timeoutMs: TIMEOUT_MS };
   try {
     await service.get({ key: PROBED_KEY, level, minRevision: 0, revision: 0 }, call);

@@ -16,7 +16,7 @@ export const isAuthOpcode = (opcode: number): boolean =>
   opcode >= OPCODE.AUTHENTICATE && opcode <= OPCODE.ROLE_LIST;
 
 /** What asks for these: whose connection it is from then on. */
-export interface NamedConnection {
+export interface AuthenticatedConnection {
   identity: Identity | undefined;
 }
 
@@ -28,7 +28,7 @@ export async function answerAuth(
   service: Service,
   opcode: number,
   reader: ByteReader,
-  connection: NamedConnection,
+  connection: AuthenticatedConnection,
   options: CallOptions,
 ): Promise<(out: ByteWriter) => void> {
   const { auth } = service;

@@ -14,7 +14,6 @@ import type { Ports } from '../../ports.ts';
 import type { Identity } from '../../security/identity.ts';
 import { type Caller, callerOf, type DoorName } from '../../service/caller.ts';
 import { certificateUser } from '../../service/certificate_user.ts';
-import type { GetResponse } from '../../service/messages.ts';
 import type { RequestContext } from '../../service/request_context.ts';
 import type { Service } from '../../service/service.ts';
 import type { ByteStream } from '../../streams/byte_stream.ts';
@@ -30,6 +29,7 @@ import {
 } from '../../wire/client/client_frames.ts';
 import { encodeResult } from '../../wire/commands/result_codec.ts';
 import { asKvError, encodeError } from '../../wire/error_codec.ts';
+import type { GetResponse } from '../../wire/messages/messages.ts';
 import type { AnswerBudget, ConnectionAnswers } from '../answer_budget.ts';
 import { CLOSING } from '../leaving_clients.ts';
 import { tracedRequest } from '../request_contexts.ts';

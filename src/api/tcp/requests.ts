@@ -7,7 +7,6 @@ import { SPACE_USER } from '../../kv/model/keyspace.ts';
 import type { MaybePromise } from '../../record.ts';
 import type { Identity } from '../../security/identity.ts';
 import type { Caller } from '../../service/caller.ts';
-import type { GetResponse, NodeStatus } from '../../service/messages.ts';
 import type { RequestContext } from '../../service/request_context.ts';
 import type { AnswerRoom, CallOptions, Service } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
@@ -17,9 +16,10 @@ import { OPCODE } from '../../wire/client/client_frames.ts';
 import { writeUpgradeStatus } from '../../wire/client/client_upgrade_codec.ts';
 import { readLogPageRequest, writeLogPage } from '../../wire/client/log_page_codec.ts';
 import { encodeResult } from '../../wire/commands/result_codec.ts';
-import { answerAuth, isAuthOpcode, type NamedConnection } from './auth_requests.ts';
+import type { GetResponse, NodeStatus } from '../../wire/messages/messages.ts';
+import { type AuthenticatedConnection, answerAuth, isAuthOpcode } from './auth_requests.ts';
 import { answerLease, isLeaseOpcode } from './lease_requests.ts';
-import { answerUpkeep } from './upkeep_requests.ts';
+import { answerMaintenance } from './maintenance_requests.ts';
 
 /** Of an answer that holds records, beside these. */
 const ANSWER_OVERHEAD_BYTES = 64;
@@ -55,7 +55,7 @@ export function checkUserEnd(end: Uint8Array | undefined): void {
 }
 
 /** Who asks, and what its answers may take. */
-export interface Asker extends NamedConnection {
+export interface Asker extends AuthenticatedConnection {
   readonly caller: Caller | undefined;
   /** Longest answer that the client takes. */
   readonly maxFrameBytes: number;
@@ -199,9 +199,9 @@ export async function answerAdmin(
       return (out) => writeUpgradeStatus(out, status);
     }
     default: {
-      const isUpkeep = opcode >= OPCODE.COMPACT && opcode <= OPCODE.QUOTA;
-      const answer = isUpkeep
-        ? await answerUpkeep(service, opcode, reader, callOptions(reader, false, connection))
+      const isMaintenance = opcode >= OPCODE.COMPACT && opcode <= OPCODE.QUOTA;
+      const answer = isMaintenance
+        ? await answerMaintenance(service, opcode, reader, callOptions(reader, false, connection))
         : undefined;
       if (answer !== undefined) return answer;
       throw new KvError('UNSUPPORTED', `unknown opcode 0x${opcode.toString(16).padStart(2, '0')}`);

@@ -6,12 +6,12 @@
  */
 import { KvError } from '../../errors.ts';
 import { keyAfter } from '../../record.ts';
-import type { ScanPageRequest, ScanPageResponse } from '../../service/messages.ts';
 import type { CallOptions } from '../../service/service.ts';
 import type { ByteReader } from '../../wire/bytes/varint.ts';
 import { readScan, writePage } from '../../wire/client/client_codec.ts';
 import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
 import { asKvError } from '../../wire/error_codec.ts';
+import type { ScanPageRequest, ScanPageResponse } from '../../wire/messages/messages.ts';
 import { callOptionsOf, checkUserEnd, checkUserKey } from './requests.ts';
 import { type DoorStream, MAX_CREDIT_BYTES, type StreamOutput } from './stream_output.ts';
 

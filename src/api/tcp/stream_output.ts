@@ -4,9 +4,9 @@ import type { KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
 import type { Identity } from '../../security/identity.ts';
 import type { Caller } from '../../service/caller.ts';
-import type { WatchBatch } from '../../service/messages.ts';
 import type { Service } from '../../service/service.ts';
 import type { ByteWriter } from '../../wire/bytes/varint.ts';
+import type { WatchBatch } from '../../wire/messages/messages.ts';
 
 export interface StreamOutput {
   readonly context: { readonly service: Service; readonly ports: Ports };

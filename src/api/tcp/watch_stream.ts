@@ -5,12 +5,12 @@
  * used up or the output is full the service is told to hold back, so that at most one batch is queued here; a batch above PART_BYTES is sent in parts.
  */
 import { KvError } from '../../errors.ts';
-import type { WatchBatch, WatchRequest } from '../../service/messages.ts';
 import type { WatchHandle } from '../../service/service.ts';
 import type { ByteReader } from '../../wire/bytes/varint.ts';
 import { readWatch, writeBatch } from '../../wire/client/client_codec.ts';
 import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
 import { asKvError } from '../../wire/error_codec.ts';
+import type { WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
 import { checkUserEnd, checkUserKey } from './requests.ts';
 import { type BatchForm, type DoorStream, MAX_CREDIT_BYTES, type StreamOutput } from './stream_output.ts';
 

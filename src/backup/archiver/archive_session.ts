@@ -31,7 +31,7 @@ const MAX_WAIT_MS = 5_000;
 const FIRST_RETRY_MS = 500;
 const MAX_RETRY_MS = 30_000;
 const PRUNE_MS = 60 * 60_000;
-const UPKEEP_MS = 1_000;
+const MAINTENANCE_MS = 1_000;
 /** So many answers of each member say that the log was cut before it is believed: others may still have it. */
 const CUT_ANSWERS = 2;
 
@@ -69,7 +69,7 @@ export class ArchiveSession {
   #confirmedMs = 0;
   #sourceProblem = '';
   #targetProblem = '';
-  #upkeepProblem = '';
+  #maintenanceProblem = '';
   /** The last snapshot of this stretch; undefined: one is due at once. */
   #snapshot: { readonly index: number; readonly atMs: number } | undefined;
   #prunedMs = Number.NEGATIVE_INFINITY;
@@ -89,7 +89,9 @@ export class ArchiveSession {
       clusterIndex: Math.max(this.#clusterIndex, tail.archivedIndex),
       confirmedMs: Math.max(this.#confirmedMs, tail.timeMs),
       waitingBytes: tail.waitingBytes,
-      problem: [this.#targetProblem, this.#sourceProblem, this.#upkeepProblem].filter(Boolean).join('; '),
+      problem: [this.#targetProblem, this.#sourceProblem, this.#maintenanceProblem]
+        .filter(Boolean)
+        .join('; '),
     };
   }
 
@@ -234,14 +236,14 @@ export class ArchiveSession {
         while (!signal.aborted && (await this.#log.merge(leaseTerm))) logger.debug('merged log segments');
         await this.#prune(signal);
         failures = 0;
-        this.#upkeepProblem = '';
-        await pause(ports, UPKEEP_MS, signal);
+        this.#maintenanceProblem = '';
+        await pause(ports, MAINTENANCE_MS, signal);
       } catch (error) {
         if (signal.aborted) return;
-        this.#upkeepProblem = this.#told(
+        this.#maintenanceProblem = this.#told(
           'a snapshot, merging or retention failed',
           error,
-          this.#upkeepProblem,
+          this.#maintenanceProblem,
         );
         await pause(ports, Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 2 ** failures++), signal);
       }

@@ -2,7 +2,7 @@
 import type { Command } from 'commander';
 import { KvError } from '../../errors.ts';
 import { conditionOf } from '../../service/member_metrics.ts';
-import type { MembersResponse, NodeStatus } from '../../service/messages.ts';
+import type { MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
 import { alarmText } from '../terminal/alarm_text.ts';
 import { conditionTexts } from '../terminal/member_conditions.ts';

@@ -7,7 +7,7 @@ import { EXIT_FAILED, note, print, printJson, table } from '../terminal/output.t
 
 const SHOWN_DIGITS = 16;
 
-export function addUpkeepCommands(program: Command): void {
+export function addMaintenanceCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
 
   program

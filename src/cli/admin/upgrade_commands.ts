@@ -2,7 +2,7 @@
 import type { Command } from 'commander';
 import type { AdminClient } from '../../client/cluster/admin.ts';
 import { KvError } from '../../errors.ts';
-import type { UpgradeStatus } from '../../wire/client/maintenance_messages.ts';
+import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts';
 import { type GlobalOptions, withAdmin } from '../endpoints.ts';
 import { note, print, printJson, table } from '../terminal/output.ts';
 

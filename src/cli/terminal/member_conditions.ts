@@ -1,7 +1,7 @@
 /** What the leader tells of members that do not answer, and of spares, in words. */
 import { shownTime } from '../../foundation/durations.ts';
 import { conditionOf, type MemberCondition } from '../../service/member_metrics.ts';
-import type { MemberInfo, NodeStatus } from '../../service/messages.ts';
+import type { MemberInfo, NodeStatus } from '../../wire/messages/messages.ts';
 
 /** `dead since 2026-12-24T08:00:00Z, replaced in 3 min`; empty for a member like any other. */
 export function conditionText(

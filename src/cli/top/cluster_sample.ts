@@ -9,7 +9,7 @@ import {
   timeOf,
 } from '../../service/call_activity.ts';
 import { conditionOf } from '../../service/member_metrics.ts';
-import type { MemberInfo, MembersResponse, NodeStatus } from '../../service/messages.ts';
+import type { MemberInfo, MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
 import { alarmText } from '../terminal/alarm_text.ts';
 import { conditionTexts } from '../terminal/member_conditions.ts';
 

@@ -2,24 +2,24 @@
 
 import { KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
-import type {
-  MemberAddRequest,
-  MemberAddResponse,
-  MembersResponse,
-  NodeStatus,
-} from '../../service/messages.ts';
 import type { MemberAddresses } from '../../service/service.ts';
 import type { Dial } from '../../streams/byte_stream.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readMembers, readStatus, readStatuses } from '../../wire/client/client_admin_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { readUpgradeStatus } from '../../wire/client/client_upgrade_codec.ts';
-import type { UpgradeStatus } from '../../wire/client/maintenance_messages.ts';
-import { UpkeepAdmin } from '../maintenance_admin.ts';
+import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts';
+import type {
+  MemberAddRequest,
+  MemberAddResponse,
+  MembersResponse,
+  NodeStatus,
+} from '../../wire/messages/messages.ts';
+import { MaintenanceAdmin } from '../maintenance_admin.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import type { StoreUpkeep } from '../types/maintenance_types.ts';
 import { ClusterClient } from './cluster_client.ts';
-import { ClusterUpkeep } from './cluster_maintenance.ts';
+import { ClusterMaintenance } from './cluster_maintenance.ts';
 import { plainCall } from './plain_call.ts';
 
 export interface AdminOptions {
@@ -45,7 +45,7 @@ export class AdminClient implements AsyncDisposable {
 
   constructor(cluster: ClusterClient) {
     this.cluster = cluster;
-    this.upkeep = new UpkeepAdmin(new ClusterUpkeep(cluster));
+    this.upkeep = new MaintenanceAdmin(new ClusterMaintenance(cluster));
   }
 
   /** The status of one node: any of the endpoints. */

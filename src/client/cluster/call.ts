@@ -9,7 +9,7 @@ import type { TraceContext } from '../../observability/tracing/tracer.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { asKvError } from '../../wire/error_codec.ts';
 import { cancelled } from '../requests/deadline.ts';
-import type { Renaming } from './credentials.ts';
+import type { Reauthentication } from './credentials.ts';
 import type { ConnectionCall, TcpConnection } from './tcp_connection.ts';
 
 const ATTEMPT_TIMEOUT_MS = 2_000;
@@ -41,9 +41,9 @@ export interface Attempts {
   /** Where the last one failed: another node is better, where there is one. */
   avoid: TcpConnection | undefined;
   /** The last one was refused for want of a name: its node is told anew, and asked again once it knows; others would have to be told first. */
-  renaming: Renaming | undefined;
+  reauthentication: Reauthentication | undefined;
   /** How many were refused for want of a name. */
-  nameless: number;
+  unauthenticatedAttempts: number;
 }
 
 /** A call of any type, as the owner deals with it. */
@@ -81,11 +81,11 @@ export class Call<T> implements ConnectionCall, PendingCall {
   settled = false;
   outcomeUnknown = false;
   attempts = 0;
-  nameless = 0;
+  unauthenticatedAttempts = 0;
   notBeforeMs = 0;
   lastError: KvError | undefined;
   avoid: TcpConnection | undefined;
-  renaming: Renaming | undefined;
+  reauthentication: Reauthentication | undefined;
   private readonly owner: CallOwner;
   private readonly resolve: (value: T) => void;
   private readonly reject: (error: KvError) => void;

@@ -1,5 +1,5 @@
 /** What is asked of a cluster about users and rights. A change is sent again only when it was certainly refused. */
-import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../service/auth_messages.ts';
+
 import type { ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   readAuthStatus,
@@ -9,6 +9,7 @@ import {
   writeAuthRequest,
 } from '../../wire/client/client_auth_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
+import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../wire/messages/auth_messages.ts';
 import type { AuthCalls, ChannelOptions } from '../types/channel.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import { plainCall } from './plain_call.ts';

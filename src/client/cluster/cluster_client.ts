@@ -37,7 +37,7 @@ const LOST_MS = 3_000;
 const CONNECT_TIMEOUT_MS = 2_000;
 const FOREVER_MS = 2 ** 31 - 1;
 /** Errors for which another attempt, perhaps with another node, is worth it. */
-const PASSING: ReadonlySet<string> = new Set([
+const RETRYABLE_ELSEWHERE: ReadonlySet<string> = new Set([
   'NOT_LEADER',
   'NO_LEADER',
   'TIMEOUT',
@@ -215,7 +215,7 @@ export class ClusterClient implements CallOwner {
     }
     const nowMs = this.ports.clock.monotonicMs();
     const behind = error.code === 'FUTURE_REVISION' && call.request.retryWhenBehind;
-    const again = this.again(error, connection, call, PASSING) || behind;
+    const again = this.again(error, connection, call, RETRYABLE_ELSEWHERE) || behind;
     if (this.closed || !again || (call.outcomeUnknown && !call.request.repeatable)) {
       call.fail(error);
       return;
@@ -246,18 +246,18 @@ export class ClusterClient implements CallOwner {
    */
   again(error: KvError, connection: TcpConnection, of: Attempts, passing: ReadonlySet<string>): boolean {
     of.avoid = connection;
-    of.renaming = undefined;
+    of.reauthentication = undefined;
     if (passing.has(error.code)) return true;
-    if (of.nameless >= MAX_NAMELESS_ATTEMPTS) return false;
-    of.renaming = this.credentials?.rename(error, connection);
-    if (of.renaming === undefined) return false;
-    of.nameless++;
+    if (of.unauthenticatedAttempts >= MAX_NAMELESS_ATTEMPTS) return false;
+    of.reauthentication = this.credentials?.reauthenticate(error, connection);
+    if (of.reauthentication === undefined) return false;
+    of.unauthenticatedAttempts++;
     return true;
   }
 
   /** The pause of a stream before its next attempt: none, if its connection is named anew, so that there is no time in which the name may change again. */
   async pause(of: Attempts, pauseMs: number): Promise<void> {
-    if (of.renaming !== undefined && (await of.renaming.over)) return;
+    if (of.reauthentication !== undefined && (await of.reauthentication.over)) return;
     await new Promise<void>((resolve) => this.ports.timers.after(pauseMs, resolve));
   }
 
@@ -292,10 +292,14 @@ export class ClusterClient implements CallOwner {
   }
 
   /** A connection for the next attempt; undefined: none now. */
-  private pick(preferLeader: boolean, { avoid, renaming }: Attempts): TcpConnection | undefined {
-    if (renaming === undefined || renaming.state === 'failed' || !renaming.connection.usable)
+  private pick(preferLeader: boolean, { avoid, reauthentication }: Attempts): TcpConnection | undefined {
+    if (
+      reauthentication === undefined ||
+      reauthentication.state === 'failed' ||
+      !reauthentication.connection.usable
+    )
       return this.endpoints.pick(preferLeader, avoid);
-    const { connection, state } = renaming;
+    const { connection, state } = reauthentication;
     return state === 'named' && connection.hasRoom ? connection : undefined;
   }
 
@@ -407,9 +411,9 @@ export class ClusterClient implements CallOwner {
 }
 
 /** Not yet to be sent again. */
-function pauses({ renaming, notBeforeMs }: PendingCall, nowMs: number): boolean {
-  if (renaming?.state === 'named') return false;
-  if (renaming?.state === 'under way' && renaming.connection.usable) return true;
+function pauses({ reauthentication, notBeforeMs }: PendingCall, nowMs: number): boolean {
+  if (reauthentication?.state === 'named') return false;
+  if (reauthentication?.state === 'under way' && reauthentication.connection.usable) return true;
   return nowMs < notBeforeMs;
 }
 

@@ -1,10 +1,5 @@
 /** What is asked of a cluster about leases. All of it may be repeated: a keep-alive that comes twice keeps the lease alive once more. */
 
-import type {
-  LeaseKeepAliveResponse,
-  LeasesResponse,
-  LeaseTimeToLiveResponse,
-} from '../../service/lease_messages.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import {
@@ -13,6 +8,11 @@ import {
   readTimeToLive,
   writeLease,
 } from '../../wire/client/client_lease_codec.ts';
+import type {
+  LeaseKeepAliveResponse,
+  LeasesResponse,
+  LeaseTimeToLiveResponse,
+} from '../../wire/messages/lease_messages.ts';
 import type { ChannelOptions, LeaseCalls } from '../types/channel.ts';
 import type { CallRequest } from './call.ts';
 import type { ClusterClient } from './cluster_client.ts';

@@ -11,6 +11,7 @@ import {
   writeHashRequest,
   writeQuotaRequest,
 } from '../../wire/client/client_maintenance_codec.ts';
+import { writeAlarm } from '../../wire/commands/maintenance_codec.ts';
 import type {
   AlarmsResponse,
   ClusterHash,
@@ -19,16 +20,15 @@ import type {
   KeyHash,
   QuotaRequest,
   QuotasResponse,
-} from '../../wire/client/maintenance_messages.ts';
-import { writeAlarm } from '../../wire/commands/maintenance_codec.ts';
-import type { ChannelOptions, UpkeepCalls } from '../types/channel.ts';
+} from '../../wire/messages/maintenance_messages.ts';
+import type { ChannelOptions, MaintenanceCalls } from '../types/channel.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import { type PlainCall, plainCall } from './plain_call.ts';
 
 /** A hash, or a flush, takes as long as the store is large. */
 const LONG_TIMEOUT_MS = 120_000;
 
-export class ClusterUpkeep implements UpkeepCalls {
+export class ClusterMaintenance implements MaintenanceCalls {
   readonly #cluster: ClusterClient;
 
   constructor(cluster: ClusterClient) {

@@ -9,7 +9,7 @@ import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { wireTimeoutMs } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { readSnapshotHead } from '../../wire/client/client_maintenance_codec.ts';
-import type { SnapshotHead } from '../../wire/client/maintenance_messages.ts';
+import type { SnapshotHead } from '../../wire/messages/maintenance_messages.ts';
 import { cancelled } from '../requests/deadline.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import type { StoreSnapshot } from '../types/snapshot_types.ts';
@@ -24,7 +24,12 @@ const GRANT_BYTES = WINDOW_BYTES / 4;
 const OPEN_TIMEOUT_MS = 120_000;
 const PAUSE_MS = 200;
 /** Refusals after which another node, or the same a little later, may give one. */
-const PASSING: ReadonlySet<string> = new Set(['UNAVAILABLE', 'CLOSED', 'OVERLOADED', 'AUTH_STALE']);
+const RETRYABLE_ELSEWHERE: ReadonlySet<string> = new Set([
+  'UNAVAILABLE',
+  'CLOSED',
+  'OVERLOADED',
+  'AUTH_STALE',
+]);
 
 /**
  * Resolves when a node has made one. The time-out is for that; the signal is for all of it.
@@ -52,7 +57,7 @@ async function snapshotOf(
   const { clock, timers } = cluster.ports;
   const { signal } = options;
   const deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? OPEN_TIMEOUT_MS);
-  const attempts: Attempts = { avoid: undefined, renaming: undefined, nameless: 0 };
+  const attempts: Attempts = { avoid: undefined, reauthentication: undefined, unauthenticatedAttempts: 0 };
   for (;;) {
     const connection = await cluster.connectionForStream(attempts, deadlineMs, signal, true);
     const flow = new SnapshotFlow(Math.max(1, deadlineMs - clock.monotonicMs()));
@@ -79,7 +84,7 @@ async function snapshotOf(
     }
     release();
     const error = flow.error ?? new KvError('UNAVAILABLE', 'the node gave no snapshot');
-    const again = cluster.again(error, connection, attempts, PASSING);
+    const again = cluster.again(error, connection, attempts, RETRYABLE_ELSEWHERE);
     if (!again || cluster.isClosed || clock.monotonicMs() + PAUSE_MS >= deadlineMs) throw error;
     await cluster.pause(attempts, PAUSE_MS);
   }

@@ -7,10 +7,10 @@
  */
 import { KvError } from '../../errors.ts';
 import type { KvEvent } from '../../kv/model/command.ts';
-import type { WatchBatch, WatchRequest } from '../../service/messages.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readBatch, wireTimeoutMs, writeWatch } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
+import type { WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import type { Attempts } from './call.ts';
 import type { ClusterClient } from './cluster_client.ts';
@@ -23,7 +23,7 @@ const MAX_PAUSE_MS = 1_000;
 /** A stream that lasted so long had a name: who has none is refused at once. */
 const NAMED_MS = 100;
 /** Ends of a stream after which another node may go on. */
-const PASSING: ReadonlySet<string> = new Set([
+const RETRYABLE_ELSEWHERE: ReadonlySet<string> = new Set([
   'UNAVAILABLE',
   'CLOSED',
   'TIMEOUT',
@@ -61,7 +61,7 @@ async function* batches(
   const { signal } = options;
   let fromRevision = request.fromRevision;
   const grantBytes = cluster.watchWindowBytes * GRANT_SHARE;
-  const attempts: Attempts = { avoid: undefined, renaming: undefined, nameless: 0 };
+  const attempts: Attempts = { avoid: undefined, reauthentication: undefined, unauthenticatedAttempts: 0 };
   let failures = 0;
   let opened = false;
   let deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? cluster.timeoutMs);
@@ -101,8 +101,8 @@ async function* batches(
     }
     if (signal?.aborted) return;
     const error = stream.error ?? new KvError('UNAVAILABLE', 'the node ended the watch');
-    if (clock.monotonicMs() - openedMs >= NAMED_MS) attempts.nameless = 0;
-    if (!cluster.again(error, connection, attempts, PASSING) || cluster.isClosed) throw error;
+    if (clock.monotonicMs() - openedMs >= NAMED_MS) attempts.unauthenticatedAttempts = 0;
+    if (!cluster.again(error, connection, attempts, RETRYABLE_ELSEWHERE) || cluster.isClosed) throw error;
     failures++;
     if (opened && failures === 1)
       deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Number.POSITIVE_INFINITY);

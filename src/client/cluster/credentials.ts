@@ -13,7 +13,7 @@ import { OPCODE } from '../../wire/client/client_frames.ts';
 import type { TcpConnection } from './tcp_connection.ts';
 
 /** A connection that is told anew who this client is. */
-export interface Renaming {
+export interface Reauthentication {
   readonly connection: TcpConnection;
   state: 'under way' | 'named' | 'failed';
   /** Resolves when it is over: true, if the connection has its name. */
@@ -33,7 +33,7 @@ const RENEWAL_SHARE = 2 / 3;
 const LEAST_RENEWAL_MS = 1_000;
 
 /** Refusals after which the client has to name itself anew. */
-const UNNAMED: ReadonlySet<string> = new Set(['UNAUTHENTICATED', 'USER_EMPTY']);
+const AUTH_REQUIRED_CODES: ReadonlySet<string> = new Set(['UNAUTHENTICATED', 'USER_EMPTY']);
 
 export class ClientCredentials {
   /** Why the password was refused. */
@@ -45,7 +45,7 @@ export class ClientCredentials {
   readonly #clock: Clock;
   /** When to name a connection anew, on the monotonic clock. */
   readonly #renewals = new WeakMap<TcpConnection, number>();
-  readonly #renaming = new WeakMap<TcpConnection, Renaming>();
+  readonly #reauthentication = new WeakMap<TcpConnection, Reauthentication>();
   readonly #renamed: () => void;
   #token: string | undefined;
 
@@ -85,20 +85,20 @@ export class ClientCredentials {
   }
 
   /** Tells the node anew where a refusal was for want of a name, and gives what is under way; undefined: the refusal stands. */
-  rename(error: KvError, connection: TcpConnection): Renaming | undefined {
-    if (!UNNAMED.has(error.code) || this.refused !== undefined) return undefined;
-    const begun = this.#renaming.get(connection);
+  reauthenticate(error: KvError, connection: TcpConnection): Reauthentication | undefined {
+    if (!AUTH_REQUIRED_CODES.has(error.code) || this.refused !== undefined) return undefined;
+    const begun = this.#reauthentication.get(connection);
     if (begun !== undefined) return begun;
-    const renaming: Renaming = { connection, state: 'failed', over: Promise.resolve(false) };
+    const reauthentication: Reauthentication = { connection, state: 'failed', over: Promise.resolve(false) };
     if (connection.usable) {
-      renaming.state = 'under way';
-      renaming.over = this.name(connection).then(
-        () => this.#ended(renaming, 'named'),
-        () => this.#ended(renaming, 'failed'),
+      reauthentication.state = 'under way';
+      reauthentication.over = this.name(connection).then(
+        () => this.#ended(reauthentication, 'named'),
+        () => this.#ended(reauthentication, 'failed'),
       );
-      this.#renaming.set(connection, renaming);
+      this.#reauthentication.set(connection, reauthentication);
     }
-    return renaming;
+    return reauthentication;
   }
 
   /** Tells a node who this client is. @throws KvError AUTH_FAILED, and whatever cuts a call short */
@@ -136,9 +136,9 @@ export class ClientCredentials {
     this.#renewals.set(connection, this.#clock.monotonicMs() + Math.max(LEAST_RENEWAL_MS, leftMs));
   }
 
-  #ended(renaming: Renaming, state: 'named' | 'failed'): boolean {
-    renaming.state = state;
-    this.#renaming.delete(renaming.connection);
+  #ended(reauthentication: Reauthentication, state: 'named' | 'failed'): boolean {
+    reauthentication.state = state;
+    this.#reauthentication.delete(reauthentication.connection);
     this.#renamed();
     return state === 'named';
   }

@@ -8,9 +8,9 @@
 
 import { type ErrorCode, KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
-import type { MemberInfo, MembersResponse } from '../../service/messages.ts';
 import type { Dial } from '../../streams/byte_stream.ts';
 import { asKvError } from '../../wire/error_codec.ts';
+import type { MemberInfo, MembersResponse } from '../../wire/messages/messages.ts';
 import type { ClientCredentials } from './credentials.ts';
 import { openConnection, type TcpConnection } from './tcp_connection.ts';
 
@@ -22,7 +22,7 @@ const MAX_PAUSE_MS = 2_000;
 /** Attempts after which a node is taken to be gone: it may only have been starting. */
 const CERTAIN_FAILURES = 6;
 /** Refusals that the next attempt will meet as well. */
-const LASTING: ReadonlySet<ErrorCode> = new Set([
+const PERMANENT: ReadonlySet<ErrorCode> = new Set([
   ...(['UNSUPPORTED_VERSION', 'CLUSTER_MISMATCH', 'AUTH_FAILED', 'UNSUPPORTED'] as const),
 ]);
 
@@ -161,7 +161,7 @@ export class Endpoints {
     // Those that are down could not say it, too.
     if (codes.has('AUTH_FAILED') || codes.has('UNSUPPORTED')) codes.delete('UNAVAILABLE');
     const [code] = codes;
-    return codes.size === 1 && code !== undefined && LASTING.has(code) ? code : 'UNAVAILABLE';
+    return codes.size === 1 && code !== undefined && PERMANENT.has(code) ? code : 'UNAVAILABLE';
   }
 
   /** Another cluster answers in place of the one that was known, as after a restore, and nobody else answers at all. */

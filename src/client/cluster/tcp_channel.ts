@@ -7,17 +7,6 @@
 import { KvError } from '../../errors.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import { copyRecord } from '../../record.ts';
-import type {
-  GetRequest,
-  GetResponse,
-  RangeRequest,
-  RangeResponse,
-  ReadOptions,
-  ScanPageRequest,
-  ScanPageResponse,
-  WatchBatch,
-  WatchRequest,
-} from '../../service/messages.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   readGot,
@@ -30,13 +19,24 @@ import {
 } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { decodeResult } from '../../wire/commands/result_codec.ts';
-import type { AuthCalls, Channel, ChannelOptions, LeaseCalls, UpkeepCalls } from '../types/channel.ts';
+import type {
+  GetRequest,
+  GetResponse,
+  RangeRequest,
+  RangeResponse,
+  ReadOptions,
+  ScanPageRequest,
+  ScanPageResponse,
+  WatchBatch,
+  WatchRequest,
+} from '../../wire/messages/messages.ts';
+import type { AuthCalls, Channel, ChannelOptions, LeaseCalls, MaintenanceCalls } from '../types/channel.ts';
 import type { StoreSnapshot } from '../types/snapshot_types.ts';
 import type { CallRequest } from './call.ts';
 import { ClusterAuth } from './cluster_auth.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import { ClusterLeases } from './cluster_leases.ts';
-import { ClusterUpkeep } from './cluster_maintenance.ts';
+import { ClusterMaintenance } from './cluster_maintenance.ts';
 import { snapshotOfCluster } from './cluster_snapshot.ts';
 import { watchCluster } from './cluster_watch.ts';
 
@@ -47,7 +47,7 @@ export class TcpChannel implements Channel {
   readonly needsSession = true;
   readonly auth: AuthCalls;
   readonly leases: LeaseCalls;
-  readonly upkeep: UpkeepCalls;
+  readonly upkeep: MaintenanceCalls;
   private readonly cluster: ClusterClient;
 
   /** Closing the channel closes the cluster client. */
@@ -55,7 +55,7 @@ export class TcpChannel implements Channel {
     this.cluster = cluster;
     this.auth = new ClusterAuth(cluster);
     this.leases = new ClusterLeases(cluster);
-    this.upkeep = new ClusterUpkeep(cluster);
+    this.upkeep = new ClusterMaintenance(cluster);
   }
 
   write(command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {
@@ -87,7 +87,7 @@ export class TcpChannel implements Channel {
   }
 }
 
-const OF_ONE_ATTEMPT: ReadonlySet<string> = new Set([
+const SINGLE_ATTEMPT_ERRORS: ReadonlySet<string> = new Set([
   'SESSION_EXPIRED',
   'OVERLOADED',
   'AUTH_STALE',
@@ -124,7 +124,7 @@ class WriteRequest implements CallRequest<CommandResult> {
    */
   refusal(result: CommandResult): KvError | undefined {
     if (result.type !== 'failed') return undefined;
-    if (!OF_ONE_ATTEMPT.has(result.code)) return undefined;
+    if (!SINGLE_ATTEMPT_ERRORS.has(result.code)) return undefined;
     return new KvError(result.code, result.message);
   }
 }

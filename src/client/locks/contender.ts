@@ -7,9 +7,16 @@
 import { KvError } from '../../errors.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
 import { Contention } from '../../recipes/contention.ts';
-import { checkSignal, type Line, leave, lost, type Place, waitUntilGone } from '../../recipes/lock_queue.ts';
+import {
+  checkSignal,
+  type LockQueue,
+  leave,
+  lost,
+  type QueueEntry,
+  waitUntilGone,
+} from '../../recipes/lock_queue.ts';
 import type { RecipeStore } from '../../recipes/recipe_store.ts';
-import { Patience } from '../../recipes/retry_backoff.ts';
+import { RetryBackoff } from '../../recipes/retry_backoff.ts';
 import { checkTtl } from '../requests/operations.ts';
 import type { LeaseClient, LeaseSource } from '../store_leases.ts';
 import type { KeptLease } from '../types/lease_types.ts';
@@ -30,22 +37,22 @@ export interface ContenderParts {
 /** Waits in line until it is first. @throws KvError LEASE_EXPIRED, TIMEOUT, CANCELLED, CLOSED and what calls throw */
 export async function contend(
   { source, leases }: ContenderParts,
-  line: Line,
+  line: LockQueue,
   value: Uint8Array,
   options: ContendOptions,
 ): Promise<HeldPlace> {
   source.checkOpen();
   if (options.timeoutMs !== Number.POSITIVE_INFINITY) checkTtl(options.timeoutMs, 'timeoutMs');
-  const patience = new Patience(source.ports, options.timeoutMs, options.signal);
+  const backoff = new RetryBackoff(source.ports, options.timeoutMs, options.signal);
   try {
-    checkSignal(patience.signal);
+    checkSignal(backoff.signal);
     const { timeoutMs, signal: given } = options;
     const lease =
       options.lease ??
       (await leases.grantKept({ ttlMs: options.ttlMs ?? DEFAULT_TTL_MS, timeoutMs, signal: given }));
     const contention = new Contention(line, lease.id);
     const undo = new Undo({ source, leases }, contention, lease, options.lease === undefined);
-    const signal = AbortSignal.any([patience.signal, lease.signal]);
+    const signal = AbortSignal.any([backoff.signal, lease.signal]);
     try {
       const { place, revision } = await contention.reachFront(recipeStore(source, { signal }), value, signal);
       return new HeldPlace(source, undo, place, lease, revision);
@@ -56,7 +63,7 @@ export async function contend(
       throw error;
     }
   } finally {
-    patience.end();
+    backoff.end();
   }
 }
 
@@ -74,7 +81,7 @@ class Undo {
     this.#own = own;
   }
 
-  async run(place: Place, options: CallOptions): Promise<void> {
+  async run(place: QueueEntry, options: CallOptions): Promise<void> {
     if (this.#own) await this.#revoke(options);
     else await leave(recipeStore(this.#parts.source, options), place);
   }
@@ -112,7 +119,7 @@ export class HeldPlace implements Held {
   readonly fence: number;
   readonly lease: bigint;
   readonly held: { readonly key: Uint8Array; readonly createRevision: number };
-  readonly place: Place;
+  readonly place: QueueEntry;
   readonly #source: LeaseSource;
   readonly #undo: Undo;
   readonly #loss = new AbortController();
@@ -122,7 +129,7 @@ export class HeldPlace implements Held {
   readonly #life = new AbortController();
   #givenUp: Promise<void> | undefined;
 
-  constructor(source: LeaseSource, undo: Undo, place: Place, lease: KeptLease, revision: number) {
+  constructor(source: LeaseSource, undo: Undo, place: QueueEntry, lease: KeptLease, revision: number) {
     this.#source = source;
     this.#undo = undo;
     this.place = place;

@@ -1,7 +1,7 @@
 /** `lock` and `election` of the public store, over the line of contenders (recipes/lock_queue.ts). */
 import { KvError } from '../../errors.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
-import { announce, checkSignal, firstOf, type Line, lineOf } from '../../recipes/lock_queue.ts';
+import { announce, checkSignal, firstOf, type LockQueue, lineOf } from '../../recipes/lock_queue.ts';
 import { observeLine } from '../../recipes/observe.ts';
 import type { StoredRecord } from '../../record.ts';
 import { storedKeyOf } from '../requests/key_range.ts';
@@ -17,7 +17,7 @@ const NO_BYTES = new Uint8Array(0);
 const NO_OPTIONS: CallOptions = {};
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
-function lineNamed(name: Key, { maxKeyBytes }: StoreLimits): Line {
+function lineNamed(name: Key, { maxKeyBytes }: StoreLimits): LockQueue {
   return lineOf(userKey(storedKeyOf(name, maxKeyBytes - PLACE_BYTES)));
 }
 
@@ -36,7 +36,7 @@ export class LineElection<In, Out> implements Election<In, Out> {
   readonly #parts: ContenderParts;
   readonly #limits: StoreLimits;
   readonly #form: ValueForm<In, Out, unknown>;
-  readonly #line: Line;
+  readonly #line: LockQueue;
 
   constructor(parts: ContenderParts, limits: StoreLimits, name: Key, form: ValueForm<In, Out, unknown>) {
     this.#parts = parts;

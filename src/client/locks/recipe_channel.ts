@@ -6,7 +6,7 @@
 import type { TxnBody, TxnResult } from '../../kv/model/command.ts';
 import type { RecipeStore } from '../../recipes/recipe_store.ts';
 import { pauseAfter } from '../../recipes/retry_backoff.ts';
-import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../../service/messages.ts';
+import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
 import { unexpected } from '../store_core.ts';
 import type { LeaseSource } from '../store_leases.ts';
 import type { CallOptions } from '../types/store_types.ts';

@@ -7,7 +7,7 @@ import { KvError } from '../../errors.ts';
 import type { RangeSelection, SortOrder, SortTarget } from '../../kv/model/command.ts';
 import { USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { StoredRecord } from '../../record.ts';
-import type { RangeRequest, ReadOptions } from '../../service/messages.ts';
+import type { RangeRequest, ReadOptions } from '../../wire/messages/messages.ts';
 import type {
   KeyEntry,
   KeySelection,

@@ -1,7 +1,7 @@
 /** Users, roles and rights as callers of the public API see them. */
 import type { PermissionKind } from '../../kv/model/auth_types.ts';
-import type { AuthStatus, UserInfo } from '../../service/auth_messages.ts';
 import type { AdminAction } from '../../wire/commands/actions.ts';
+import type { AuthStatus, UserInfo } from '../../wire/messages/auth_messages.ts';
 
 interface CallOptions {
   readonly signal?: AbortSignal | undefined;

@@ -5,12 +5,21 @@ import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts';
 import type { TraceContext } from '../../observability/tracing/tracer.ts';
 import type { MaybePromise } from '../../record.ts';
-import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../service/auth_messages.ts';
+import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../wire/messages/auth_messages.ts';
 import type {
   LeaseKeepAliveResponse,
   LeasesResponse,
   LeaseTimeToLiveResponse,
-} from '../../service/lease_messages.ts';
+} from '../../wire/messages/lease_messages.ts';
+import type {
+  AlarmsResponse,
+  ClusterHash,
+  CompactRequest,
+  HashRequest,
+  KeyHash,
+  QuotaRequest,
+  QuotasResponse,
+} from '../../wire/messages/maintenance_messages.ts';
 import type {
   GetRequest,
   GetResponse,
@@ -20,16 +29,7 @@ import type {
   ScanPageResponse,
   WatchBatch,
   WatchRequest,
-} from '../../service/messages.ts';
-import type {
-  AlarmsResponse,
-  ClusterHash,
-  CompactRequest,
-  HashRequest,
-  KeyHash,
-  QuotaRequest,
-  QuotasResponse,
-} from '../../wire/client/maintenance_messages.ts';
+} from '../../wire/messages/messages.ts';
 import type { StoreSnapshot } from './snapshot_types.ts';
 
 export interface ChannelOptions {
@@ -59,7 +59,7 @@ export interface LeaseCalls {
 }
 
 /** What looks after the store, of a service in this process or of a cluster. Prefixes are stored keys. */
-export interface UpkeepCalls {
+export interface MaintenanceCalls {
   compact(request: CompactRequest, options: ChannelOptions): Promise<number>;
   hash(request: HashRequest, options: ChannelOptions): Promise<KeyHash>;
   clusterHash(options: ChannelOptions): Promise<ClusterHash>;
@@ -77,7 +77,7 @@ export interface Channel {
   /** Where leases can be kept alive. */
   readonly leases?: LeaseCalls | undefined;
   /** Where the store can be looked after. */
-  readonly upkeep?: UpkeepCalls | undefined;
+  readonly upkeep?: MaintenanceCalls | undefined;
   /**
    * `decoded`: what `command` says, for a channel in this process; valid during the call. The bytes are the caller's again as soon as there is a result, and not a
    * promise. A session that the nodes have forgotten is thrown (SESSION_EXPIRED, with `maybeApplied` where an attempt before may have been applied); other refusals are

@@ -5,7 +5,7 @@
  * `signal` and `timeoutMs` and fails with a KvError only.
  */
 
-import type { ReadLevel } from '../../service/messages.ts';
+import type { ReadLevel } from '../../wire/messages/messages.ts';
 import type { StoreAuth } from './auth_types.ts';
 import type { StoreLeases } from './lease_types.ts';
 import type { ContendOptions, Election, Lock } from './lock_types.ts';

@@ -16,20 +16,20 @@ import type { Disturbance } from './lease_check.ts';
 
 const EXPIRED_AFTER_MS = 2_000;
 
-export interface UpkeepChange extends Change {
+export interface MaintenanceChange extends Change {
   /** An alarm by its type, or a quota by its prefix. */
   readonly about: { readonly alarm: 'nospace' | 'corrupt' } | { readonly prefix: string };
   readonly to: 'on' | 'off';
 }
 
-export interface UpkeepRecord {
+export interface MaintenanceRecord {
   /** In the order of their calls; of one alarm the next is called when the one before has its answer. */
-  readonly changes: readonly UpkeepChange[];
+  readonly changes: readonly MaintenanceChange[];
 }
 
-export function checkUpkeep(
+export function checkMaintenance(
   operations: readonly OperationRecord[],
-  { changes }: UpkeepRecord,
+  { changes }: MaintenanceRecord,
 ): readonly Violation[] {
   const found = new Violations('upkeep');
   const alarms = { nospace: alarmTimes(changes, 'nospace'), corrupt: alarmTimes(changes, 'corrupt') };
@@ -61,7 +61,7 @@ export function checkUpkeep(
 }
 
 /** While the alarm CORRUPT may have been raised nothing expires, and for a moment after. */
-export function timesWithoutExpiry({ changes }: UpkeepRecord): Disturbance[] {
+export function timesWithoutExpiry({ changes }: MaintenanceRecord): Disturbance[] {
   return alarmTimes(changes, 'corrupt').map(({ mayFromMs, mayToMs }) => ({
     fromMs: mayFromMs,
     toMs: mayToMs + EXPIRED_AFTER_MS,
@@ -75,7 +75,7 @@ interface AlarmTime {
   readonly surelyToMs: number;
 }
 
-function alarmTimes(changes: readonly UpkeepChange[], type: 'nospace' | 'corrupt'): AlarmTime[] {
+function alarmTimes(changes: readonly MaintenanceChange[], type: 'nospace' | 'corrupt'): AlarmTime[] {
   const own = changes.filter(({ about }) => 'alarm' in about && about.alarm === type);
   return own.flatMap(({ to, outcome, invokedMs, settledMs }, at): AlarmTime[] => {
     if (to === 'off' || outcome === 'fail') return [];
@@ -98,7 +98,7 @@ function makesLarger({ type }: Step): boolean {
   return type === 'put' || type === 'touch' || type === 'grant';
 }
 
-function mayBeLimited(step: Step, byMs: number, changes: readonly UpkeepChange[]): boolean {
+function mayBeLimited(step: Step, byMs: number, changes: readonly MaintenanceChange[]): boolean {
   return (
     step.type === 'put' &&
     changes.some(

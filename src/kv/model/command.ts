@@ -9,7 +9,7 @@ import type { ErrorCode } from '../../errors.ts';
 import type { StoredRecord } from '../../record.ts';
 import type { AuthChange } from './auth_types.ts';
 import type { StateMachineLimits } from './limits.ts';
-import type { UpkeepCommand, UpkeepResult } from './maintenance_command.ts';
+import type { MaintenanceCommand, MaintenanceResult } from './maintenance_command.ts';
 
 /** Identifies a write for exactly-once retries (Raft thesis 6.3). Session 0: no such protection. */
 export interface WriteId {
@@ -180,7 +180,7 @@ export type PlainCommand =
   | ExpireCommand
   | CompactCommand
   | AuthChangeCommand
-  | UpkeepCommand;
+  | MaintenanceCommand;
 export type Command = PlainCommand | AsUserCommand;
 
 export interface PutResult {
@@ -258,7 +258,7 @@ export type CommandResult =
   | LeaseResult
   | FailedResult
   | DoneResult
-  | UpkeepResult;
+  | MaintenanceResult;
 
 /** What the log entry around a command says. */
 export interface ApplyContext {

@@ -38,7 +38,7 @@ export const MAX_SESSION_RESULTS = 100_000;
  * What the commands of one entry of the log may write beyond what they carry: tombstones of ranges, values that are written again. An entry lies in one memtable, whose
  * memory ends 1 GiB beyond its size: what an entry carries and this stay well below. Part of the state's definition.
  */
-export const MAX_SPARE_BYTES = 256 * 1024 * 1024;
+export const MAX_WRITE_AMPLIFICATION_BYTES = 256 * 1024 * 1024;
 
 /** How large sessions, leases, users and roles could grow by default before entries named their limits. Never to be changed: such entries are replayed by it. */
 const OLD_TABLES = {

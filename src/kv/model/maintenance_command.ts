@@ -30,5 +30,5 @@ export interface AlarmsResult {
   readonly alarms: readonly Alarm[];
 }
 
-export type UpkeepCommand = AlarmCommand | QuotaCommand | QuotaCountedCommand;
-export type UpkeepResult = AlarmsResult;
+export type MaintenanceCommand = AlarmCommand | QuotaCommand | QuotaCountedCommand;
+export type MaintenanceResult = AlarmsResult;

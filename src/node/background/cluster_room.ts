@@ -9,7 +9,7 @@
 import type { Clock } from '../../ports.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import { priorityOf } from '../../service/member_metrics.ts';
-import type { NodeStatus } from '../../service/messages.ts';
+import type { NodeStatus } from '../../wire/messages/messages.ts';
 import type { MemberStatuses } from './member_statuses.ts';
 
 /** What was found longer ago was found by an earlier leadership of this node. */

@@ -7,7 +7,7 @@
 import type { Clock } from '../../ports.ts';
 import type { NodeId, RaftCore, RaftStatus } from '../../raft/types.ts';
 import { priorityOf } from '../../service/member_metrics.ts';
-import type { NodeStatus } from '../../service/messages.ts';
+import type { NodeStatus } from '../../wire/messages/messages.ts';
 import { isCaughtUp } from './caught_up.ts';
 import type { MemberSilence } from './member_silence.ts';
 import type { MemberStatuses } from './member_statuses.ts';

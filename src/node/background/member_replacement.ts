@@ -63,7 +63,7 @@ export class MemberReplacement {
   }
 
   /** Of the members that do not answer, and of the spares. Empty where this node does not lead. */
-  conditions(): MemberCondition[] {
+  waiters(): MemberCondition[] {
     const { raft, silence, config } = this.#options;
     const status = raft.status();
     if (status.role !== 'leader') return [];

@@ -4,7 +4,7 @@
  * Invariants: one question is under way at most; what was heard longer than STALE_MS ago is not believed.
  */
 import type { Clock } from '../../ports.ts';
-import type { NodeStatus } from '../../service/messages.ts';
+import type { NodeStatus } from '../../wire/messages/messages.ts';
 
 const ASK_MS = 1_000;
 const STALE_MS = 5_000;

@@ -14,18 +14,18 @@ import { isJwt, type JwtTokens } from '../../security/jwt/jwt_port.ts';
 import { LiveTokens } from '../../security/live_tokens.ts';
 import { type Passwords, SALT_BYTES } from '../../security/passwords.ts';
 import { signToken } from '../../security/tokens.ts';
-import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../service/auth_messages.ts';
 import type { AuthService, CallOptions, SignedIn } from '../../service/service.ts';
 import { actionOf } from '../../wire/commands/actions.ts';
 import { checkAuthChange } from '../../wire/commands/as_user.ts';
 import { type ClientCommandLimits, encodeCommand } from '../../wire/commands/command_codec.ts';
+import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../wire/messages/auth_messages.ts';
 import type { FeatureGate } from '../upgrade/feature_gate.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { ClaimedRoles } from './auth/claimed_roles.ts';
 import { JwtIdentities } from './auth/jwt_identities.ts';
 import type { CommandSubmitter } from './command_submitter.ts';
 
-export interface AuthDeskOptions {
+export interface AuthServiceOptions {
   readonly gate: AuthGate;
   readonly features: Pick<FeatureGate, 'require'>;
   readonly passwords: Passwords;
@@ -40,12 +40,12 @@ export interface AuthDeskOptions {
   readonly submitter: CommandSubmitter;
 }
 
-export class AuthDesk implements AuthService {
-  readonly #options: AuthDeskOptions;
+export class NodeAuthService implements AuthService {
+  readonly #options: AuthServiceOptions;
   readonly #tokens: LiveTokens;
   readonly #jwtIdentities: JwtIdentities | undefined;
 
-  constructor(options: AuthDeskOptions) {
+  constructor(options: AuthServiceOptions) {
     this.#options = options;
     this.#tokens = new LiveTokens(options.tokenTtlMs);
     const { jwt, gate, clock } = options;

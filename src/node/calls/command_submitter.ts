@@ -17,8 +17,8 @@ import { checkForwardedCommand, encodeAsUser } from '../../wire/commands/as_user
 import { checkClientCommand, decodeCommand } from '../../wire/commands/command_codec.ts';
 import { assertMakesRoom } from '../directory/disk_reserve.ts';
 import { checkReadable } from '../replication/preflight_reads.ts';
-import type { Replica } from '../replication/ready_loop.ts';
-import type { LoneWriter } from '../replication/single_node_writer.ts';
+import type { ReadyLoop } from '../replication/ready_loop.ts';
+import type { SingleNodeWriter } from '../replication/single_node_writer.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { authorizeWrite } from './auth/auth_writes.ts';
 import type { Forwarding } from './forwarding.ts';
@@ -26,15 +26,15 @@ import type { Forwarding } from './forwarding.ts';
 export interface CommandSubmitterOptions {
   readonly config: Config;
   readonly raft: RaftCore;
-  readonly replica: Replica;
-  readonly loneWriter: LoneWriter;
+  readonly readyLoop: ReadyLoop;
+  readonly singleNodeWriter: SingleNodeWriter;
   readonly forwarding: Forwarding;
   readonly engine: Engine;
   readonly stateMachine: StateMachine;
   readonly gate: AuthGate;
   /** Resolves when this node has applied everything that the cluster had committed. */
   readonly barrier: () => Promise<void>;
-  readonly servesAlone: () => boolean;
+  readonly isSingleNode: () => boolean;
   readonly deadline: (call: CallOptions | undefined) => number;
   /** Throws if the node accepts no calls. */
   readonly checkOpen: () => void;
@@ -102,10 +102,10 @@ export class CommandSubmitter {
     ttlMs: number,
     call?: CallOptions,
   ): MaybePromise<CommandResult> | undefined {
-    const { checkOpen, onlyMakesRoom, gate, loneWriter } = this.#options;
+    const { checkOpen, onlyMakesRoom, gate, singleNodeWriter } = this.#options;
     checkOpen();
     if (onlyMakesRoom() || gate.auth.enabled || this.#lastPreflight !== undefined) return undefined;
-    return loneWriter.put(key, value, ttlMs, this.#timeoutMs(call));
+    return singleNodeWriter.put(key, value, ttlMs, this.#timeoutMs(call));
   }
 
   #submission(
@@ -135,19 +135,19 @@ export class CommandSubmitter {
   }
 
   #propose(submission: Submission): MaybePromise<CommandResult> {
-    const { raft, replica, forwarding, loneWriter, engine, stateMachine, checkOpen } = this.#options;
+    const { raft, readyLoop, forwarding, singleNodeWriter, engine, stateMachine, checkOpen } = this.#options;
     const { bytes, decoded, borrowed, call, deadlineMs } = submission;
     checkOpen();
     if (raft.role !== 'leader') return forwarding.write(bytes, deadlineMs, call);
     if (this.#options.onlyMakesRoom()) assertMakesRoom(decoded);
-    const preflight = this.#options.servesAlone()
+    const preflight = this.#options.isSingleNode()
       ? checkReadable(engine, stateMachine.reads(decoded), stateMachine.revision)
       : undefined;
     if (preflight !== undefined || this.#lastPreflight !== undefined)
       return this.#proposeAfter(preflight, submission);
     const result =
-      call?.moreFollow === true ? undefined : loneWriter.write(bytes, decoded, this.#timeoutMs(call));
-    return result ?? replica.propose(bytes, deadlineMs, call, borrowed ? undefined : decoded);
+      call?.moreFollow === true ? undefined : singleNodeWriter.write(bytes, decoded, this.#timeoutMs(call));
+    return result ?? readyLoop.propose(bytes, deadlineMs, call, borrowed ? undefined : decoded);
   }
 
   /** Waits for this write's preflight reads and those of earlier writes, which keeps the order of the calls. */
@@ -161,7 +161,7 @@ export class CommandSubmitter {
     return turn.then(([own]) => {
       if (this.#lastPreflight === turn) this.#lastPreflight = undefined;
       if (own.status === 'rejected') throw own.reason;
-      return this.#options.replica.propose(kept, deadlineMs, call);
+      return this.#options.readyLoop.propose(kept, deadlineMs, call);
     });
   }
 

@@ -12,17 +12,17 @@ import type { TraceContext } from '../../observability/tracing/tracer.ts';
 import type { Clock } from '../../ports.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { Identity } from '../../security/identity.ts';
-import type {
-  MemberAddRequest,
-  MemberAddResponse,
-  MembersResponse,
-  NodeStatus,
-} from '../../service/messages.ts';
 import type { CallOptions, LeaseService, MemberAddresses, Service } from '../../service/service.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readTrace, writeTrace } from '../../wire/client/client_codec.ts';
 import { readIds, writeIds } from '../../wire/commands/lease_codec.ts';
 import { decodeResult, encodeResult } from '../../wire/commands/result_codec.ts';
+import type {
+  MemberAddRequest,
+  MemberAddResponse,
+  MembersResponse,
+  NodeStatus,
+} from '../../wire/messages/messages.ts';
 import {
   decodeJson,
   encodeJson,
@@ -43,7 +43,7 @@ import {
   type PeerOperation,
 } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
-import type { Conditions } from '../waiters.ts';
+import type { Waiters } from '../waiters.ts';
 
 const STATUS_TIMEOUT_MS = 1_000;
 /** How long the answer to a write waits for this node to apply it. */
@@ -114,7 +114,7 @@ const statusSchema = z.object({
 export interface ForwardingOptions {
   readonly rpc: PeerRpc;
   readonly raft: RaftCore;
-  readonly conditions: Conditions;
+  readonly waiters: Waiters;
   readonly clock: Clock;
   /** Up to which this node has applied. */
   readonly revision: () => number;
@@ -165,10 +165,10 @@ export class Forwarding {
 
   /** Whoever reads here next sees the write, also with the weakest reads. A node that is cut off answers all the same: the write is committed. */
   async #reached(revision: number): Promise<void> {
-    const { conditions, clock, revision: own } = this.#options;
+    const { waiters, clock, revision: own } = this.#options;
     const deadlineMs = clock.monotonicMs() + REACHED_MS;
     const late = (): KvError => new KvError('TIMEOUT', `revision ${revision} did not come here in time`);
-    await conditions
+    await waiters
       .until(() => own() >= revision, deadlineMs, late)
       .catch((error: unknown) => {
         if (!(error instanceof KvError)) throw error;
@@ -267,11 +267,11 @@ export class Forwarding {
     deadlineMs: number,
     trace?: TraceContext,
   ): Promise<Uint8Array> {
-    const { raft, rpc, conditions, clock } = this.#options;
+    const { raft, rpc, waiters, clock } = this.#options;
     if (raft.leader === 0) {
       const late = (): KvError =>
         new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again');
-      return conditions
+      return waiters
         .until(() => raft.leader !== 0, deadlineMs, late)
         .then(() => this.#toLeader(operation, body, deadlineMs, trace));
     }

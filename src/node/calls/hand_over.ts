@@ -1,12 +1,12 @@
 /** The last thing a node does before it stops: hands leadership over and lets the writes under way end, both for a bounded time. */
 import { KvError } from '../../errors.ts';
 import type { Logger } from '../../observability/logger.ts';
-import type { Conditions } from '../waiters.ts';
+import type { Waiters } from '../waiters.ts';
 import type { Membership } from './membership.ts';
 
 export interface HandOverOptions {
   readonly membership: Membership;
-  readonly conditions: Conditions;
+  readonly waiters: Waiters;
   readonly deadlineMs: number;
   /** Whether this node leads others. */
   readonly leads: boolean;
@@ -17,7 +17,7 @@ export interface HandOverOptions {
 
 /** Never fails: who stops goes on with stopping. */
 export async function handOver(options: HandOverOptions): Promise<void> {
-  const { membership, conditions, deadlineMs, leads, pending, logger } = options;
+  const { membership, waiters, deadlineMs, leads, pending, logger } = options;
   if (leads) {
     try {
       await membership.moveLeader(0, deadlineMs);
@@ -26,7 +26,7 @@ export async function handOver(options: HandOverOptions): Promise<void> {
     }
   }
   try {
-    await conditions.until(
+    await waiters.until(
       () => !pending(),
       deadlineMs,
       () => new KvError('TIMEOUT', 'writes were still under way'),

@@ -17,23 +17,12 @@ import type { JwtTokens } from '../../security/jwt/jwt_port.ts';
 import { type Passwords, ScryptPasswords } from '../../security/passwords.ts';
 import type { AdministrationCall } from '../../service/call_rights.ts';
 import type {
-  GetRequest,
-  GetResponse,
-  MemberAddRequest,
-  MemberAddResponse,
-  MembersResponse,
-  NodeStatus,
-  ScanPageRequest,
-  ScanPageResponse,
-  WatchRequest,
-} from '../../service/messages.ts';
-import type {
   AuthService,
   CallOptions,
   LocalService,
+  NodeSummary,
   Service,
   SnapshotStream,
-  Standing,
   UpgradeService,
   WatchHandle,
   WatchSink,
@@ -45,28 +34,39 @@ import type {
   ClusterHash,
   HashRequest,
   KeyHash,
-} from '../../wire/client/maintenance_messages.ts';
+} from '../../wire/messages/maintenance_messages.ts';
+import type {
+  GetRequest,
+  GetResponse,
+  MemberAddRequest,
+  MemberAddResponse,
+  MembersResponse,
+  NodeStatus,
+  ScanPageRequest,
+  ScanPageResponse,
+  WatchRequest,
+} from '../../wire/messages/messages.ts';
 import type { PeerOperation } from '../../wire/peer_codec.ts';
 import type { Applier } from '../replication/applier.ts';
-import type { Pins } from '../replication/pinned_revisions.ts';
+import type { PinnedRevisions } from '../replication/pinned_revisions.ts';
 import type { ReadBarrier } from '../replication/read_barrier.ts';
-import type { Replica } from '../replication/ready_loop.ts';
-import type { LoneWriter } from '../replication/single_node_writer.ts';
+import type { ReadyLoop } from '../replication/ready_loop.ts';
+import type { SingleNodeWriter } from '../replication/single_node_writer.ts';
 import type { StoreClock } from '../replication/store_clock.ts';
 import type { FeatureGate } from '../upgrade/feature_gate.ts';
-import type { Conditions } from '../waiters.ts';
+import type { Waiters } from '../waiters.ts';
 import { AuthGate } from './auth/auth_gate.ts';
 import { AuthWatches } from './auth/auth_watches.ts';
 import { whenFresh } from './auth/auth_writes.ts';
-import { AuthDesk } from './auth_service.ts';
+import { NodeAuthService } from './auth_service.ts';
 import { CommandSubmitter } from './command_submitter.ts';
 import { tracedWrite } from './forwarded_write.ts';
 import type { Forwarding } from './forwarding.ts';
-import { LeaseDesk } from './lease_service.ts';
-import type { Upkeep } from './maintenance_service.ts';
+import { NodeLeaseService } from './lease_service.ts';
+import type { MaintenanceService } from './maintenance_service.ts';
 import type { Membership } from './membership.ts';
 import { MembershipCalls } from './membership_calls.ts';
-import { QuotaDesk } from './quota_service.ts';
+import { NodeQuotaService } from './quota_service.ts';
 import { KeyReads } from './reads/key_reads.ts';
 import { readRangePage } from './reads/range_page.ts';
 import { RangeReads } from './reads/range_reads.ts';
@@ -75,19 +75,19 @@ import type { Watches } from './reads/watches.ts';
 export interface KvServiceOptions {
   readonly config: Config;
   readonly raft: RaftCore;
-  readonly replica: Replica;
+  readonly readyLoop: ReadyLoop;
   readonly applier: Applier;
-  readonly loneWriter: LoneWriter;
+  readonly singleNodeWriter: SingleNodeWriter;
   readonly engine: Engine;
   readonly stateMachine: StateMachine;
   readonly reads: ReadBarrier;
-  readonly conditions: Conditions;
+  readonly waiters: Waiters;
   readonly forwarding: Forwarding;
   readonly features: FeatureGate;
   readonly membership: Membership;
   readonly watches: Watches;
-  readonly pins: Pins;
-  readonly upkeep: Upkeep;
+  readonly pinnedRevisions: PinnedRevisions;
+  readonly maintenance: MaintenanceService;
   readonly ports: Ports;
   readonly storeClock: StoreClock;
   /** Default: scrypt, on other threads. */
@@ -99,7 +99,7 @@ export interface KvServiceOptions {
   /** As of KeyReads. */
   readonly expireKeys: () => Promise<void>;
   /** Grows whenever this node slept for longer than an election timeout. */
-  readonly sleeps: () => number;
+  readonly stallCount: () => number;
   readonly status: () => NodeStatus;
   /** Throws when the node takes no calls (stopping, failed, removed). */
   readonly checkOpen: () => void;
@@ -111,7 +111,7 @@ export interface KvServiceOptions {
 
 export class KvService implements LocalService {
   readonly auth: AuthService;
-  readonly leases: LeaseDesk;
+  readonly leases: NodeLeaseService;
   readonly #gate: AuthGate;
   readonly #submitter: CommandSubmitter;
   readonly #authWatches: AuthWatches;
@@ -120,7 +120,7 @@ export class KvService implements LocalService {
   readonly rangePage: Service['rangePage'];
   readonly #options: KvServiceOptions;
   readonly #reads: KeyReads;
-  readonly quotas: QuotaDesk;
+  readonly quotas: NodeQuotaService;
   readonly upgrade: UpgradeService;
   readonly #requestTimeoutMs: number;
   #clusterId: string | undefined;
@@ -141,21 +141,21 @@ export class KvService implements LocalService {
     const barrier = (): Promise<void> => reads.fresh();
     this.#gate = gate;
     this.#reads = reads;
-    const desk = {
+    const serviceOptions = {
       ...options,
       gate,
       barrier,
       deadline,
     };
-    this.#members = new MembershipCalls(desk);
+    this.#members = new MembershipCalls(serviceOptions);
     const ranges = new RangeReads(reads, options.stateMachine, ports, config.node);
     this.range = (request, call) => ranges.range(request, call);
     this.rangePage = (request, call) => readRangePage(reads, request, call);
     this.#authWatches = new AuthWatches(gate, barrier);
-    const submitter = new CommandSubmitter({ ...desk, servesAlone: () => reads.servesAlone() });
+    const submitter = new CommandSubmitter({ ...serviceOptions, isSingleNode: () => reads.isSingleNode() });
     this.#submitter = submitter;
-    this.leases = new LeaseDesk(desk);
-    this.quotas = new QuotaDesk({
+    this.leases = new NodeLeaseService(serviceOptions);
+    this.quotas = new NodeQuotaService({
       ...options,
       gate,
       barrier: (call) => reads.fresh(call),
@@ -170,7 +170,7 @@ export class KvService implements LocalService {
         return features.status();
       },
     };
-    this.auth = new AuthDesk({
+    this.auth = new NodeAuthService({
       ...ports,
       gate,
       passwords,
@@ -224,7 +224,9 @@ export class KvService implements LocalService {
   readsAtOnce(): boolean {
     this.#options.checkOpen();
     return (
-      this.#options.replaced() === undefined && this.#reads.servesAlone() && !this.#options.replica.owesTurn()
+      this.#options.replaced() === undefined &&
+      this.#reads.isSingleNode() &&
+      !this.#options.readyLoop.owesTurn()
     );
   }
 
@@ -252,7 +254,7 @@ export class KvService implements LocalService {
     return this.#options.raft.status().configuration.members;
   }
 
-  standing(): Standing {
+  summary(): NodeSummary {
     const { raft, stateMachine, status } = this.#options;
     this.#clusterId ??= status().clusterId;
     return {
@@ -292,29 +294,29 @@ export class KvService implements LocalService {
     return this.#members.moveLeader(to, options);
   }
 
-  compact(...call: Parameters<Upkeep['compact']>): Promise<number> {
-    return this.#options.upkeep.compact(...call);
+  compact(...call: Parameters<MaintenanceService['compact']>): Promise<number> {
+    return this.#options.maintenance.compact(...call);
   }
 
   async hash(request: HashRequest, options?: CallOptions): Promise<KeyHash> {
     await this.#allowHere('hash', options);
-    return this.#options.upkeep.hash(request, options);
+    return this.#options.maintenance.hash(request, options);
   }
 
   async clusterHash(options?: CallOptions): Promise<ClusterHash> {
     await this.#reads.fresh(options);
     this.#gate.checkCall(options?.identity, 'clusterHash');
-    return this.#options.upkeep.clusterHash(options);
+    return this.#options.maintenance.clusterHash(options);
   }
 
   async snapshot(options?: CallOptions): Promise<SnapshotStream> {
     await this.#allowHere('snapshot', options);
-    return this.#options.upkeep.snapshot();
+    return this.#options.maintenance.snapshot();
   }
 
   async archiveLog(request: LogPageRequest, options?: CallOptions): Promise<LogPage> {
     await this.#allowHere('archiveLog', options);
-    return this.#options.upkeep.logPages.page(request, (call) => this.#reads.fresh(call), options);
+    return this.#options.maintenance.logPages.page(request, (call) => this.#reads.fresh(call), options);
   }
 
   /** For what a node gives of its own state: without a leader, too, to whom that state allows it. */
@@ -327,15 +329,15 @@ export class KvService implements LocalService {
 
   async alarms(options?: CallOptions): Promise<AlarmsResponse> {
     await this.#reads.fresh(options);
-    return this.#options.upkeep.alarms();
+    return this.#options.maintenance.alarms();
   }
 
-  changeAlarm(...call: Parameters<Upkeep['changeAlarm']>): Promise<AlarmsResponse> {
-    return this.#options.upkeep.changeAlarm(...call);
+  changeAlarm(...call: Parameters<MaintenanceService['changeAlarm']>): Promise<AlarmsResponse> {
+    return this.#options.maintenance.changeAlarm(...call);
   }
 
   answerHash(body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
-    return this.#options.upkeep.answerHash(body, timeoutMs);
+    return this.#options.maintenance.answerHash(body, timeoutMs);
   }
 
   get traces(): boolean {

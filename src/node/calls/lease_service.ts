@@ -6,21 +6,21 @@
 
 import type { Config } from '../../config.ts';
 import { KvError } from '../../errors.ts';
-import { keyOfLeaseRow, leaseRows } from '../../kv/lease_rows.ts';
+import { keyOfLeaseRow, leaseRows } from '../../kv/model/lease_rows.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Ports } from '../../ports.ts';
 import type { RaftCore } from '../../raft/types.ts';
 import { keyAfter } from '../../record.ts';
-import type {
-  LeaseKeepAliveResponse,
-  LeasesResponse,
-  LeaseTimeToLiveResponse,
-} from '../../service/lease_messages.ts';
 import type { CallOptions, LeaseService } from '../../service/service.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import { checkLeaseId } from '../../wire/commands/lease_codec.ts';
-import type { Replica } from '../replication/ready_loop.ts';
+import type {
+  LeaseKeepAliveResponse,
+  LeasesResponse,
+  LeaseTimeToLiveResponse,
+} from '../../wire/messages/lease_messages.ts';
+import type { ReadyLoop } from '../replication/ready_loop.ts';
 import type { StoreClock } from '../replication/store_clock.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { whenFresh } from './auth/auth_writes.ts';
@@ -30,10 +30,10 @@ import { LeaseRenewals } from './lease_renewals.ts';
 const PAGE_KEYS = 1_000;
 const PAGE_BYTES = 1024 * 1024;
 
-export interface LeaseDeskOptions {
+export interface LeaseServiceOptions {
   readonly config: Config;
   readonly raft: RaftCore;
-  readonly replica: Replica;
+  readonly readyLoop: ReadyLoop;
   readonly forwarding: Forwarding;
   readonly engine: Engine;
   readonly stateMachine: StateMachine;
@@ -47,11 +47,11 @@ export interface LeaseDeskOptions {
   readonly checkOpen: () => void;
 }
 
-export class LeaseDesk implements LeaseService {
-  readonly #options: LeaseDeskOptions;
+export class NodeLeaseService implements LeaseService {
+  readonly #options: LeaseServiceOptions;
   readonly #renewals: LeaseRenewals;
 
-  constructor(options: LeaseDeskOptions) {
+  constructor(options: LeaseServiceOptions) {
     this.#options = options;
     this.#renewals = new LeaseRenewals({
       ...options.ports,
@@ -132,9 +132,9 @@ export class LeaseDesk implements LeaseService {
   }
 
   async #submit(leases: readonly bigint[], deadlineMs: number): Promise<readonly number[]> {
-    const { raft, replica, forwarding, stateMachine } = this.#options;
+    const { raft, readyLoop, forwarding, stateMachine } = this.#options;
     if (raft.role !== 'leader') return forwarding.leaseRenew(leases, deadlineMs);
-    await replica.propose(encodeCommand({ type: 'leaseRenew', leases }), deadlineMs);
+    await readyLoop.propose(encodeCommand({ type: 'leaseRenew', leases }), deadlineMs);
     return leases.map((id) => stateMachine.leases.get(id)?.ttlMs ?? 0);
   }
 }

@@ -14,6 +14,7 @@ import type { CallOptions, SnapshotStream } from '../../service/service.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { SnapshotClaim } from '../../storage/snapshot/snapshot_store.ts';
 import { sizeWithTrailer, withTrailer } from '../../storage/snapshot/trailer.ts';
+import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import type {
   AlarmsResponse,
   ClusterHash,
@@ -21,16 +22,15 @@ import type {
   HashRequest,
   KeyHash,
   MemberHash,
-} from '../../wire/client/maintenance_messages.ts';
-import { encodeCommand } from '../../wire/commands/command_codec.ts';
+} from '../../wire/messages/maintenance_messages.ts';
 import { decodeJson, encodeJson, PEER_HASH } from '../../wire/peer_codec.ts';
 import type { ArchiveHold } from '../background/archive_hold.ts';
 import { decodeNodeState } from '../node_state.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import type { Applier } from '../replication/applier.ts';
-import type { Pins } from '../replication/pinned_revisions.ts';
+import type { PinnedRevisions } from '../replication/pinned_revisions.ts';
 import type { Snapshots } from '../replication/snapshots.ts';
-import type { Conditions } from '../waiters.ts';
+import type { Waiters } from '../waiters.ts';
 import { hashKeys } from './reads/key_hash.ts';
 import type { LogPages } from './reads/log_pages.ts';
 
@@ -43,15 +43,15 @@ const whole = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER);
 const requestSchema = z.object({ revision: whole, compactRevision: whole });
 const hashSchema = requestSchema.extend({ hash: z.string().regex(/^[0-9a-f]{64}$/), versions: whole });
 
-export interface UpkeepOptions {
+export interface MaintenanceOptions {
   readonly engine: Engine;
   readonly stateMachine: StateMachine;
   readonly applier: Applier;
-  readonly conditions: Conditions;
+  readonly waiters: Waiters;
   readonly snapshots: Snapshots;
   readonly raft: RaftCore;
   readonly rpc: PeerRpc;
-  readonly pins: Pins;
+  readonly pinnedRevisions: PinnedRevisions;
   readonly clock: Clock;
   readonly timers: Timers;
   readonly requestTimeoutMs: number;
@@ -64,11 +64,11 @@ export interface UpkeepOptions {
   readonly writeAsCluster: (command: PlainCommand) => Promise<CommandResult>;
 }
 
-export class Upkeep {
-  readonly #options: UpkeepOptions;
+export class MaintenanceService {
+  readonly #options: MaintenanceOptions;
   #hashes = 0;
 
-  constructor(options: UpkeepOptions) {
+  constructor(options: MaintenanceOptions) {
     this.#options = options;
   }
 
@@ -230,9 +230,9 @@ export class Upkeep {
   }
 
   #until(test: (store: StateMachine) => boolean, options: CallOptions | undefined): Promise<void> {
-    const { conditions, stateMachine, requestTimeoutMs } = this.#options;
+    const { waiters, stateMachine, requestTimeoutMs } = this.#options;
     const late = (): KvError => new KvError('TIMEOUT', 'this node has not come so far in time');
-    return conditions.until(() => test(stateMachine), this.#deadline(options, requestTimeoutMs), late);
+    return waiters.until(() => test(stateMachine), this.#deadline(options, requestTimeoutMs), late);
   }
 
   #deadline(options: CallOptions | undefined, defaultMs: number): number {

@@ -10,15 +10,15 @@ import { KvError } from '../../errors.ts';
 import { isLoopback, isPeerAddress, isWildcard, reachedBy } from '../../foundation/address.ts';
 import type { Clock } from '../../ports.ts';
 import type { ConfigurationChange, Member, NodeId, ProposeResult, RaftCore } from '../../raft/types.ts';
+import type { MemberAddresses } from '../../service/service.ts';
 import type {
   MemberAddRequest,
   MemberAddResponse,
   MemberInfo,
   MembersResponse,
-} from '../../service/messages.ts';
-import type { MemberAddresses } from '../../service/service.ts';
+} from '../../wire/messages/messages.ts';
 import type { Applier } from '../replication/applier.ts';
-import type { Conditions } from '../waiters.ts';
+import type { Waiters } from '../waiters.ts';
 
 /** Longer than an election timeout, in which Raft either carries a transfer out or gives it up. */
 const TRANSFER_ATTEMPT_MS = 2_000;
@@ -26,7 +26,7 @@ const TRANSFER_ATTEMPT_MS = 2_000;
 export interface MembershipOptions {
   readonly raft: RaftCore;
   readonly applier: Applier;
-  readonly conditions: Conditions;
+  readonly waiters: Waiters;
   readonly clock: Clock;
   readonly clusterId: string;
   /** Lets the ready loop work off what was proposed. */
@@ -162,7 +162,7 @@ export class Membership {
 
   /** Gives the new leader's id. `to` 0: the best successor, and among equals the one that has most of the log. */
   async moveLeader(to: NodeId, deadlineMs: number): Promise<NodeId> {
-    const { raft, conditions, clock, schedule } = this.#options;
+    const { raft, waiters, clock, schedule } = this.#options;
     const target = to === 0 ? this.#bestSuccessor() : to;
     if (target === raft.id) return raft.id;
     const moved = (): boolean => raft.leader !== raft.id && raft.leader !== 0;
@@ -178,7 +178,7 @@ export class Membership {
       // Raft gives a transfer up after an election timeout, and the old leader leads on: it is tried again until the deadline.
       const attemptMs = Math.min(deadlineMs, clock.monotonicMs() + TRANSFER_ATTEMPT_MS);
       try {
-        await conditions.until(moved, attemptMs, () => late);
+        await waiters.until(moved, attemptMs, () => late);
       } catch (error) {
         // Any other error means that this node has ended, or that too many calls wait: a retry would fail at once, without end.
         if (error !== late || raft.role !== 'leader' || clock.monotonicMs() >= deadlineMs) throw error;
@@ -199,13 +199,13 @@ export class Membership {
 
   /** Proposes a change and waits until it has been applied here and the configuration is no longer joint. */
   async #change(change: ConfigurationChange, deadlineMs: number): Promise<void> {
-    const { raft, applier, conditions } = this.#options;
+    const { raft, applier, waiters } = this.#options;
     let result = raft.proposeConfiguration(change);
     while (!result.ok && result.reason === 'changeInProgress') {
       // Another change, or the first entry of a new leader, has to be applied first.
       const refusal = changeRefusal(result);
       const before = applier.appliedIndex;
-      await conditions.until(
+      await waiters.until(
         () => applier.appliedIndex > before || raft.role !== 'leader',
         deadlineMs,
         () => refusal,
@@ -217,9 +217,9 @@ export class Membership {
   }
 
   async #committed(change: ConfigurationChange, index: number, deadlineMs: number): Promise<void> {
-    const { applier, conditions, schedule } = this.#options;
+    const { applier, waiters, schedule } = this.#options;
     schedule();
-    await conditions.until(
+    await waiters.until(
       () => applier.appliedIndex >= index && applier.appliedConfiguration.votersOutgoing.length === 0,
       deadlineMs,
       () => new KvError('TIMEOUT', 'the change was not committed in time', { maybeApplied: true }),

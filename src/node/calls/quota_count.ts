@@ -14,7 +14,7 @@ import type { Timers } from '../../ports.ts';
 import { keyAfter } from '../../record.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
-import type { Pins } from '../replication/pinned_revisions.ts';
+import type { PinnedRevisions } from '../replication/pinned_revisions.ts';
 
 const PAGE_RECORDS = 1_000;
 const PAGE_BYTES = 1024 * 1024;
@@ -22,7 +22,7 @@ const PAGE_BYTES = 1024 * 1024;
 export interface QuotaCountOptions {
   readonly engine: Engine;
   readonly stateMachine: StateMachine;
-  readonly pins: Pins;
+  readonly pinnedRevisions: PinnedRevisions;
   readonly timers: Timers;
   /** While a snapshot is being put in place (snapshots.ts): a promise of its end. */
   readonly replaced: () => Promise<void> | undefined;
@@ -57,7 +57,7 @@ export class QuotaCount {
   }
 
   async #count(prefix: Uint8Array, revision: number): Promise<void> {
-    const { engine, stateMachine, pins, timers, replaced, leads, propose } = this.#options;
+    const { engine, stateMachine, pinnedRevisions, timers, replaced, leads, propose } = this.#options;
     const end = prefixEnd(prefix);
     let start = prefix;
     let bytes = 0;
@@ -65,7 +65,7 @@ export class QuotaCount {
     for (;;) {
       for (let wait = replaced(); wait !== undefined; wait = replaced()) await wait;
       if (!leads()) return;
-      pins.touch(revision);
+      pinnedRevisions.touch(revision);
       const page = await engine.scan({
         start,
         end,

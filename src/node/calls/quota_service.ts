@@ -9,12 +9,12 @@ import type { QuotaLimits } from '../../kv/model/quota_command.ts';
 import type { QuotaState } from '../../kv/quotas.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { CallOptions, QuotaService } from '../../service/service.ts';
-import type { QuotasResponse } from '../../wire/client/maintenance_messages.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
+import type { QuotasResponse } from '../../wire/messages/maintenance_messages.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import type { CommandSubmitter } from './command_submitter.ts';
 
-export interface QuotaDeskOptions {
+export interface QuotaServiceOptions {
   readonly stateMachine: StateMachine;
   readonly gate: AuthGate;
   /** Resolves when this node has applied what was decided before the call. */
@@ -22,10 +22,10 @@ export interface QuotaDeskOptions {
   readonly submitter: CommandSubmitter;
 }
 
-export class QuotaDesk implements QuotaService {
-  readonly #options: QuotaDeskOptions;
+export class NodeQuotaService implements QuotaService {
+  readonly #options: QuotaServiceOptions;
 
-  constructor(options: QuotaDeskOptions) {
+  constructor(options: QuotaServiceOptions) {
     this.#options = options;
   }
 

@@ -22,7 +22,7 @@ const VERSION = 1;
 const HEADER_BYTES = 32;
 const CRC_BYTES = 4;
 
-export class KeptState {
+export class AppliedStateBackup {
   readonly #disk: Disk;
   readonly #path: string;
   /** 0: none is known of. */
@@ -55,8 +55,8 @@ export class KeptState {
 }
 
 /** Before the log is cut at `cutIndex`. A node alone could do nothing with the copy. */
-export async function keepState(
-  kept: KeptState,
+export async function backUpAppliedState(
+  kept: AppliedStateBackup,
   { voters }: Configuration,
   cutIndex: number,
   applied: AppliedState,
@@ -71,7 +71,7 @@ export async function keepState(
 }
 
 /** What was kept; undefined when there is nothing, or nothing that can be believed. @throws KvError UNSUPPORTED_VERSION; DiskError */
-export async function readKeptState(disk: Disk, path: string): Promise<AppliedState | undefined> {
+export async function readAppliedStateBackup(disk: Disk, path: string): Promise<AppliedState | undefined> {
   let bytes: Uint8Array;
   try {
     bytes = await disk.readFile(`${path}/${NAME}`);

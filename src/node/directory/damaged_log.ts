@@ -7,7 +7,7 @@
 import { KvError } from '../../errors.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { decodeNodeState } from '../node_state.ts';
-import { readKeptState } from './applied_state_backup.ts';
+import { readAppliedStateBackup } from './applied_state_backup.ts';
 import { appliedOf } from './damaged_tree.ts';
 import type { Identity } from './identity.ts';
 
@@ -21,7 +21,7 @@ export async function hasPeers(
   { configuration, nodeId }: Identity,
 ): Promise<boolean> {
   const configurations = [configuration];
-  for (const read of [() => appliedOf(disk, `${path}/tree`), () => readKeptState(disk, path)]) {
+  for (const read of [() => appliedOf(disk, `${path}/tree`), () => readAppliedStateBackup(disk, path)]) {
     try {
       const applied = await read();
       if (applied !== undefined) configurations.push(decodeNodeState(applied.state).configuration);

@@ -20,7 +20,7 @@ import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import type { SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
 import { decodeNodeState, type NodeState } from '../node_state.ts';
-import { readKeptState } from './applied_state_backup.ts';
+import { readAppliedStateBackup } from './applied_state_backup.ts';
 import type { Identity } from './identity.ts';
 
 const ASIDE = /^tree\.damaged-(\d{1,6})$/;
@@ -67,7 +67,7 @@ export async function setTreeAside({ disk, path }: Place): Promise<string> {
 }
 
 /** The error with which a node would have refused to start, now that it goes on: what is wrong, and where its tree is. */
-export function goesOn(error: KvError, where: string): KvError {
+export function withTreeSetAside(error: KvError, where: string): KvError {
   return new KvError(error.code, `${error.message}; the tree was set aside as ${where}`, {
     cause: error,
     details: { ...error.details, setAside: where },
@@ -83,7 +83,7 @@ async function newestKnown(place: Place): Promise<KnownState | undefined> {
     const applied = await appliedOf(disk, `${path}/${directory}`);
     if (applied !== undefined && applied.index >= from) return decoded(applied);
   }
-  const kept = await readKeptState(disk, path);
+  const kept = await readAppliedStateBackup(disk, path);
   if (kept !== undefined && kept.index >= from) return decoded(kept);
   const snapshot = snapshots.latest();
   // One that reaches beyond the log may have been received, but not yet put in place.

@@ -17,7 +17,7 @@ import { KvError } from '../../errors.ts';
 import { makesRoom } from '../../kv/alarms.ts';
 import type { Command } from '../../kv/model/command.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
-import type { RoomGate } from '../../storage/engine/space_gate.ts';
+import type { SpaceGate } from '../../storage/engine/space_gate.ts';
 
 const MIB = 1024 * 1024;
 const NAME = 'reserve';
@@ -41,7 +41,7 @@ const MIN_BETWEEN_BYTES = MIB;
 /** What may be written before the first measure. */
 const MAX_UNMEASURED_BYTES = 8 * MIB;
 
-export interface BallastOptions {
+export interface DiskReserveOptions {
   readonly disk: Disk;
   /** The data directory. */
   readonly path: string;
@@ -54,7 +54,7 @@ export interface BallastOptions {
   /** Bytes of writes so far. */
   readonly writtenBytes: () => number;
   /** Slows writes while room gets short, and has them wait for a measure. */
-  readonly gate: RoomGate;
+  readonly gate: SpaceGate;
   /** Whether the log, or a flush, has found no space. */
   readonly isFull: () => boolean;
   /** Writes are held to what makes room from now on, or are no longer. */
@@ -62,8 +62,8 @@ export interface BallastOptions {
   readonly warn: (message: string, error: unknown) => void;
 }
 
-export class Ballast {
-  readonly #options: BallastOptions;
+export class DiskReserve {
+  readonly #options: DiskReserveOptions;
   /** undefined: not looked at yet. */
   #bytes: number | undefined;
   #released = false;
@@ -76,7 +76,7 @@ export class Ballast {
   #measureAtBytes = 0;
   #holdAtBytes = MAX_UNMEASURED_BYTES;
 
-  constructor(options: BallastOptions) {
+  constructor(options: DiskReserveOptions) {
     this.#options = options;
   }
 
@@ -217,7 +217,7 @@ export class Ballast {
 }
 
 /** Gives the reserve back before a node starts. False: there was none. */
-export async function releaseBallast(disk: Disk, path: string): Promise<boolean> {
+export async function releaseDiskReserve(disk: Disk, path: string): Promise<boolean> {
   const size = await sizeOf(disk, path);
   if (size === undefined || size === 0) return false;
   await emptyFile(disk, path);

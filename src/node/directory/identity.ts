@@ -19,7 +19,7 @@ import { writeFirstRecord } from './epoch_record.ts';
 const FORMAT_VERSION = 1;
 const FILE = 'node.json';
 /** What is no damage. */
-const LASTING: ReadonlySet<ErrorCode> = new Set(['TREE_UNAVAILABLE', 'UNSUPPORTED_VERSION']);
+const PERMANENT: ReadonlySet<ErrorCode> = new Set(['TREE_UNAVAILABLE', 'UNSUPPORTED_VERSION']);
 
 export interface Identity {
   /** Decimal, 64 bits. */
@@ -78,7 +78,7 @@ export async function readIdentity(disk: Disk, path: string): Promise<Identity |
     const bytes = new TextEncoder().encode(JSON.stringify(configuration));
     return { clusterId, nodeId, tree, promote, configuration: decodeConfiguration(bytes) };
   } catch (cause) {
-    if (cause instanceof KvError && LASTING.has(cause.code)) throw cause;
+    if (cause instanceof KvError && PERMANENT.has(cause.code)) throw cause;
     const why = messageOf(cause);
     throw new KvError('CORRUPT', `${file} is damaged: ${why}`, {
       cause,

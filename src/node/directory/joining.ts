@@ -4,7 +4,7 @@ import type { Logger } from '../../observability/logger.ts';
 import type { Ports } from '../../ports.ts';
 import type { Configuration } from '../../raft/types.ts';
 import { THE_CLUSTER } from '../../security/identity.ts';
-import type { MemberAddResponse } from '../../service/messages.ts';
+import type { MemberAddResponse } from '../../wire/messages/messages.ts';
 import type { KvorumNode } from '../node.ts';
 
 const PROMOTE_RETRY_MS = 500;

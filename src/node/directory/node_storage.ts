@@ -33,8 +33,8 @@ import { readManifest } from '../../storage/tables/format/manifest.ts';
 import type { Tree } from '../../storage/tree.ts';
 import { decodeNodeState } from '../node_state.ts';
 import { withWayOut } from './damaged_log.ts';
-import { goesOn, type KnownState, knownState, type Place, setTreeAside } from './damaged_tree.ts';
-import { releaseBallast } from './disk_reserve.ts';
+import { type KnownState, knownState, type Place, setTreeAside, withTreeSetAside } from './damaged_tree.ts';
+import { releaseDiskReserve } from './disk_reserve.ts';
 import { type Identity, readIdentity, writeIdentity } from './identity.ts';
 import { noteRelease, withRelease } from './last_release.ts';
 import { asStorageError } from './storage_error.ts';
@@ -42,7 +42,7 @@ import { asStorageError } from './storage_error.ts';
 /** Holds the new cluster's node.json while `kvorum recover` puts its files in place (recover.ts). */
 export const RECOVERY_DIRECTORY = 'recovery';
 
-export interface ReplicaStorage {
+export interface NodeStorage {
   readonly identity: Identity;
   /** What the release knew that made the directory (upgrade/features.ts). */
   readonly firstLevel: number;
@@ -69,18 +69,18 @@ export interface OpenStorageOptions {
 }
 
 /** @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, TREE_UNAVAILABLE, NO_SPACE, STORAGE_FAILED */
-export async function openStorage(options: OpenStorageOptions): Promise<ReplicaStorage> {
+export async function openStorage(options: OpenStorageOptions): Promise<NodeStorage> {
   try {
     return await open(options);
   } catch (error) {
     const isFull = error instanceof KvError && error.code === 'NO_SPACE';
     // To start takes a little room as well.
-    if (!isFull || !(await releaseBallast(options.disk, options.path))) throw error;
+    if (!isFull || !(await releaseDiskReserve(options.disk, options.path))) throw error;
     return open(options);
   }
 }
 
-async function open(options: OpenStorageOptions): Promise<ReplicaStorage> {
+async function open(options: OpenStorageOptions): Promise<NodeStorage> {
   const { disk, path } = options;
   try {
     // All of them before anything is written: what is synced in a directory is lost with the directory.
@@ -102,7 +102,7 @@ async function open(options: OpenStorageOptions): Promise<ReplicaStorage> {
 async function openLocked(
   options: OpenStorageOptions,
   opened: { close(): Promise<void> }[],
-): Promise<ReplicaStorage> {
+): Promise<NodeStorage> {
   const { disk, path, config, ports } = options;
   await refuseInterruptedRecovery(disk, path);
   let identity = await readIdentity(disk, path);
@@ -231,7 +231,7 @@ async function openTreeOrSetAside(
     if ((await knownState(place)) === undefined) throw error;
     const where = await setTreeAside(place);
     await makeDurableDirectory(disk, `${path}/tree`);
-    return { tree: await open(), damage: goesOn(error, where) };
+    return { tree: await open(), damage: withTreeSetAside(error, where) };
   }
 }
 

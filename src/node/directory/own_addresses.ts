@@ -19,8 +19,8 @@ import type { Logger } from '../../observability/logger.ts';
 import type { Ports } from '../../ports.ts';
 import type { Member } from '../../raft/types.ts';
 import { THE_CLUSTER } from '../../security/identity.ts';
-import type { MemberAddRequest } from '../../service/messages.ts';
 import type { Service } from '../../service/service.ts';
+import type { MemberAddRequest } from '../../wire/messages/messages.ts';
 import type { KvorumNode } from '../node.ts';
 
 /** Longer than an election takes, and than the replay of a usual log. */

@@ -18,16 +18,16 @@ import {
   FRAME_TIME,
 } from '../../wire/peer_codec.ts';
 import type { Applier } from '../replication/applier.ts';
-import type { TimeTelling } from '../replication/clock_sync.ts';
-import type { Replica } from '../replication/ready_loop.ts';
+import type { ClockSync } from '../replication/clock_sync.ts';
+import type { ReadyLoop } from '../replication/ready_loop.ts';
 import type { PeerRpc } from './peer_rpc.ts';
 
 export interface PeerFramesOptions {
   readonly transport: Transport;
-  readonly replica: Replica;
+  readonly readyLoop: ReadyLoop;
   readonly applier: Applier;
   readonly rpc: PeerRpc;
-  readonly time: TimeTelling;
+  readonly time: ClockSync;
   readonly tracer: Tracer | undefined;
   readonly logger: Logger;
   readonly ports: Ports;
@@ -44,13 +44,13 @@ export class PeerFrames {
 
   /** What no node of this cluster sends is told to the log, and dropped. */
   received(from: number, payload: Uint8Array): void {
-    const { replica, rpc, time } = this.#options;
+    const { readyLoop, rpc, time } = this.#options;
     try {
       switch (payload[0]) {
         case FRAME_RAFT:
-          return replica.onMessage(from, payload.subarray(1));
+          return readyLoop.onMessage(from, payload.subarray(1));
         case FRAME_REQUEST:
-          replica.outbox.noteRequest(from);
+          readyLoop.outbox.noteRequest(from);
           return rpc.onRequest(from, payload);
         case FRAME_ANSWER:
           return rpc.onAnswer(from, payload);
@@ -69,9 +69,9 @@ export class PeerFrames {
 
   /** Tells a peer where this node is, and the time. */
   introduce(to: number): void {
-    const { transport, replica, time } = this.#options;
+    const { transport, readyLoop, time } = this.#options;
     this.#askWhetherTracing(to);
-    const address = replica.ownAddress;
+    const address = readyLoop.ownAddress;
     if (address !== undefined) transport.send(to, [encodeIntroduction(address)]);
     time.tell(to);
   }
@@ -79,7 +79,7 @@ export class PeerFrames {
   #introduced(from: number, address: string): void {
     if (!isPeerAddress(address)) throw new KvError('PROTOCOL', 'an introduction without an address');
     this.#askWhetherTracing(from);
-    if (!this.wasRemoved(from)) this.#options.replica.introduced(from, address);
+    if (!this.wasRemoved(from)) this.#options.readyLoop.introduced(from, address);
   }
 
   /** At the beginning of either connection, there and back: the answer needs both. */

@@ -7,7 +7,7 @@ import type { NodeId, RaftCore } from '../../raft/types.ts';
 import { decodeStoreTime, encodeStoreTime } from '../../wire/peer_codec.ts';
 import type { StoreClock } from './store_clock.ts';
 
-export class TimeTelling {
+export class ClockSync {
   readonly #raft: RaftCore;
   readonly #transport: Transport;
   readonly #clock: StoreClock;

@@ -7,7 +7,7 @@
 const PIN_MS = 30_000;
 const MAX_PINS = 10_000;
 
-export class Pins {
+export class PinnedRevisions {
   /** Insertion order is the order of use, oldest first. */
   readonly #lapses = new Map<number, number>();
   readonly #nowMs: () => number;

@@ -48,7 +48,7 @@ const MAX_BACKLOG_BYTES = 64 * 1024 * 1024;
 /** What a log record takes besides its data, generously. */
 const RECORD_OVERHEAD_BYTES = 64;
 
-export interface ReplicaOptions {
+export interface ReadyLoopOptions {
   readonly raft: RaftCore;
   readonly log: SegmentedLog;
   readonly engine: Engine;
@@ -67,9 +67,9 @@ export interface ReplicaOptions {
   readonly onFailure: (error: KvError) => void;
 }
 
-export class Replica {
+export class ReadyLoop {
   readonly outbox: RaftOutbox;
-  readonly #options: ReplicaOptions;
+  readonly #options: ReadyLoopOptions;
   readonly #raft: RaftCore;
   #scheduled = false;
   #running = false;
@@ -89,7 +89,7 @@ export class Replica {
   readonly #strangers = new Set<NodeId>();
   #lastTickMs: number;
 
-  constructor(options: ReplicaOptions) {
+  constructor(options: ReadyLoopOptions) {
     this.#options = options;
     this.#raft = options.raft;
     this.outbox = new RaftOutbox((message) => this.#transmit(message), options.clock, options.timers);

@@ -8,16 +8,16 @@ import { BoundedWarnings } from '../../observability/bounded_warnings.ts';
 import type { Tracer } from '../../observability/tracing/tracer.ts';
 import { Raft } from '../../raft/raft.ts';
 import type { Configuration } from '../../raft/types.ts';
-import type { ReplicaStorage } from '../directory/node_storage.ts';
+import type { NodeStorage } from '../directory/node_storage.ts';
 import { Health } from '../health.ts';
 import type { NodeOptions } from '../node_options.ts';
 import { encodeNodeState } from '../node_state.ts';
 import { GuardedTransport } from '../upgrade/guarded_transport.ts';
-import { Conditions } from '../waiters.ts';
+import { Waiters } from '../waiters.ts';
 import { Applier } from './applier.ts';
 import { Proposals } from './proposals.ts';
 import { ReadBarrier } from './read_barrier.ts';
-import { Replica } from './ready_loop.ts';
+import { ReadyLoop } from './ready_loop.ts';
 import { SlowWrites } from './slow_writes.ts';
 import { Snapshots } from './snapshots.ts';
 import { StoreClock } from './store_clock.ts';
@@ -26,7 +26,7 @@ import { StoreClock } from './store_clock.ts';
 const ENTRY_OVERHEAD_BYTES = 64 * 1024;
 
 /** What the node is told. */
-export interface ConsensusHooks {
+export interface ReplicationHooks {
   readonly configurationApplied: (configuration: Configuration, before: Configuration) => void;
   readonly roleChanged: () => void;
   /** The state machine is about to take over a snapshot. */
@@ -38,25 +38,25 @@ export interface ConsensusHooks {
   readonly isWhole: () => boolean;
 }
 
-export class Consensus {
+export class ReplicationParts {
   readonly transport: GuardedTransport;
   readonly raft: Raft;
   readonly health: Health;
   readonly proposals: Proposals;
   readonly applier: Applier;
   readonly reads: ReadBarrier;
-  readonly conditions: Conditions = new Conditions();
+  readonly waiters: Waiters = new Waiters();
   readonly snapshots: Snapshots;
-  readonly replica: Replica;
+  readonly readyLoop: ReadyLoop;
   readonly storeClock: StoreClock;
   readonly tracer: Tracer | undefined;
 
-  constructor(options: NodeOptions, storage: ReplicaStorage, hooks: ConsensusHooks) {
+  constructor(options: NodeOptions, storage: NodeStorage, hooks: ReplicationHooks) {
     const { config, ports, logger } = options;
     const { engine, log, stateMachine, identity } = storage;
     const nowMs = (): number => ports.clock.monotonicMs();
     const tickMs = config.raft.tickMs;
-    const fail = (error: unknown): void => this.replica.fail(error);
+    const fail = (error: unknown): void => this.readyLoop.fail(error);
     engine.onFailure = fail;
     engine.onDamage = (error) => hooks.damaged(error, false);
     log.onFailure = fail;
@@ -70,7 +70,7 @@ export class Consensus {
       timers: ports.timers,
       onInstalled: (index) => {
         this.proposals.skippedTo(index);
-        this.replica.usePeersOf(this.raft.status().configuration);
+        this.readyLoop.usePeersOf(this.raft.status().configuration);
       },
       onFailure: fail,
       onDamage: (error) => hooks.damaged(error, false),
@@ -125,8 +125,8 @@ export class Consensus {
       appliedConfiguration: storage.appliedConfiguration,
       captureState: (configuration) => encodeNodeState({ configuration, kv: stateMachine.captureState() }),
       onApplied: (index) => {
-        this.replica.onApplied(index);
-        this.conditions.check();
+        this.readyLoop.onApplied(index);
+        this.waiters.check();
       },
       onConfiguration: hooks.configurationApplied,
       onFailure: fail,
@@ -139,7 +139,7 @@ export class Consensus {
       retryMs: config.raft.electionTicks * tickMs,
     });
     this.storeClock = new StoreClock(ports.clock, () => stateMachine.timeMs);
-    this.replica = new Replica({
+    this.readyLoop = new ReadyLoop({
       raft: this.raft,
       log,
       engine,

@@ -21,24 +21,24 @@ import { SingleEntry } from '../../wire/commands/entry_codec.ts';
 import { dependsOnLimits } from '../../wire/commands/entry_limits.ts';
 import { NO_WRITE_ID } from '../../wire/commands/write_id.ts';
 import type { Health } from '../health.ts';
-import type { Conditions } from '../waiters.ts';
+import type { Waiters } from '../waiters.ts';
 import type { Applier } from './applier.ts';
 import type { Proposals } from './proposals.ts';
-import type { Replica } from './ready_loop.ts';
+import type { ReadyLoop } from './ready_loop.ts';
 import type { StoreClock } from './store_clock.ts';
 
 /** Larger entries gain nothing here. */
 const MAX_ENTRY_BYTES = 256 * 1024;
 
-export interface LoneWriterOptions {
+export interface SingleNodeWriterOptions {
   readonly raft: RaftCore;
   readonly log: SegmentedLog;
   readonly applier: Applier;
   readonly engine: Engine;
   readonly stateMachine: StateMachine;
   readonly proposals: Proposals;
-  readonly conditions: Conditions;
-  readonly replica: Replica;
+  readonly waiters: Waiters;
+  readonly readyLoop: ReadyLoop;
   readonly health: Health;
   readonly clock: Clock;
   readonly storeClock: StoreClock;
@@ -46,8 +46,8 @@ export interface LoneWriterOptions {
 
 type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 
-export class LoneWriter {
-  readonly #options: LoneWriterOptions;
+export class SingleNodeWriter {
+  readonly #options: SingleNodeWriterOptions;
   readonly #entry = new SingleEntry(MAX_ENTRY_BYTES);
   /** The command of a put, filled anew for each. */
   readonly #operation: Mutable<PutOp>;
@@ -57,7 +57,7 @@ export class LoneWriter {
   /** Closed for good where every write has to wait for the disk; else while one is being carried out. */
   #closed: boolean;
 
-  constructor(options: LoneWriterOptions) {
+  constructor(options: SingleNodeWriterOptions) {
     this.#options = options;
     this.#closed = !options.log.appendsAtOnce;
     const nothing = this.#entry.bytes.subarray(0, 0);
@@ -121,9 +121,9 @@ export class LoneWriter {
   }
 
   #ready(): boolean {
-    const { applier, proposals, health, replica } = this.#options;
+    const { applier, proposals, health, readyLoop } = this.#options;
     return (
-      !this.#closed && !proposals.pending && applier.idle && health.state === 'ok' && replica.beginTurn()
+      !this.#closed && !proposals.pending && applier.idle && health.state === 'ok' && readyLoop.beginTurn()
     );
   }
 
@@ -134,17 +134,17 @@ export class LoneWriter {
     limits: StateMachineLimits | undefined,
     timeoutMs: number,
   ): MaybePromise<CommandResult> | undefined {
-    const { raft, log, replica } = this.#options;
-    const entry = raft.entryAlone(data);
+    const { raft, log, readyLoop } = this.#options;
+    const entry = raft.appendSingleNode(data);
     if (entry === undefined) return undefined;
     // What is applied may call watchers, and they this.
     this.#closed = true;
     try {
       if (!log.appendAtOnce(entry)) return undefined;
-      raft.decidedAlone(entry);
+      raft.commitSingleNode(entry);
       return this.#apply(entry, timeMs, command, limits, timeoutMs);
     } catch (error) {
-      replica.fail(error);
+      readyLoop.fail(error);
       // As for every write that the end of the node cuts short.
       throw this.#options.health.endReason(true);
     } finally {
@@ -159,13 +159,13 @@ export class LoneWriter {
     limits: StateMachineLimits | undefined,
     timeoutMs: number,
   ): MaybePromise<CommandResult> {
-    const { applier, proposals, conditions, clock } = this.#options;
+    const { applier, proposals, waiters, clock } = this.#options;
     const result = applier.applyAtOnce(entry, command, timeMs, limits);
     if (result === undefined) {
       const { index, term, data } = entry;
       return proposals.resultOf(index, term, data.length, clock.monotonicMs() + timeoutMs);
     }
-    conditions.check();
+    waiters.check();
     return result;
   }
 }

@@ -15,10 +15,10 @@ import type { Logger } from '../../observability/logger.ts';
 import type { Clock } from '../../ports.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
-import type { UpgradeStatus } from '../../wire/client/maintenance_messages.ts';
+import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts';
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
-import type { Conditions } from '../waiters.ts';
+import type { Waiters } from '../waiters.ts';
 import { FEATURES, type Feature, KNOWN_LEVEL, rowOf } from './features.ts';
 import type { GuardedTransport } from './guarded_transport.ts';
 import { levelCommand, readLevel } from './level_record.ts';
@@ -42,7 +42,7 @@ export interface FeatureGateOptions {
   readonly transport: GuardedTransport;
   readonly engine: Pick<Engine, 'get'>;
   readonly stateMachine: StateMachine;
-  readonly conditions: Conditions;
+  readonly waiters: Waiters;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly own: ReleaseFacts;
@@ -151,10 +151,10 @@ export class FeatureGate {
   }
 
   async #raiseOnLeader(level: number, firstUse: string | undefined): Promise<number> {
-    const { raft, rpc, conditions, clock, requestTimeoutMs } = this.#options;
+    const { raft, rpc, waiters, clock, requestTimeoutMs } = this.#options;
     const noLeader = (): KvError =>
       new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again');
-    await conditions.until(() => raft.leader !== 0, clock.monotonicMs() + requestTimeoutMs, noLeader);
+    await waiters.until(() => raft.leader !== 0, clock.monotonicMs() + requestTimeoutMs, noLeader);
     const { leader } = raft;
     if (leader === raft.id) return this.#raise(level, firstUse);
     const question = encodeJson({ upgrade: { raise: level, firstUse } });

@@ -133,7 +133,7 @@ export class RaftLogView {
   }
 
   /** An entry became durable and decided without having been here. REQUIRES: `settled`, and the entry is the next one. */
-  decidedAlone(entry: Entry): void {
+  commitSingleNode(entry: Entry): void {
     const { index, term } = entry;
     if (index !== this.lastIndex + 1 || !this.settled)
       throw new Error(`entry ${index} was not decided alone`);

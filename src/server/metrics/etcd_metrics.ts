@@ -12,8 +12,8 @@ import type { NodeParts } from '../../node/node_parts.ts';
 import type { Labels, Metrics, Sample } from '../../observability/metrics/registry.ts';
 
 export function addEtcdMetrics(metrics: Metrics, parts: NodeParts): void {
-  const { storage, consensus, forwarding } = parts;
-  const { raft, replica, applier, proposals, health } = consensus;
+  const { storage, replication, forwarding } = parts;
+  const { raft, readyLoop, applier, proposals, health } = replication;
   metrics.gauge('etcd_server_has_leader', '1 while the node knows a leader.', () =>
     Number(raft.leader !== 0),
   );
@@ -21,7 +21,7 @@ export function addEtcdMetrics(metrics: Metrics, parts: NodeParts): void {
   metrics.counter(
     'etcd_server_leader_changes_seen_total',
     'How often the node has seen another leader.',
-    () => replica.leaderChanges,
+    () => readyLoop.leaderChanges,
   );
   metrics.counter(
     'etcd_server_proposals_failed_total',
@@ -65,7 +65,7 @@ export function addEtcdMetrics(metrics: Metrics, parts: NodeParts): void {
     'How long the disk takes to put new tables in force once they are written.',
     () => storage.engine.stats().tree.commitSeconds,
   );
-  addPeerMetrics(metrics, () => consensus.transport.traffic?.() ?? []);
+  addPeerMetrics(metrics, () => replication.transport.traffic?.() ?? []);
 }
 
 function addPeerMetrics(metrics: Metrics, traffic: () => Iterable<TrafficWithPeer>): void {

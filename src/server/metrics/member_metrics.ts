@@ -1,7 +1,7 @@
 /** Metrics of the members as the leader finds them: who is silent, who is about to be replaced, and by whom. */
 import type { Metrics, Sample } from '../../observability/metrics/registry.ts';
 import { conditionOf, type MemberCondition, priorityOf } from '../../service/member_metrics.ts';
-import type { NodeStatus } from '../../service/messages.ts';
+import type { NodeStatus } from '../../wire/messages/messages.ts';
 
 export function addMemberMetrics(
   metrics: Metrics,

@@ -3,7 +3,7 @@ import type { X509Certificate } from 'node:crypto';
 import type { AlarmType } from '../../kv/model/maintenance_command.ts';
 import type { NodeParts } from '../../node/node_parts.ts';
 import type { Metrics, Sample } from '../../observability/metrics/registry.ts';
-import type { NodeStatus } from '../../service/messages.ts';
+import type { NodeStatus } from '../../wire/messages/messages.ts';
 
 const ALARM_TYPES: readonly AlarmType[] = ['nospace', 'corrupt'];
 
@@ -38,13 +38,17 @@ export function addStatusMetrics(metrics: Metrics, status: () => NodeStatus): vo
   );
 }
 
-export function addStateMetrics(metrics: Metrics, { storage, watches, ballast }: NodeParts): void {
+export function addStateMetrics(metrics: Metrics, { storage, watches, diskReserve }: NodeParts): void {
   const { stateMachine } = storage;
-  metrics.gauge('kvorum_disk_free_bytes', 'Room on the disk of the data directory.', () => ballast.freeBytes);
+  metrics.gauge(
+    'kvorum_disk_free_bytes',
+    'Room on the disk of the data directory.',
+    () => diskReserve.freeBytes,
+  );
   metrics.gauge(
     'kvorum_disk_reserve_in_use',
     '1 while the node lives on the room that it keeps for a full disk.',
-    () => Number(ballast.released),
+    () => Number(diskReserve.released),
   );
   metrics.gauge('kvorum_watches', 'Open watches.', () => watches.count);
   metrics.gauge(

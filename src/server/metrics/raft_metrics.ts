@@ -4,8 +4,8 @@ import type { Metrics, Sample } from '../../observability/metrics/registry.ts';
 
 const ROLES = ['leader', 'follower', 'preCandidate', 'candidate', 'learner'] as const;
 
-export function addRaftMetrics(metrics: Metrics, { storage, consensus, forwarding }: NodeParts): void {
-  const { raft, replica, applier, proposals } = consensus;
+export function addRaftMetrics(metrics: Metrics, { storage, replication, forwarding }: NodeParts): void {
+  const { raft, readyLoop, applier, proposals } = replication;
   const status = metrics.perScrape(() => raft.status());
   const isLearner = (): boolean => status().configuration.learners.includes(raft.id);
 
@@ -26,7 +26,7 @@ export function addRaftMetrics(metrics: Metrics, { storage, consensus, forwardin
   metrics.counter(
     'kvorum_raft_leader_changes_total',
     'How often the node has seen another leader, or the same one again after there was none.',
-    () => replica.leaderChanges,
+    () => readyLoop.leaderChanges,
   );
   metrics.counter(
     'kvorum_raft_elections_total',
@@ -86,7 +86,7 @@ export function addRaftMetrics(metrics: Metrics, { storage, consensus, forwardin
   metrics.counter(
     'kvorum_raft_snapshots_installed_total',
     'Snapshots of other members that this node has installed.',
-    () => consensus.snapshots.installed,
+    () => replication.snapshots.installed,
   );
   addLogMetrics(metrics, storage.log);
   addApplyMetrics(metrics, applier);
@@ -103,7 +103,7 @@ function addLogMetrics(metrics: Metrics, log: NodeParts['storage']['log']): void
   metrics.histogram('kvorum_log_append_bytes', 'Bytes of one write to the log.', log.appendSizes);
 }
 
-function addApplyMetrics(metrics: Metrics, applier: NodeParts['consensus']['applier']): void {
+function addApplyMetrics(metrics: Metrics, applier: NodeParts['replication']['applier']): void {
   metrics.histogram(
     'kvorum_apply_duration_seconds',
     'How long it takes to apply the committed entries that are there at a time.',
@@ -117,8 +117,8 @@ function addApplyMetrics(metrics: Metrics, applier: NodeParts['consensus']['appl
   metrics.counter('kvorum_apply_bytes_total', 'Bytes of entries applied.', () => applier.appliedBytes);
 }
 
-export function addPeerMetrics(metrics: Metrics, { consensus }: NodeParts): void {
-  const peers = metrics.perScrape(() => [...(consensus.transport.traffic?.() ?? [])]);
+export function addPeerMetrics(metrics: Metrics, { replication }: NodeParts): void {
+  const peers = metrics.perScrape(() => [...(replication.transport.traffic?.() ?? [])]);
   const byPeer = <Value>(read: (peer: ReturnType<typeof peers>[number]) => Value): Sample<Value>[] =>
     peers().map((peer) => ({ labels: { peer: peer.peer }, value: read(peer) }));
   metrics.gauge('kvorum_peer_connected', '1 while this node is connected to a member.', () =>

@@ -110,7 +110,7 @@ export class RequestRates {
   }
 
   #meetKeys(key: Uint8Array, end: Uint8Array | undefined, met: Set<Bucket>): void {
-    if (end !== undefined) this.#buckets.addMeeting(key, end, met);
+    if (end !== undefined) this.#buckets.addAndFindConflict(key, end, met);
     else for (let one = this.#buckets.deepest(key); one !== undefined; one = one.parent) met.add(one);
   }
 }

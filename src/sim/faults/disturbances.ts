@@ -35,8 +35,8 @@ export class Disturbances {
 
   #look(): void {
     const node = this.#world.leader();
-    const leader = node === undefined ? '' : `${node.id} ${node.node?.parts.consensus.raft.term}`;
-    const mends = node?.node?.parts.consensus.health.state === 'CORRUPT';
+    const leader = node === undefined ? '' : `${node.id} ${node.node?.parts.replication.raft.term}`;
+    const mends = node?.node?.parts.replication.health.state === 'CORRUPT';
     if (leader !== '' && leader === this.#leader && !mends) return;
     this.#leader = leader;
     const nowMs = this.#nowMs();

@@ -374,7 +374,7 @@ export class Faults {
   }
 
   #members(): { voters: number; members: number } {
-    const status = this.#world.leader()?.node?.parts.consensus.raft.status();
+    const status = this.#world.leader()?.node?.parts.replication.raft.status();
     const { voters, members } = status?.configuration ?? { voters: [], members: [] };
     return { voters: voters.length, members: members.length };
   }

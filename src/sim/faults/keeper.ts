@@ -249,7 +249,7 @@ export class Keeper {
 
   #isMember(id: NodeId): boolean {
     const leader = this.#world.leader();
-    const status = leader?.node?.parts.consensus.raft.status();
+    const status = leader?.node?.parts.replication.raft.status();
     return status === undefined || status.configuration.members.some((member) => member.id === id);
   }
 

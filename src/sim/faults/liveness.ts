@@ -60,7 +60,7 @@ function votersNow(world: World): readonly NodeId[] {
   let newest = -1;
   let voters: readonly NodeId[] = [];
   for (const { node } of world.nodes.values()) {
-    const status = node?.parts.consensus.raft.status();
+    const status = node?.parts.replication.raft.status();
     if (status === undefined || status.commit < newest) continue;
     newest = status.commit;
     const { configuration } = status;
@@ -217,7 +217,7 @@ async function agree(options: LivenessOptions): Promise<void> {
 
 /** Every entry that was ever decided is there. */
 function checkCommitted({ world, checks }: LivenessOptions, id: NodeId): void {
-  const { appliedIndex } = partsOf(world.node(id)).consensus.applier;
+  const { appliedIndex } = partsOf(world.node(id)).replication.applier;
   if (appliedIndex >= checks.log.lastIndex) return;
   checks.report(
     'durability',
@@ -239,7 +239,7 @@ async function settledMembers(
       if (keeper.replacing || budget.forgotten.length > 0) return false;
       const leader = world.leader();
       if (leader === undefined) return false;
-      const { configuration, commit } = partsOf(leader).consensus.raft.status();
+      const { configuration, commit } = partsOf(leader).replication.raft.status();
       if (configuration.votersOutgoing.length > 0) return false;
       // A learner that was added by a change without an answer has no machine.
       const nodes = configuration.members.map(({ id }) => world.nodes.get(id));
@@ -248,7 +248,7 @@ async function settledMembers(
         return false;
       members = nodes.filter((node) => node?.isUp === true) as SimNode[];
       return members.every((member) => {
-        const { applier, health } = partsOf(member).consensus;
+        const { applier, health } = partsOf(member).replication;
         return applier.appliedIndex === commit && health.state === 'ok';
       });
     },
@@ -258,7 +258,7 @@ async function settledMembers(
   for (const member of members)
     checks.state.sumAt(
       member.id,
-      partsOf(member).consensus.applier.appliedIndex,
+      partsOf(member).replication.applier.appliedIndex,
       checks.monitor(member.id)!.stateSum(),
     );
   return members;

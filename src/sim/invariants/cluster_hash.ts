@@ -1,6 +1,6 @@
 /** At the end of a run the store is asked what its users may ask it: whether all members hold the same keys at one revision. */
 import { KvError } from '../../errors.ts';
-import type { ClusterHash } from '../../wire/client/maintenance_messages.ts';
+import type { ClusterHash } from '../../wire/messages/maintenance_messages.ts';
 import type { World } from '../world.ts';
 import type { Report } from './violation.ts';
 

@@ -102,11 +102,11 @@ export class NodeMonitor {
 
   /** REQUIRES: between two events. */
   look(nowMs: number): void {
-    const { consensus } = this.parts;
-    const { raft, applier, replica, health } = consensus;
-    if (replica.failed || health.state === 'REMOVED') return;
+    const { replication } = this.parts;
+    const { raft, applier, readyLoop, health } = replication;
+    if (readyLoop.failed || health.state === 'REMOVED') return;
     const { term, role, commitIndex } = raft;
-    if (this.contact.hasTicked(replica.sinceTickMs, nowMs))
+    if (this.contact.hasTicked(readyLoop.sinceTickMs, nowMs))
       this.contact.ticked({ role, term, leader: raft.leader, quorums: this.#quorums });
     const { appliedIndex } = applier;
     if (role === 'follower') checkKept(this.id, this.#held, raft.lastIndex, term, this.#checks.report);
@@ -133,7 +133,7 @@ export class NodeMonitor {
   }
 
   readonly #quorums = (): readonly (readonly NodeId[])[] => {
-    const { voters, votersOutgoing } = this.parts.consensus.raft.status().configuration;
+    const { voters, votersOutgoing } = this.parts.replication.raft.status().configuration;
     return votersOutgoing.length > 0 ? [voters, votersOutgoing] : [voters];
   };
 
@@ -147,12 +147,12 @@ export class NodeMonitor {
   }
 
   #hasApplied(appliedIndex: number, term: number): void {
-    const { storage, consensus } = this.parts;
+    const { storage, replication } = this.parts;
     this.#applied = appliedIndex;
     this.#show(appliedIndex, term);
     if (appliedIndex > this.#held.applied) this.#held.applied = appliedIndex;
     // Half an entry may be in memory until a damaged store is whole again.
-    if (consensus.health.state === 'CORRUPT') return;
+    if (replication.health.state === 'CORRUPT') return;
     const { revision, compactRevision, timeMs, sessionCount: sessions } = storage.stateMachine;
     this.#quotas.look(storage.stateMachine.quotas.list);
     this.#checks.state.at(this.id, appliedIndex, { revision, compactRevision, timeMs, sessions });
@@ -179,9 +179,9 @@ export class NodeMonitor {
   }
 
   #lookAtQueues(): void {
-    const { consensus, watches, storage } = this.parts;
+    const { replication, watches, storage } = this.parts;
     const most = (pick: (config: Config) => number): number => Math.max(...this.#checks.configs.map(pick));
-    const { uncommittedBytes } = consensus.raft.status();
+    const { uncommittedBytes } = replication.raft.status();
     const largestCommand = most(({ limits }) => limits.maxCommandBytes);
     const largestEntry =
       Math.max(
@@ -201,7 +201,7 @@ export class NodeMonitor {
         },
         {
           name: 'pending writes',
-          bytes: consensus.proposals.pendingBytes,
+          bytes: replication.proposals.pendingBytes,
           maxBytes: Math.max(
             most(({ node }) => node.maxPendingBytes),
             largestCommand,
@@ -209,7 +209,7 @@ export class NodeMonitor {
         },
         {
           name: 'committed entries that wait to be applied',
-          bytes: consensus.applier.backlogBytes,
+          bytes: replication.applier.backlogBytes,
           maxBytes: uncommitted,
         },
         // On followers, too. What comes in within one turn is let in by itself, message by message.
@@ -220,8 +220,8 @@ export class NodeMonitor {
         },
         {
           name: 'frames to other nodes',
-          bytes: consensus.transport.stats().queuedBytes,
-          maxBytes: MAX_QUEUED_BYTES * Math.max(1, consensus.raft.status().configuration.members.length),
+          bytes: replication.transport.stats().queuedBytes,
+          maxBytes: MAX_QUEUED_BYTES * Math.max(1, replication.raft.status().configuration.members.length),
         },
         {
           name: 'events for slow watchers',

@@ -12,7 +12,7 @@ import type {
   ScanPageResponse,
   WatchBatch,
   WatchRequest,
-} from '../../service/messages.ts';
+} from '../../wire/messages/messages.ts';
 
 /** Who is told what goes by. */
 export interface Listener {

@@ -27,10 +27,10 @@ import type {
 } from '../../history/events/observations.ts';
 import type { TxnAsked } from '../../history/events/reference_txn.ts';
 import type { ContentionRecord } from '../../history/guarantees/contention_check.ts';
-import type { UpkeepRecord } from '../../history/guarantees/maintenance_check.ts';
+import type { MaintenanceRecord } from '../../history/guarantees/maintenance_check.ts';
 import type { RightsRecord } from '../../history/guarantees/rights_check.ts';
-import type { WatchBatch } from '../../service/messages.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
+import type { WatchBatch } from '../../wire/messages/messages.ts';
 import type { DirectCalls } from './direct_calls.ts';
 import { type Listener, OverheardChannel } from './overheard_channel.ts';
 import { tokenOf, valueBytes } from './values.ts';
@@ -79,7 +79,7 @@ export class Recorder {
   /** Where clients contend for locks and offices. */
   contention: ContentionRecord | undefined;
   /** Where quotas are set and alarms raised. */
-  upkeep: UpkeepRecord | undefined;
+  upkeep: MaintenanceRecord | undefined;
   /** The largest revision that any client was told of. */
   newestRevision = 1;
   readonly nowMs: () => number;

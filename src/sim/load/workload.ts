@@ -18,10 +18,10 @@ import { type CallSource, Choices, SharedKeys } from './choices.ts';
 import { Contention } from './contention.ts';
 import type { DirectCalls } from './direct_calls.ts';
 import { Lulls } from './lulls.ts';
+import { MaintenanceLoad } from './maintenance_load.ts';
 import { type LoadPart, ModelChoices, SharedModel } from './model_choices.ts';
 import { type ClientRecorder, Recorder } from './recorder.ts';
 import { type Login, RightsLoad, ROOT_LOGIN, type SlotKind } from './rights_load.ts';
-import { UpkeepLoad } from './upkeep_load.ts';
 
 /** A client of a world, as the workload needs it. */
 export interface WorkloadClient {
@@ -149,7 +149,7 @@ export class Workload {
   async #lookAfter(): Promise<void> {
     const { nowMs, sleep, upkeep } = this.#options;
     if (upkeep === undefined) throw new Error('nobody looks after this store');
-    const load = new UpkeepLoad(this.#random.fork('upkeep'), nowMs, sleep, upkeep());
+    const load = new MaintenanceLoad(this.#random.fork('upkeep'), nowMs, sleep, upkeep());
     this.recorder.upkeep = load.record;
     await load.run(() => this.#running > 0);
     await load.tidy(() => !this.#stopped);

@@ -87,7 +87,7 @@ export class SimNode {
 
   /** In force as far as the node knows, or knew when it went down; undefined: it has never run. */
   get configuration(): Configuration | undefined {
-    return this.node?.parts.consensus.raft.status().configuration ?? this.#configurationBefore;
+    return this.node?.parts.replication.raft.status().configuration ?? this.#configurationBefore;
   }
 
   get isUp(): boolean {

@@ -12,7 +12,7 @@ import type {
   ScanPageResponse,
   WatchBatch,
   WatchRequest,
-} from '../../service/messages.ts';
+} from '../../wire/messages/messages.ts';
 import type { Lane, Trace } from '../core/trace.ts';
 import {
   describeCommand,

@@ -2,6 +2,7 @@
 import type { CommandResult, Compare, Operation, TxnBody } from '../../kv/model/command.ts';
 import { USER_SPACE_END, userKey } from '../../kv/model/keyspace.ts';
 import type { StoredRecord } from '../../record.ts';
+import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import type {
   GetRequest,
   GetResponse,
@@ -9,8 +10,7 @@ import type {
   RangeResponse,
   ScanPageRequest,
   ScanPageResponse,
-} from '../../service/messages.ts';
-import { decodeCommand } from '../../wire/commands/command_codec.ts';
+} from '../../wire/messages/messages.ts';
 
 const MAX_SHOWN_BYTES = 24;
 const MAX_SHOWN_ITEMS = 8;

@@ -17,7 +17,7 @@ const SHORTAGES: ReadonlySet<unknown> = new Set(['EMFILE', 'ENFILE', 'ENOMEM', '
 /** `fstat`: the file was opened, and perhaps made, by then. */
 const NOT_REPEATABLE: ReadonlySet<unknown> = new Set(['fsync', 'fdatasync', 'fstat']);
 
-export interface PatienceOptions {
+export interface RetryBackoffOptions {
   readonly wait?: (ms: number) => Promise<void>;
   readonly warn?: (message: string) => void;
 }
@@ -30,7 +30,7 @@ export function isShortage(error: unknown): boolean {
 }
 
 /** REQUIRES: `run` has done nothing when it throws a shortage, or may be done twice. */
-export async function patiently<T>(run: () => Promise<T>, options: PatienceOptions = {}): Promise<T> {
+export async function patiently<T>(run: () => Promise<T>, options: RetryBackoffOptions = {}): Promise<T> {
   const wait = options.wait ?? ((ms) => sleep(ms));
   const warn = options.warn ?? ((message) => process.emitWarning(message, 'KvorumWarning'));
   let waitedMs = 0;

@@ -33,7 +33,7 @@ import { LoadedReads, NEWEST, NOT_LOADED, notLoaded, RECORD_BYTES } from './engi
 import { isFull, runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
 import type { Engine, EngineStats, LoadRequest, NamingRows } from './engine_port.ts';
 import { HistoryWeight } from './history_weight.ts';
-import { RoomGate } from './space_gate.ts';
+import { SpaceGate } from './space_gate.ts';
 import { memtablePressure, WriteThrottle } from './write_throttle.ts';
 
 /** How often the throttle is told of the pressure, in bytes written. */
@@ -68,7 +68,7 @@ export class StorageEngine implements Engine {
   };
   onDamage: (error: Error) => void = () => undefined;
   history = new HistoryWeight();
-  readonly room = new RoomGate();
+  readonly room = new SpaceGate();
   readonly #tree: Tree;
   readonly #layers: Layers;
   readonly #shared: SharedReads | undefined;

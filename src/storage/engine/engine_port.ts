@@ -15,7 +15,7 @@ import type {
 } from '../../record.ts';
 import type { TreeSnapshot, TreeStats } from '../tree.ts';
 import type { HistoryWeight } from './history_weight.ts';
-import type { RoomGate } from './space_gate.ts';
+import type { SpaceGate } from './space_gate.ts';
 
 export interface KvEngine {
   /** The newest version of a key, tombstones included; undefined when it was never there. REQUIRES: loaded. */
@@ -91,7 +91,7 @@ export interface Engine extends KvEngine {
   /** How much of what is stored is history. */
   readonly history: HistoryWeight;
   /** How writes are slowed, and wait, for want of room. */
-  readonly room: RoomGate;
+  readonly room: SpaceGate;
   /** True while the tree answers at once: `load` need not be called before an entry that is applied in this turn. */
   readonly synchronous: boolean;
   /** What a restart would know without the log. undefined: nothing yet. The log may be cut up to `durable.index`. */

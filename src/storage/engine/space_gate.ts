@@ -3,7 +3,7 @@
  *
  * Invariant: a wait ends with its promise, or with that of a later one.
  */
-export class RoomGate {
+export class SpaceGate {
   /** 0: there is room; 1: there is hardly any before writes are refused. Writes are slowed in between, so that compaction can catch up. */
   pressure = 0;
   /** There is none: only what makes room is taken. */

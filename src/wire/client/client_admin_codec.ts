@@ -12,9 +12,9 @@
  * Invariants: reading throws KvError PROTOCOL for anything but the grammar. A status of a later version may be longer: what follows is skipped.
  */
 import type { Alarm } from '../../kv/model/maintenance_command.ts';
-import type { MemberInfo, MembersResponse, NodeStatus } from '../../service/messages.ts';
 import { ByteReader, ByteWriter, malformed } from '../bytes/varint.ts';
 import { readAlarms, writeAlarms } from '../commands/maintenance_codec.ts';
+import type { MemberInfo, MembersResponse, NodeStatus } from '../messages/messages.ts';
 
 const ROLES = ['follower', 'preCandidate', 'candidate', 'leader', 'learner'] as const;
 const MEMBER_LEADER = 1;

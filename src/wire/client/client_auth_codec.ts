@@ -15,9 +15,9 @@
  * Invariant: reading throws KvError PROTOCOL for anything but the grammar; no message repeats a password.
  */
 import type { Grant } from '../../kv/model/auth_types.ts';
-import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../service/auth_messages.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
 import { readAuthChange, readGrant, writeAuthChange, writeGrant } from '../commands/auth_codec.ts';
+import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../messages/auth_messages.ts';
 
 const ENABLE = 1;
 const USER_ADD = 3;

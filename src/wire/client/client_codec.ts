@@ -21,6 +21,16 @@
 import type { KvEvent } from '../../kv/model/command.ts';
 import type { TraceContext } from '../../observability/tracing/tracer.ts';
 import type { StoredRecord } from '../../record.ts';
+import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
+import {
+  decodeEvent,
+  decodeRecord,
+  encodeEvent,
+  encodeRecord,
+  MIN_EVENT_BYTES,
+  MIN_RECORD_BYTES,
+} from '../commands/result_codec.ts';
+import { readSelection, writeSelection } from '../commands/selection_codec.ts';
 import type {
   GetRequest,
   GetResponse,
@@ -32,17 +42,7 @@ import type {
   ScanPageResponse,
   WatchBatch,
   WatchRequest,
-} from '../../service/messages.ts';
-import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
-import {
-  decodeEvent,
-  decodeRecord,
-  encodeEvent,
-  encodeRecord,
-  MIN_EVENT_BYTES,
-  MIN_RECORD_BYTES,
-} from '../commands/result_codec.ts';
-import { readSelection, writeSelection } from '../commands/selection_codec.ts';
+} from '../messages/messages.ts';
 
 /** 'KVRM' as a little-endian u32. */
 export const MAGIC = 0x4d52564b;

@@ -9,13 +9,13 @@
  * `left` is what remains and one more, in milliseconds: 0 when there is no such lease. Invariant: reading throws KvError PROTOCOL for anything but the grammar.
  */
 
+import type { ByteReader, ByteWriter } from '../bytes/varint.ts';
+import { readIds, readLease, writeIds } from '../commands/lease_codec.ts';
 import type {
   LeaseKeepAliveResponse,
   LeasesResponse,
   LeaseTimeToLiveResponse,
-} from '../../service/lease_messages.ts';
-import type { ByteReader, ByteWriter } from '../bytes/varint.ts';
-import { readIds, readLease, writeIds } from '../commands/lease_codec.ts';
+} from '../messages/lease_messages.ts';
 
 export function writeLease(writer: ByteWriter, lease: bigint): ByteWriter {
   return writer.bigU64(BigInt.asUintN(64, lease));

@@ -28,7 +28,7 @@ import type {
   QuotasResponse,
   QuotaUsage,
   SnapshotHead,
-} from './maintenance_messages.ts';
+} from '../messages/maintenance_messages.ts';
 
 const HASH_BYTES = 32;
 const MIN_MEMBER_BYTES = 3;

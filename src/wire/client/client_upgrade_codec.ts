@@ -9,7 +9,7 @@
  */
 
 import type { ByteReader, ByteWriter } from '../bytes/varint.ts';
-import type { MemberUpgrade, UpgradeStatus } from './maintenance_messages.ts';
+import type { MemberUpgrade, UpgradeStatus } from '../messages/maintenance_messages.ts';
 
 const MIN_MEMBER_BYTES = 5;
 

@@ -36,7 +36,7 @@ import { compareKeys } from '../../record.ts';
 import { ByteReader, ByteWriter, malformed, putVarint, varintBytes } from '../bytes/varint.ts';
 import { readAuthChange, writeAuthChange } from './auth_codec.ts';
 import { checkLeaseId, readLeaseCommand, writeLeaseCommand } from './lease_codec.ts';
-import { readUpkeepCommand, writeUpkeepCommand } from './maintenance_codec.ts';
+import { readMaintenanceCommand, writeMaintenanceCommand } from './maintenance_codec.ts';
 import {
   OP_PUT,
   operationBytesAtMost,
@@ -113,7 +113,7 @@ export function writeCommand(writer: ByteWriter, command: Command): void {
       writeLeaseCommand(writer, command);
       break;
     default:
-      writeUpkeepCommand(writer, command);
+      writeMaintenanceCommand(writer, command);
   }
 }
 
@@ -188,7 +188,7 @@ function readBody(reader: ByteReader, kind: number): PlainCommand {
 
 /** The parts of the model have codecs of their own. */
 function readCommandOfPart(reader: ByteReader, kind: number): PlainCommand {
-  const command = readLeaseCommand(reader, kind) ?? readUpkeepCommand(reader, kind);
+  const command = readLeaseCommand(reader, kind) ?? readMaintenanceCommand(reader, kind);
   if (command === undefined) throw new KvError('UNSUPPORTED', `unknown command kind ${kind}`);
   return command;
 }

@@ -12,7 +12,7 @@
  * Invariants: one value has one encoding; reading refuses what no state machine can have captured.
  */
 import { compareAlarms, MAX_ALARMS } from '../../kv/alarms.ts';
-import type { Alarm, AlarmType, UpkeepCommand } from '../../kv/model/maintenance_command.ts';
+import type { Alarm, AlarmType, MaintenanceCommand } from '../../kv/model/maintenance_command.ts';
 import { MAX_TIMES, type TimeRows } from '../../kv/time_index.ts';
 import { ByteReader, ByteWriter, malformed } from '../bytes/varint.ts';
 import { readQuotaCommand, writeQuotaCommand } from './quota_codec.ts';
@@ -26,14 +26,14 @@ const MIN_ALARM_BYTES = 3;
 const MIN_TIME_BYTES = 2;
 
 /** Kind and body. */
-export function writeUpkeepCommand(writer: ByteWriter, command: UpkeepCommand): void {
+export function writeMaintenanceCommand(writer: ByteWriter, command: MaintenanceCommand): void {
   if (command.type !== 'alarm') return writeQuotaCommand(writer, command);
   writer.u8(KIND_ALARM).bool(command.action === 'clear');
   writeAlarm(writer, command.alarm);
 }
 
 /** The body of a command of that kind; undefined: the kind is none of these. @throws KvError PROTOCOL */
-export function readUpkeepCommand(reader: ByteReader, kind: number): UpkeepCommand | undefined {
+export function readMaintenanceCommand(reader: ByteReader, kind: number): MaintenanceCommand | undefined {
   if (kind !== KIND_ALARM) return readQuotaCommand(reader, kind);
   const action = reader.bool() ? 'clear' : 'raise';
   return { type: 'alarm', action, alarm: readAlarm(reader) };

@@ -1,10 +1,10 @@
 /** How etcd's messages reach the door: as gRPC over Node's own HTTP/2, and as JSON through the gateway. */
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { connect, type IncomingHttpHeaders } from 'node:http2';
-import { ByteOutput } from '../../../src/api/grpc/byte_output.ts';
 import { GATEWAY_PATHS } from '../../../src/api/grpc/gateway/paths.ts';
 import { fromJson, toJson } from '../../../src/api/grpc/protobuf/json.ts';
 import type { MessageType } from '../../../src/api/grpc/protobuf/message_type.ts';
+import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 
 /** A refusal: gRPC's number and etcd's text. */
 export class EtcdRefusal extends Error {

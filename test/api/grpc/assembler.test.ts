@@ -2,7 +2,8 @@
 import { gzipSync } from 'node:zlib';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { ByteBudget, MessageAssembler } from '../../../src/api/grpc/message_assembler.ts';
+import { ByteBudget } from '../../../src/api/byte_budget.ts';
+import { MessageAssembler } from '../../../src/api/grpc/message_assembler.ts';
 import { CODE, encodeMessage, GrpcError, timeoutMsOf } from '../../../src/api/grpc/status.ts';
 import { test } from '../../suite.ts';
 

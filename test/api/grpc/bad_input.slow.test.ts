@@ -1,7 +1,6 @@
 /** What a real node does with requests that no client should send, and with clients that do not read: an error with its code, and others are served as before. */
 import { Client, credentials, type ServiceError, status } from '@grpc/grpc-js';
 import * as assert from 'uvu/assert';
-import { ByteOutput } from '../../../src/api/grpc/byte_output.ts';
 import { AlarmRequest } from '../../../src/api/grpc/messages/cluster.ts';
 import {
   Compare,
@@ -12,6 +11,7 @@ import {
 } from '../../../src/api/grpc/messages/kv.ts';
 import { WatchCreateRequest, WatchRequest, WatchResponse } from '../../../src/api/grpc/messages/watch.ts';
 import type { MessageType } from '../../../src/api/grpc/protobuf/message_type.ts';
+import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { type Running, startKvorum } from '../../differential/servers.ts';
 import { endAll, eventually } from '../../end_to_end/processes.ts';
 import { test } from '../../suite.ts';

@@ -7,7 +7,6 @@ import { connect as connectTcp } from 'node:net';
 import { gzipSync } from 'node:zlib';
 import { Etcd3 } from 'etcd3';
 import * as assert from 'uvu/assert';
-import { ByteOutput } from '../../../src/api/grpc/byte_output.ts';
 import { EtcdDoor } from '../../../src/api/grpc/door.ts';
 import {
   DeleteRangeRequest,
@@ -18,11 +17,12 @@ import {
 import { WatchCreateRequest, WatchRequest, WatchResponse } from '../../../src/api/grpc/messages/watch.ts';
 import type { MessageType } from '../../../src/api/grpc/protobuf/message_type.ts';
 import { http1Server } from '../../../src/api/http/http1.ts';
+import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { parseConfig } from '../../../src/config.ts';
 import { realPorts } from '../../../src/real_ports.ts';
 import { test } from '../../suite.ts';
+import { SOME_ALARM } from '../fake_maintenance.ts';
 import { FakeService } from '../fake_service.ts';
-import { SOME_ALARM } from '../fake_upkeep.ts';
 
 interface Served {
   readonly service: FakeService;

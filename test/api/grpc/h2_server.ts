@@ -1,9 +1,9 @@
 /** A server of bare HTTP/2 for tests: each request goes to `answer`; what the clients sent raw is up to them. */
 import { connect, type Socket } from 'node:net';
 import { AnswerBudget } from '../../../src/api/answer_budget.ts';
-import { Http2Connection, type Http2Options } from '../../../src/api/grpc/http2/connection.ts';
-import type { RequestHead } from '../../../src/api/grpc/http2/request_head.ts';
-import type { Http2Stream } from '../../../src/api/grpc/http2/stream.ts';
+import { Http2Connection, type Http2Options } from '../../../src/api/http2/connection.ts';
+import type { RequestHead } from '../../../src/api/http2/request_head.ts';
+import type { Http2Stream } from '../../../src/api/http2/stream.ts';
 import { realPorts } from '../../../src/real_ports.ts';
 import type { ByteStream } from '../../../src/streams/byte_stream.ts';
 import { listenTcp } from '../../../src/streams/net_streams.ts';

@@ -4,8 +4,8 @@ import { connect as connectHttp2, constants } from 'node:http2';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { ByteOutput } from '../../../src/api/grpc/byte_output.ts';
 import { RangeRequest, RangeResponse } from '../../../src/api/grpc/messages/kv.ts';
+import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { type Server, startServer } from '../../../src/server.ts';
 import { test } from '../../suite.ts';
 

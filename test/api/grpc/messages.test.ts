@@ -7,7 +7,6 @@ import { dirname, join } from 'node:path';
 import * as fc from 'fast-check';
 import protobuf from 'protobufjs';
 import * as assert from 'uvu/assert';
-import { ByteOutput } from '../../../src/api/grpc/byte_output.ts';
 import * as auth from '../../../src/api/grpc/messages/auth.ts';
 import * as cluster from '../../../src/api/grpc/messages/cluster.ts';
 import * as kv from '../../../src/api/grpc/messages/kv.ts';
@@ -15,6 +14,7 @@ import * as lease from '../../../src/api/grpc/messages/lease.ts';
 import * as watch from '../../../src/api/grpc/messages/watch.ts';
 import { fromJson, toJson, writeJson } from '../../../src/api/grpc/protobuf/json.ts';
 import { type GenericMessage, MessageType } from '../../../src/api/grpc/protobuf/message_type.ts';
+import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { KvError } from '../../../src/errors.ts';
 import { test } from '../../suite.ts';
 

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { grpcErrorOf } from '../../../src/api/grpc/etcd_errors.ts';
 import { PutRequest, PutResponse, RangeRequest, RangeResponse } from '../../../src/api/grpc/messages/kv.ts';
 import { type CallContext, type Method, unary } from '../../../src/api/grpc/method.ts';
-import { patientService } from '../../../src/api/grpc/services/context/retry_without_leader.ts';
+import { retryingService } from '../../../src/api/grpc/services/context/retry_without_leader.ts';
 import { LazySignal } from '../../../src/api/lazy_signal.ts';
 import { KvError } from '../../../src/errors.ts';
 import type { Ports } from '../../../src/ports.ts';
@@ -67,7 +67,7 @@ async function called(
     Put: unary('Put', PutRequest, PutResponse, () => attempt(PutResponse.create({}))),
     Range: unary('Range', RangeRequest, RangeResponse, () => attempt(RangeResponse.create({}))),
   };
-  const table = patientService({ name: 'KV', methods: [methods[name]!] }, waits.ports());
+  const table = retryingService({ name: 'KV', methods: [methods[name]!] }, waits.ports());
   const [method] = table.methods;
   if (method?.kind !== 'unary') throw new TypeError('the method is gone');
   const request = { ...method.request.defaults };

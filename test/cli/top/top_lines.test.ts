@@ -4,7 +4,7 @@ import { type ClusterSample, viewOf } from '../../../src/cli/top/cluster_sample.
 import { cutTo, lineOf, widthOf } from '../../../src/cli/top/text_width.ts';
 import { plainTable, topLines, type Window } from '../../../src/cli/top/top_lines.ts';
 import { conditionMetrics } from '../../../src/service/member_metrics.ts';
-import type { MemberInfo, NodeStatus } from '../../../src/service/messages.ts';
+import type { MemberInfo, NodeStatus } from '../../../src/wire/messages/messages.ts';
 import { test } from '../../suite.ts';
 
 const WIDE: Window = { columns: 200, rows: 40, hasColours: false };

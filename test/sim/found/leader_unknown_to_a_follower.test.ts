@@ -18,7 +18,7 @@ test('a node that was away while its present leader joined catches up, and count
     world.crash(away, 'all');
     const joined = await world.addMember();
     const votes = (): readonly number[] =>
-      world.leader()?.node?.parts.consensus.raft.status().configuration.voters ?? [];
+      world.leader()?.node?.parts.replication.raft.status().configuration.voters ?? [];
     await world.until(() => votes().includes(joined), 'the newcomer has a vote');
     await world.until(() => world.leader() !== undefined, 'a leader');
     while (world.leader()?.id !== joined) {

@@ -13,7 +13,7 @@ import { test } from '../../suite.ts';
 async function replace(world: World, id: number): Promise<void> {
   const joined = await world.addMember();
   const votes = (): readonly number[] =>
-    world.leader()?.node?.parts.consensus.raft.status().configuration.voters ?? [];
+    world.leader()?.node?.parts.replication.raft.status().configuration.voters ?? [];
   await world.until(() => votes().includes(joined), 'the newcomer has a vote');
   while (votes().includes(id)) {
     await world.removeMember(id).catch((error: unknown) => {

@@ -21,7 +21,7 @@ function alarmOf(service: Service, excluded: ReadonlySet<string>): string | unde
 
 async function failure(service: Service, serializable: boolean): Promise<string | undefined> {
   if (serializable) return readFailure(service, 'eventual');
-  return service.standing().leader === 0 ? 'RAFT NO LEADER' : readFailure(service, 'linearizable');
+  return service.summary().leader === 0 ? 'RAFT NO LEADER' : readFailure(service, 'linearizable');
 }
 
 const hasAlarm = (service: Service, type: Alarm['type']): boolean =>

@@ -8,7 +8,7 @@
  *     enum    { name 1, value 2* }       value   { name 1, number 2 }
  *     service { name 1, method 2* }      method  { name 1, input 2, output 3, client_streaming 5, server_streaming 6 }
  */
-import { ByteOutput } from '../byte_output.ts';
+import { ByteOutput } from '../../http2/byte_output.ts';
 import type { ServiceTable } from '../method.ts';
 import {
   type AnyMessageType,

@@ -8,7 +8,7 @@
  */
 import { KvError } from '../../../errors.ts';
 import { bytesOfBase64 } from '../../base64.ts';
-import type { ByteOutput } from '../byte_output.ts';
+import type { ByteOutput } from '../../http2/byte_output.ts';
 import {
   type AnyMessageType,
   type FieldKind,

@@ -7,7 +7,7 @@
  * Invariants: decoding gives an object with every field, absent ones with their default; fields of a `oneof` and messages are undefined when absent, and setting one of a oneof clears the
  * others; unknown fields are passed over, unknown values of enumerations kept as numbers; nesting is bounded.
  */
-import type { ByteOutput } from '../byte_output.ts';
+import type { ByteOutput } from '../../http2/byte_output.ts';
 import {
   malformedMessage,
   WIRE_BYTES,

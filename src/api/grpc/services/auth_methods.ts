@@ -1,8 +1,8 @@
 /** etcd's Auth: users, roles, and the tokens that calls carry in their metadata. */
 import type { Grant, PermissionKind } from '../../../kv/model/auth_types.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
-import type { AuthRequest } from '../../../service/auth_messages.ts';
 import { actionOf } from '../../../wire/commands/actions.ts';
+import type { AuthRequest } from '../../../wire/messages/auth_messages.ts';
 import { etcdError } from '../etcd_errors.ts';
 import * as messages from '../messages/auth.ts';
 import type { ResponseHeader } from '../messages/kv.ts';

@@ -5,8 +5,8 @@
  */
 import { natsNameOf, peerPlaces } from '../../../foundation/address.ts';
 import type { Caller } from '../../../service/caller.ts';
-import type { MemberInfo } from '../../../service/messages.ts';
 import type { CallOptions } from '../../../service/service.ts';
+import type { MemberInfo } from '../../../wire/messages/messages.ts';
 import { etcdError } from '../etcd_errors.ts';
 import {
   type Member,

@@ -1,7 +1,7 @@
 /** etcd's Election: the recipe of its clients, run by the server. The client keeps its lease alive itself. */
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { Ports } from '../../../ports.ts';
-import { announce, firstOf, leave, lineOf, type Place } from '../../../recipes/lock_queue.ts';
+import { announce, firstOf, leave, lineOf, type QueueEntry } from '../../../recipes/lock_queue.ts';
 import { observeLine } from '../../../recipes/observe.ts';
 import type { StoredRecord } from '../../../record.ts';
 import { type Contender, recipeStoreOf } from '../../contender.ts';
@@ -90,7 +90,7 @@ function observers({ service }: EtcdContext, ports: Ports): Method[] {
 }
 
 /** Where a leader says that it stands. @throws GrpcError */
-function placeOf(leader: Leader | undefined): Place {
+function placeOf(leader: Leader | undefined): QueueEntry {
   if (leader === undefined) throw new GrpcError(CODE.UNKNOWN, '"leader" field must be provided');
   if (leader.key.length === 0) throw etcdError('EmptyKey');
   // No key was put at such a revision; 0 would stand for one that is not there.

@@ -39,7 +39,7 @@ export function healthService(
 }
 
 export function isServing(service: Service): boolean {
-  return service.standing().leader !== 0 && service.status().health === 'ok';
+  return service.summary().leader !== 0 && service.status().health === 'ok';
 }
 
 class HealthWatch implements StreamHandler<{ service: string }> {

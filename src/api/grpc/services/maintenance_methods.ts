@@ -1,6 +1,6 @@
 /** etcd's Maintenance, as far as Kvorum has what it is about. */
 import type { Alarm } from '../../../kv/model/maintenance_command.ts';
-import type { KeyHash } from '../../../wire/client/maintenance_messages.ts';
+import type { KeyHash } from '../../../wire/messages/maintenance_messages.ts';
 import { etcdError } from '../etcd_errors.ts';
 import {
   AlarmAction,
@@ -58,7 +58,7 @@ function lookingMethods({ service }: EtcdContext): UnaryMethod[] {
     // Space is given back by compaction, which runs by itself all the time: there is nothing left to ask for.
     unary('Defragment', DefragmentRequest, DefragmentResponse, () => ({ header: headers.header() })),
     unary('MoveLeader', MoveLeaderRequest, MoveLeaderResponse, async ({ targetID }, call) => {
-      const { nodeId, leader } = service.standing();
+      const { nodeId, leader } = service.summary();
       if (leader === 0) throw etcdError('NoLeader');
       if (leader !== nodeId) throw etcdError('NotLeader');
       const { members } = await service.members(callOptionsOf(service, call));

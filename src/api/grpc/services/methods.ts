@@ -5,7 +5,7 @@ import { authService } from './auth_methods.ts';
 import { clusterService } from './cluster_methods.ts';
 import { withAskers } from './context/caller_identity.ts';
 import type { EtcdContext } from './context/etcd_context.ts';
-import { patientService } from './context/retry_without_leader.ts';
+import { retryingService } from './context/retry_without_leader.ts';
 import { electionService } from './election_methods.ts';
 import { healthService } from './health_methods.ts';
 import { kvService } from './kv/kv_methods.ts';
@@ -18,12 +18,12 @@ import { watchService } from './watch/watch_methods.ts';
 export function etcdServices(context: EtcdContext, ports: Ports): ServiceTable[] {
   const known = (service: ServiceTable): ServiceTable => withAskers(service, context.service);
   const services: ServiceTable[] = [
-    patientService(known(kvService(context, ports)), ports),
+    retryingService(known(kvService(context, ports)), ports),
     watchService(context, ports),
-    patientService(known(leaseService(context, ports)), ports),
-    patientService(known(clusterService(context)), ports),
-    patientService(known(maintenanceService(context)), ports),
-    patientService(known(authService(context)), ports),
+    retryingService(known(leaseService(context, ports)), ports),
+    retryingService(known(clusterService(context)), ports),
+    retryingService(known(maintenanceService(context)), ports),
+    retryingService(known(authService(context)), ports),
     known(lockService(context, ports)),
     known(electionService(context, ports)),
   ];

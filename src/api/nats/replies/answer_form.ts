@@ -1,8 +1,9 @@
 /** The two forms that calls over NATS have: the bytes of the client protocol, and JSON as the REST door has it. */
-import type { WatchBatch } from '../../../service/messages.ts';
+
 import { ByteWriter } from '../../../wire/bytes/varint.ts';
 import { writeBatch } from '../../../wire/client/client_codec.ts';
 import { asKvError, encodeError } from '../../../wire/error_codec.ts';
+import type { WatchBatch } from '../../../wire/messages/messages.ts';
 import { eventJson } from '../../rest/routing/entry_json.ts';
 import { problemOf } from '../../rest/routing/problem.ts';
 import { JSON_TYPE } from '../../rest/routing/route.ts';

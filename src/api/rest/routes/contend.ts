@@ -3,7 +3,7 @@ import * as z from 'zod';
 import { KvError } from '../../../errors.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
 import { lineOf, placeKey } from '../../../recipes/lock_queue.ts';
-import { Patience } from '../../../recipes/retry_backoff.ts';
+import { RetryBackoff } from '../../../recipes/retry_backoff.ts';
 import { leaseText as textOf } from '../../../wire/commands/lease_codec.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
 import { Contender, untilLate } from '../../contender.ts';
@@ -46,7 +46,7 @@ export async function takeTurn(
   call.answer.onAborted(() => life.clientGone());
   call.answer.onGoingAway(() => life.closing());
   const contender = contenderOf(call, life.signal);
-  const patience = new Patience(call.door.ports, wait, undefined);
+  const patience = new RetryBackoff(call.door.ports, wait, undefined);
   try {
     const store = untilLate(contender.store, patience.signal);
     const place = await contender.win(name, lease ?? 0n, value, { ttlMs: ttl, store });

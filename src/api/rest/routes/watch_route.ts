@@ -6,8 +6,8 @@
  */
 import * as z from 'zod';
 import { storedKey } from '../../../kv/model/keyspace.ts';
-import type { WatchBatch, WatchRequest } from '../../../service/messages.ts';
 import type { WatchHandle } from '../../../service/service.ts';
+import type { WatchBatch, WatchRequest } from '../../../wire/messages/messages.ts';
 import type { HttpAnswer, HttpParts } from '../../http/exchange.ts';
 import { revisionsOf } from '../../watch_batches.ts';
 import { eventJson } from '../routing/entry_json.ts';

@@ -14,8 +14,8 @@ import { USER_SPACE_END } from '../../../kv/model/keyspace.ts';
 import type { Refusal } from '../../../kv/model/refusal.ts';
 import type { Clock } from '../../../ports.ts';
 import { type Identity, NO_USER } from '../../../security/identity.ts';
-import type { AuthRequest } from '../../../service/auth_messages.ts';
 import { type AdministrationCall, CALL_RIGHTS } from '../../../service/call_rights.ts';
+import type { AuthRequest } from '../../../wire/messages/auth_messages.ts';
 import { hasAction, refuseEscalation } from './escalation.ts';
 
 export class AuthGate {

@@ -7,8 +7,8 @@
 
 import { asError, KvError } from '../../../errors.ts';
 import type { Identity } from '../../../security/identity.ts';
-import type { WatchRequest } from '../../../service/messages.ts';
 import type { WatchHandle, WatchSink } from '../../../service/service.ts';
+import type { WatchRequest } from '../../../wire/messages/messages.ts';
 import type { AuthGate } from './auth_gate.ts';
 
 interface Held {

@@ -9,8 +9,8 @@
 import type { AuthTable, Rights } from '../../../kv/auth/auth.ts';
 import { type AuthChange, ROOT } from '../../../kv/model/auth_types.ts';
 import type { Refusal } from '../../../kv/model/refusal.ts';
-import type { AuthRequest } from '../../../service/auth_messages.ts';
 import { ACTIONS, type AdminAction, actionKey, actionOf } from '../../../wire/commands/actions.ts';
+import type { AuthRequest } from '../../../wire/messages/auth_messages.ts';
 
 export function hasAction({ root, write }: Rights, action: AdminAction): boolean {
   return root || write.coversKey(actionKey(action));

@@ -16,8 +16,8 @@ import type { StateMachine } from '../../../kv/state_machine.ts';
 import type { Timers } from '../../../ports.ts';
 import { compareKeys, FLAG_TOMBSTONE, type StoredRecord } from '../../../record.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
-import type { KeyHash } from '../../../wire/client/maintenance_messages.ts';
-import type { Pins } from '../../replication/pinned_revisions.ts';
+import type { KeyHash } from '../../../wire/messages/maintenance_messages.ts';
+import type { PinnedRevisions } from '../../replication/pinned_revisions.ts';
 
 const PAGE_RECORDS = 1_000;
 const PAGE_BYTES = 1024 * 1024;
@@ -28,7 +28,7 @@ export interface KeyHashOptions {
   readonly engine: Engine;
   readonly stateMachine: StateMachine;
   readonly timers: Timers;
-  readonly pins: Pins;
+  readonly pinnedRevisions: PinnedRevisions;
   /** Called between pages; throws when the walk should end. */
   readonly check: () => void;
   /** While a snapshot is being put in place (snapshots.ts): a promise of its end. */
@@ -44,13 +44,13 @@ export async function hashKeys(
   revision: number,
   compactRevision: number,
 ): Promise<KeyHash> {
-  const { engine, stateMachine, timers, pins, check } = options;
+  const { engine, stateMachine, timers, pinnedRevisions, check } = options;
   const walk = new HashWalk(compactRevision);
   let after: { key: Uint8Array; modRevision: number } | undefined;
   for (;;) {
     for (let wait = options.replaced(); wait !== undefined; wait = options.replaced()) await wait;
     check();
-    pins.touch(compactRevision);
+    pinnedRevisions.touch(compactRevision);
     const page = await engine.versions({
       start: USER_SPACE_START,
       end: USER_SPACE_END,

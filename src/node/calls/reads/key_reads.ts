@@ -8,33 +8,33 @@ import { KvError } from '../../../errors.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import type { RaftCore } from '../../../raft/types.ts';
 import type { MaybePromise, ScanPage, StoredRecord } from '../../../record.ts';
+import type { CallOptions } from '../../../service/service.ts';
+import type { Engine } from '../../../storage/engine/engine_port.ts';
 import type {
   GetRequest,
   GetResponse,
   ReadOptions,
   ScanPageRequest,
   ScanPageResponse,
-} from '../../../service/messages.ts';
-import type { CallOptions } from '../../../service/service.ts';
-import type { Engine } from '../../../storage/engine/engine_port.ts';
+} from '../../../wire/messages/messages.ts';
 import type { Applier } from '../../replication/applier.ts';
-import type { Pins } from '../../replication/pinned_revisions.ts';
+import type { PinnedRevisions } from '../../replication/pinned_revisions.ts';
 import type { ReadBarrier } from '../../replication/read_barrier.ts';
-import type { Replica } from '../../replication/ready_loop.ts';
+import type { ReadyLoop } from '../../replication/ready_loop.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
-import type { Conditions } from '../../waiters.ts';
+import type { Waiters } from '../../waiters.ts';
 import type { AuthGate } from '../auth/auth_gate.ts';
 import { revisionToRead } from './read_revision.ts';
 
 export interface KeyReadsOptions {
   readonly raft: RaftCore;
-  readonly replica: Replica;
+  readonly readyLoop: ReadyLoop;
   readonly applier: Applier;
   readonly engine: Engine;
   readonly stateMachine: StateMachine;
   readonly reads: ReadBarrier;
-  readonly conditions: Conditions;
-  readonly pins: Pins;
+  readonly waiters: Waiters;
+  readonly pinnedRevisions: PinnedRevisions;
   readonly storeClock: StoreClock;
   readonly gate: AuthGate;
   readonly electionTimeoutMs: number;
@@ -43,7 +43,7 @@ export interface KeyReadsOptions {
   /** While a snapshot is being put in place (snapshots.ts): a promise of its end. */
   readonly replaced: () => Promise<void> | undefined;
   /** Grows whenever this node slept for longer than an election timeout. */
-  readonly sleeps: () => number;
+  readonly stallCount: () => number;
   /** Throws when the node takes no calls. */
   readonly checkOpen: () => void;
   readonly deadline: (options: CallOptions | undefined) => number;
@@ -72,7 +72,7 @@ export class KeyReads {
     return ready.then(() => this.#whenWhole(() => this.#get(request, options)));
   }
 
-  /** The newest live version of a key here. REQUIRES: `servesAlone`, and nothing is being replaced. */
+  /** The newest live version of a key here. REQUIRES: `isSingleNode`, and nothing is being replaced. */
   latest(key: Uint8Array): MaybePromise<StoredRecord | undefined> {
     const { engine, stateMachine } = this.#options;
     const found = engine.get(key, stateMachine.revision, true);
@@ -94,7 +94,7 @@ export class KeyReads {
   }
 
   /** A cluster of one has nobody to ask: what it has applied is all that was ever acknowledged. */
-  servesAlone(): boolean {
+  isSingleNode(): boolean {
     const { raft, applier } = this.#options;
     const { voters, votersOutgoing } = applier.appliedConfiguration;
     return (
@@ -116,7 +116,7 @@ export class KeyReads {
   /** A read index: what this node has applied is as new as the cluster was a moment ago. */
   #barrier(): Promise<void> {
     const ready = this.#options.reads.wait();
-    this.#options.replica.schedule();
+    this.#options.readyLoop.schedule();
     return ready;
   }
 
@@ -125,11 +125,11 @@ export class KeyReads {
     this.#options.checkOpen();
     const { atTimeMs } = request;
     if (atTimeMs === undefined) return this.#readyNow(request, options);
-    const { storeClock, conditions } = this.#options;
+    const { storeClock, waiters } = this.#options;
     const aheadMs = atTimeMs - storeClock.estimateMs();
     if (aheadMs <= 0 || aheadMs > CLOCK_AHEAD_MS) return this.#readyNow(request, options);
     const late = (): KvError => new KvError('TIMEOUT', `the time ${atTimeMs} has not come in time`);
-    return conditions
+    return waiters
       .until(() => storeClock.estimateMs() >= atTimeMs, this.#options.deadline(options), late)
       .then(() => this.#readyNow(request, options));
   }
@@ -137,28 +137,31 @@ export class KeyReads {
   #readyNow(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
     if (request.level === 'eventual') return undefined;
     if (request.level === 'linearizable') {
-      if (this.servesAlone()) return this.#options.replica.turnOwed();
+      if (this.isSingleNode()) return this.#options.readyLoop.turnOwed();
       return this.#barrier();
     }
     if (this.#options.raft.leader === 0)
       throw new KvError('NO_LEADER', 'this node has heard of no quorum for an election timeout');
-    const sleeps = this.#options.sleeps();
-    if (sleeps === this.#sleepsOver && this.#options.replica.sinceTickMs <= this.#options.electionTimeoutMs)
+    const stallCount = this.#options.stallCount();
+    if (
+      stallCount === this.#sleepsOver &&
+      this.#options.readyLoop.sinceTickMs <= this.#options.electionTimeoutMs
+    )
       return this.#reached(request, options);
     // Who slept does not know yet whether it is cut off, and old messages may still wait in its sockets: a quorum has to say so.
     return this.#barrier().then(() => {
-      this.#sleepsOver = Math.max(this.#sleepsOver, sleeps);
+      this.#sleepsOver = Math.max(this.#sleepsOver, stallCount);
       return this.#reached(request, options);
     });
   }
 
   /** undefined when this node has what the reader has seen elsewhere, else a promise of that. */
   #reached(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
-    const { stateMachine, conditions } = this.#options;
+    const { stateMachine, waiters } = this.#options;
     if (stateMachine.revision >= request.minRevision) return undefined;
     const late = (): KvError =>
       new KvError('TIMEOUT', `this node has not reached revision ${request.minRevision} in time`);
-    return conditions.until(
+    return waiters.until(
       () => stateMachine.revision >= request.minRevision,
       this.#options.deadline(options),
       late,
@@ -215,7 +218,7 @@ export class KeyReads {
     if (expiresAtMs === 0 || expiresAtMs > this.#options.storeClock.estimateMs()) return false;
     if (request.revision !== 0 || request.atTimeMs !== undefined) return false;
     // Weaker reads are answered without a majority, too, which a delete would wait for.
-    return this.servesAlone() || (request.level === 'linearizable' && this.#options.raft.role === 'leader');
+    return this.isSingleNode() || (request.level === 'linearizable' && this.#options.raft.role === 'leader');
   }
 
   #expired<T>(read: () => MaybePromise<T>): Promise<T> {
@@ -229,12 +232,12 @@ export class KeyReads {
   ): MaybePromise<ScanPageResponse> {
     if (this.#options.gate.auth.enabled)
       this.#options.gate.checkScan(options?.identity, request.start, request.end);
-    const { engine, pins, stateMachine, storeClock } = this.#options;
+    const { engine, pinnedRevisions, stateMachine, storeClock } = this.#options;
     const revision = revisionToRead(request, stateMachine, storeClock);
     const { start, end, reverse, limit, maxBytes, keysOnly } = request;
     const page = engine.scan({ start, end, reverse, limit, maxBytes, keysOnly, revision });
     // Nobody comes back for the next page of a range that has come whole.
-    if (page instanceof Promise || page.more) pins.touch(revision);
+    if (page instanceof Promise || page.more) pinnedRevisions.touch(revision);
     const answer = ({ records, more }: ScanPage): MaybePromise<ScanPageResponse> =>
       !isSecond && records.some((record) => this.#shouldBeGone(request, record))
         ? this.#expired(() => this.#scan(request, options, true))

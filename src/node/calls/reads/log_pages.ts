@@ -8,7 +8,7 @@ import { type LogPage, type LogPageRequest, MAX_READER_LENGTH } from '../../../w
 import type { ArchiveHold } from '../../background/archive_hold.ts';
 import type { Applier } from '../../replication/applier.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
-import type { Conditions } from '../../waiters.ts';
+import type { Waiters } from '../../waiters.ts';
 
 /** One page, unless a single entry is larger. */
 const MAX_PAGE_BYTES = 1024 * 1024;
@@ -21,7 +21,7 @@ export interface LogPagesOptions {
   readonly applier: Applier;
   readonly stateMachine: StateMachine;
   readonly storeClock: StoreClock;
-  readonly conditions: Conditions;
+  readonly waiters: Waiters;
   readonly clock: Clock;
   readonly hold: ArchiveHold;
   readonly replaced: () => Promise<void> | undefined;
@@ -60,11 +60,11 @@ export class LogPages {
   }
 
   async #next({ from, waitMs }: LogPageRequest, timeoutMs = MAX_WAIT_MS): Promise<void> {
-    const { conditions, applier, clock } = this.#options;
+    const { waiters, applier, clock } = this.#options;
     const late = new KvError('TIMEOUT', 'nothing was written');
     const deadlineMs = clock.monotonicMs() + Math.min(waitMs, timeoutMs, MAX_WAIT_MS);
     try {
-      await conditions.until(
+      await waiters.until(
         () => applier.appliedIndex >= from,
         deadlineMs,
         () => late,

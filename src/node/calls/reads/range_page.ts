@@ -7,8 +7,8 @@
 import { RangeCollector } from '../../../kv/ranges/range_collector.ts';
 import { feedsReverse, needsNoValues } from '../../../kv/ranges/range_selection.ts';
 import { keyAfter } from '../../../record.ts';
-import type { RangePageRequest, RangePageResponse } from '../../../service/messages.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
+import type { RangePageRequest, RangePageResponse } from '../../../wire/messages/messages.ts';
 
 const PAGE_RECORDS = 1_000;
 const PAGE_BYTES = 256 * 1024;

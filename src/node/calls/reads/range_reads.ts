@@ -11,9 +11,9 @@ import { RangeCollector } from '../../../kv/ranges/range_collector.ts';
 import { feedsReverse, looksAtAll, needsNoValues } from '../../../kv/ranges/range_selection.ts';
 import type { Ports } from '../../../ports.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../../record.ts';
-import type { RangeRequest, RangeResponse } from '../../../service/messages.ts';
 import type { AnswerHold, CallOptions, Service } from '../../../service/service.ts';
 import { TimeSlice } from '../../../storage/time_slice.ts';
+import type { RangeRequest, RangeResponse } from '../../../wire/messages/messages.ts';
 
 const PAGE_RECORDS = 1_000;
 /** Of records that are only counted. */

@@ -1,7 +1,7 @@
 /** The revision that a read is to show: the newest, one in the past, or the one of a wall-clock time. */
 import { KvError } from '../../../errors.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
-import type { ReadOptions } from '../../../service/messages.ts';
+import type { ReadOptions } from '../../../wire/messages/messages.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
 
 /** @throws KvError FUTURE_REVISION, COMPACTED (details.compactRevision), INVALID_ARGUMENT */

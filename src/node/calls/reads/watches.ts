@@ -12,9 +12,9 @@ import { WatchHistoryCollector } from '../../../kv/watch/watch_history.ts';
 import { type LaggingWatcher, WatchHub } from '../../../kv/watch/watch_hub.ts';
 import type { TimerHandle, Timers } from '../../../ports.ts';
 import { keyAfter, type ScanPage } from '../../../record.ts';
-import type { WatchRequest } from '../../../service/messages.ts';
 import type { WatchHandle, WatchSink } from '../../../service/service.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
+import type { WatchRequest } from '../../../wire/messages/messages.ts';
 import type { EndReason } from '../../stop_reason.ts';
 
 /** Events of the history that are collected before they are handed on, and records looked through in one go. */

@@ -28,21 +28,21 @@ export class Headers {
 
   /** As every answer begins. `revision` undefined: the store's at this node. */
   header(revision?: number): ResponseHeader {
-    const standing = this.#service.standing();
-    if (standing.clusterId !== this.#clusterText) {
-      this.#clusterText = standing.clusterId;
-      this.#clusterId = BigInt(standing.clusterId);
+    const summary = this.#service.summary();
+    if (summary.clusterId !== this.#clusterText) {
+      this.#clusterText = summary.clusterId;
+      this.#clusterId = BigInt(summary.clusterId);
     }
     return {
       cluster_id: this.#clusterId,
-      member_id: BigInt(standing.nodeId),
-      revision: revision ?? standing.revision,
-      raft_term: standing.term,
+      member_id: BigInt(summary.nodeId),
+      revision: revision ?? summary.revision,
+      raft_term: summary.term,
     };
   }
 
   get hasLeader(): boolean {
-    return this.#service.standing().leader !== 0;
+    return this.#service.summary().leader !== 0;
   }
 
   /** Clients may ask not to be served by a node that is cut off. @throws GrpcError */

@@ -16,13 +16,13 @@ const WITHOUT_LEADER: ReadonlySet<ErrorCode> = new Set(['UNAVAILABLE', 'NO_LEADE
 const READS: ReadonlySet<string> = new Set(['Range']);
 
 /** A service whose unary methods have this patience; its streams are left to clients, which open them anew. */
-export function patientService({ name, methods }: ServiceTable, ports: Ports): ServiceTable {
+export function retryingService({ name, methods }: ServiceTable, ports: Ports): ServiceTable {
   const patient = (method: Method): Method =>
-    method.kind === 'unary' && !READS.has(method.name) ? patientMethod(method, ports) : method;
+    method.kind === 'unary' && !READS.has(method.name) ? retryWithoutLeader(method, ports) : method;
   return { name, methods: methods.map(patient) };
 }
 
-function patientMethod(method: UnaryMethod, ports: Ports): UnaryMethod {
+function retryWithoutLeader(method: UnaryMethod, ports: Ports): UnaryMethod {
   return {
     ...method,
     handle(request, context) {

@@ -7,10 +7,10 @@ import { KvError } from '../../../../errors.ts';
 import type { CommandResult, DeleteResult } from '../../../../kv/model/command.ts';
 import type { Ports } from '../../../../ports.ts';
 import { compareKeys, type MaybePromise } from '../../../../record.ts';
-import type { GetResponse, RangeRequest as RangeToRead } from '../../../../service/messages.ts';
 import type { CallOptions } from '../../../../service/service.ts';
 import { encodeCommand, encodePut } from '../../../../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../../../wire/commands/write_id.ts';
+import type { GetResponse, RangeRequest as RangeToRead } from '../../../../wire/messages/messages.ts';
 import { etcdError } from '../../etcd_errors.ts';
 import type { LongAnswer } from '../../long_answer.ts';
 import {

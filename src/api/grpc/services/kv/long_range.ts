@@ -4,9 +4,9 @@
  * Only in the order of their keys: any other sort has to see everything before it knows what comes first.
  */
 import type { Ports } from '../../../../ports.ts';
-import type { RangePageRequest, RangePageResponse } from '../../../../service/messages.ts';
 import type { CallOptions, Service } from '../../../../service/service.ts';
-import { ByteOutput } from '../../byte_output.ts';
+import type { RangePageRequest, RangePageResponse } from '../../../../wire/messages/messages.ts';
+import { ByteOutput } from '../../../http2/byte_output.ts';
 import { etcdError } from '../../etcd_errors.ts';
 import { LongAnswer, MAX_MESSAGE_BYTES } from '../../long_answer.ts';
 import { RangeResponse, type ResponseHeader } from '../../messages/kv.ts';
@@ -55,7 +55,7 @@ export class LongRange {
       if (passed > most && known !== undefined) break;
     }
     if (listBytes > MAX_MESSAGE_BYTES - SCRATCH_BYTES) throw etcdError('RequestTooLarge');
-    const told = known?.told ?? (revision === 0 ? shown : this.#service.standing().revision);
+    const told = known?.told ?? (revision === 0 ? shown : this.#service.summary().revision);
     return new LongAnswer({
       head: RangeResponse.create({ header: header(told), more: passed > most, count: known?.count ?? seen }),
       list: 'kvs',

@@ -5,8 +5,8 @@
  * client asks; a stream whose client does not read holds its watches back, and they catch up from storage.
  */
 import type { Ports } from '../../../../ports.ts';
-import type { WatchRequest as WatchOptions } from '../../../../service/messages.ts';
 import type { Service, WatchHandle, WatchSink } from '../../../../service/service.ts';
+import type { WatchRequest as WatchOptions } from '../../../../wire/messages/messages.ts';
 import { etcdError } from '../../etcd_errors.ts';
 import type { ResponseHeader } from '../../messages/kv.ts';
 import { type WatchCreateRequest, WatchRequest, WatchResponse } from '../../messages/watch.ts';
@@ -120,7 +120,7 @@ class WatchStream implements StreamHandler<WatchRequest>, WatchStreamOutput {
   tellProgress(): void {
     if (this.#progressWanted === undefined || this.#over) return;
     // A watch may begin in the future: that is no progress.
-    let { revision } = this.#service.standing();
+    let { revision } = this.#service.summary();
     for (const watch of this.#watches.values()) revision = Math.min(revision, watch.syncedRevision);
     if (revision < this.#progressWanted) return;
     this.#progressWanted = undefined;
@@ -185,7 +185,7 @@ class WatchStream implements StreamHandler<WatchRequest>, WatchStreamOutput {
 
   #askProgress(): void {
     this.#inOrder(() => {
-      this.#progressWanted = this.#service.standing().revision;
+      this.#progressWanted = this.#service.summary().revision;
       for (const watch of [...this.#watches.values()]) watch.catchUp();
       this.tellProgress();
     });

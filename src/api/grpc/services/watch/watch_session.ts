@@ -7,8 +7,8 @@
 import { KvError } from '../../../../errors.ts';
 import { storedKey, USER_SPACE_END } from '../../../../kv/model/keyspace.ts';
 import { compareKeys } from '../../../../record.ts';
-import type { WatchBatch, WatchRequest as WatchOptions } from '../../../../service/messages.ts';
 import type { WatchHandle, WatchSink } from '../../../../service/service.ts';
+import type { WatchBatch, WatchRequest as WatchOptions } from '../../../../wire/messages/messages.ts';
 import { ETCD_ERRORS, grpcErrorOf } from '../../etcd_errors.ts';
 import type { ResponseHeader } from '../../messages/kv.ts';
 import type { WatchCreateRequest, WatchResponse } from '../../messages/watch.ts';

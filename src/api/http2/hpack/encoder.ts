@@ -6,7 +6,7 @@
  *
  * REQUIRES: names in lower case and values in Latin-1 without line ends.
  */
-import type { ByteOutput } from '../../byte_output.ts';
+import type { ByteOutput } from '../byte_output.ts';
 import { INDEX_STATUS_200, STATIC_ENTRIES, STATIC_NAMES, STATIC_VALUES } from './static_table.ts';
 
 const DEFAULT_TABLE_BYTES = 4096;

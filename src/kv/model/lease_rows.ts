@@ -7,9 +7,9 @@
  * a tombstone with the write that detaches or removes it (key_writer.ts). Ids are signed numbers of 64 bits; a row holds their two's complement.
  */
 
-import type { KeyRange } from '../record.ts';
-import type { NamingRows } from '../storage/engine/engine_port.ts';
-import { SPACE_SYSTEM } from './model/keyspace.ts';
+import type { KeyRange } from '../../record.ts';
+import type { NamingRows } from '../../storage/engine/engine_port.ts';
+import { SPACE_SYSTEM } from './keyspace.ts';
 
 const ROW_TAG = 0x6c;
 const HEADER_BYTES = 10;

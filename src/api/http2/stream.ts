@@ -6,7 +6,7 @@
  * Invariants: nothing is written after END_STREAM or RST_STREAM; an answer that ends before its request resets the stream with NO_ERROR behind it
  * (RFC 9113, section 8.1); `receiver.aborted` is called once at most, and never after both sides have ended.
  */
-import type { ByteOutput } from '../byte_output.ts';
+import type { ByteOutput } from './byte_output.ts';
 import { beginFrame, endFrame, FLAG, FRAME, FRAME_HEADER_BYTES, writeReset } from './frames.ts';
 import type { HeaderEncoder } from './hpack/encoder.ts';
 import { REASON } from './http2_error.ts';

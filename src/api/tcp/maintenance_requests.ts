@@ -15,7 +15,7 @@ import {
 import { readAlarm } from '../../wire/commands/maintenance_codec.ts';
 
 /** As answerAdmin, behind the time-out; undefined for another opcode. @throws KvError PROTOCOL for a malformed payload */
-export async function answerUpkeep(
+export async function answerMaintenance(
   service: Service,
   opcode: number,
   reader: ByteReader,

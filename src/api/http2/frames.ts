@@ -5,7 +5,7 @@
  *
  * Invariant: no more than one frame of the allowed size is ever held back for bytes that are missing.
  */
-import type { ByteOutput } from '../byte_output.ts';
+import type { ByteOutput } from './byte_output.ts';
 import { Http2Error, REASON } from './http2_error.ts';
 
 export const FRAME_HEADER_BYTES = 9;

@@ -3,9 +3,9 @@
 import * as assert from 'uvu/assert';
 import type { OperationRecord } from '../../src/history/events/observations.ts';
 import {
-  checkUpkeep,
+  checkMaintenance,
+  type MaintenanceChange,
   timesWithoutExpiry,
-  type UpkeepChange,
 } from '../../src/history/guarantees/maintenance_check.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import type { QuotaState } from '../../src/kv/quotas.ts';
@@ -27,14 +27,14 @@ function put(changed: Partial<OperationRecord>): OperationRecord {
   return { ...template, steps, elseSteps: [], ...changed };
 }
 
-function change(about: UpkeepChange['about'], to: 'on' | 'off', invokedMs: number): UpkeepChange {
+function change(about: MaintenanceChange['about'], to: 'on' | 'off', invokedMs: number): MaintenanceChange {
   return { about, to, invokedMs, settledMs: invokedMs + 5, outcome: 'ok' };
 }
 
 const nospace = { alarm: 'nospace' } as const;
 
-function problems(changes: readonly UpkeepChange[], operation: OperationRecord): string[] {
-  return checkUpkeep([operation], { changes }).map(({ message }) => message);
+function problems(changes: readonly MaintenanceChange[], operation: OperationRecord): string[] {
+  return checkMaintenance([operation], { changes }).map(({ message }) => message);
 }
 
 test('a right store passes, and all of it is used', () => {
@@ -47,7 +47,7 @@ test('a right store passes, and all of it is used', () => {
     );
   for (const code of ['QUOTA_EXCEEDED', 'ALARM_NO_SPACE'])
     assert.ok(operations.filter(({ errorCode }) => errorCode === code).length > 3, code);
-  assert.equal(checkUpkeep(operations, upkeep!), []);
+  assert.equal(checkMaintenance(operations, upkeep!), []);
 });
 
 test('a write that an alarm should have stopped is seen', () => {
@@ -68,7 +68,7 @@ test('refusals without a cause are seen', () => {
   assert.is(problems(raised, refused('ALARM_NO_SPACE', 20)).length, 0);
   for (const atMs of [1, 60]) assert.is(problems(raised, refused('ALARM_NO_SPACE', atMs)).length, 1);
   assert.is(problems(raised, refused('ALARM_CORRUPT', 20)).length, 1);
-  const limited = (prefix: string): UpkeepChange[] => [change({ prefix }, 'on', 10)];
+  const limited = (prefix: string): MaintenanceChange[] => [change({ prefix }, 'on', 10)];
   assert.is(problems(limited('k/'), refused('QUOTA_EXCEEDED', 20)).length, 0);
   assert.is(problems(limited('k/1'), refused('QUOTA_EXCEEDED', 20)).length, 1);
   assert.is(problems(limited('k/'), refused('QUOTA_EXCEEDED', 1)).length, 1, 'before it was set');

@@ -8,12 +8,12 @@
  * everything written in one turn of the event loop leaves in one write.
  */
 
-import { PendingMap } from '../../../foundation/pending_map.ts';
-import type { Ports } from '../../../ports.ts';
-import type { RemoteEnd } from '../../../service/caller.ts';
-import type { ByteStream } from '../../../streams/byte_stream.ts';
-import type { ConnectionAnswers } from '../../answer_budget.ts';
-import { CLOSING } from '../../leaving_clients.ts';
+import { PendingMap } from '../../foundation/pending_map.ts';
+import type { Ports } from '../../ports.ts';
+import type { RemoteEnd } from '../../service/caller.ts';
+import type { ByteStream } from '../../streams/byte_stream.ts';
+import type { ConnectionAnswers } from '../answer_budget.ts';
+import { CLOSING } from '../leaving_clients.ts';
 import { Allowance } from './allowance.ts';
 import { FrameReader, PREFACE, writeGoAway, writePing, writeReset } from './frames.ts';
 import { Http2Error, REASON } from './http2_error.ts';

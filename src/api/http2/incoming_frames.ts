@@ -4,7 +4,7 @@
  * Invariants: a header block is decoded even where its stream is of no use, as the compression's state is shared; flow control is given back as data arrives, because what is kept
  * of it is bounded by those who keep it; frames for a stream that we have reset are passed over, as the client may not know it yet.
  */
-import type { PendingMap } from '../../../foundation/pending_map.ts';
+import type { PendingMap } from '../../foundation/pending_map.ts';
 import {
   FLAG,
   FRAME,

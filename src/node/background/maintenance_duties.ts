@@ -10,10 +10,10 @@
 import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Clock } from '../../ports.ts';
-import type { ClusterHash } from '../../wire/client/maintenance_messages.ts';
+import type { ClusterHash } from '../../wire/messages/maintenance_messages.ts';
 import type { ClusterRoom } from './cluster_room.ts';
 
-export interface UpkeepDutiesOptions {
+export interface MaintenanceDutiesOptions {
   readonly nodeId: number;
   readonly stateMachine: StateMachine;
   readonly clock: Clock;
@@ -29,13 +29,13 @@ export interface UpkeepDutiesOptions {
   readonly warn: (message: string, facts: Record<string, unknown>) => void;
 }
 
-export class UpkeepDuties {
-  readonly #options: UpkeepDutiesOptions;
+export class MaintenanceDuties {
+  readonly #options: MaintenanceDutiesOptions;
   #changing = false;
   #comparing = false;
   #comparedMs: number;
 
-  constructor(options: UpkeepDutiesOptions) {
+  constructor(options: MaintenanceDutiesOptions) {
     this.#options = options;
     this.#comparedMs = options.clock.monotonicMs();
   }

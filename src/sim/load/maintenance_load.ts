@@ -4,7 +4,7 @@
  * Invariants: one change after the other; an alarm that was raised is cleared, whatever becomes of the call, before the next is raised; no limit is set on what the simulator itself writes in the end.
  */
 import type { StoreUpkeep } from '../../client/types/maintenance_types.ts';
-import type { UpkeepChange, UpkeepRecord } from '../../history/guarantees/maintenance_check.ts';
+import type { MaintenanceChange, MaintenanceRecord } from '../../history/guarantees/maintenance_check.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { asked, attempt, settle } from './changes.ts';
 
@@ -14,8 +14,8 @@ const CHANGE_TIMEOUT_MS = 2_000;
 const CLEAR_EVERY_MS = 50;
 const TIDY_EVERY_MS = 500;
 
-export class UpkeepLoad {
-  readonly record: UpkeepRecord & { readonly changes: UpkeepChange[] } = { changes: [] };
+export class MaintenanceLoad {
+  readonly record: MaintenanceRecord & { readonly changes: MaintenanceChange[] } = { changes: [] };
   readonly #random: SeededRandom;
   readonly #nowMs: () => number;
   readonly #sleep: (delayMs: number) => Promise<void>;
@@ -98,10 +98,10 @@ export class UpkeepLoad {
   }
 
   #note(
-    what: Pick<UpkeepChange, 'about' | 'to'>,
+    what: Pick<MaintenanceChange, 'about' | 'to'>,
     run: () => Promise<void>,
-  ): Promise<UpkeepChange['outcome']> {
-    const change: UpkeepChange = { ...what, ...asked(this.#nowMs()) };
+  ): Promise<MaintenanceChange['outcome']> {
+    const change: MaintenanceChange = { ...what, ...asked(this.#nowMs()) };
     this.record.changes.push(change);
     return settle(change, this.#nowMs, run);
   }

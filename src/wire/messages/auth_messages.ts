@@ -1,5 +1,5 @@
 /** What administrators ask about users and rights, and what they are told. Keys are stored keys (kv/model/keyspace.ts). */
-import type { AuthChange, Grant } from '../kv/model/auth_types.ts';
+import type { AuthChange, Grant } from '../../kv/model/auth_types.ts';
 
 type WithPassword<Type extends 'userAdd' | 'userChangePassword'> = {
   readonly type: Type;

@@ -4,8 +4,8 @@
  * Invariants: a stream's bytes leave in the order written; streams that wait take turns, a frame each; nothing is sent beyond either window; at most `AHEAD_BYTES` of waiting data
  * are handed to a socket that does not take them.
  */
-import type { ByteStream } from '../../../streams/byte_stream.ts';
-import { ByteOutput } from '../byte_output.ts';
+import type { ByteStream } from '../../streams/byte_stream.ts';
+import { ByteOutput } from './byte_output.ts';
 import { beginFrame, DEFAULT_WINDOW, endFrame, FLAG, FRAME, MAX_FRAME_BYTES } from './frames.ts';
 import { HeaderEncoder } from './hpack/encoder.ts';
 

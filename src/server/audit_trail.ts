@@ -1,23 +1,23 @@
 /** The audit log of a server, with what has to stand around its service; without a folder there is none, and it costs nothing. */
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { AuditLog } from '../../audit/audit_log.ts';
-import { AuditMiddleware } from '../../audit/audit_middleware.ts';
-import { HeadSigner } from '../../audit/head_keys.ts';
-import { withRecordedWatches } from '../../audit/recorded_watches.ts';
-import { jsonText, shownText } from '../../audit/shown_text.ts';
-import { KvError, messageOf } from '../../errors.ts';
-import { checkPrivateFile } from '../../foundation/private_file.ts';
-import { VERSION } from '../../foundation/version.ts';
-import type { MemberReplaced } from '../../node/background/member_replacement.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { Metrics } from '../../observability/metrics/registry.ts';
-import type { Ports } from '../../ports.ts';
-import type { Middleware } from '../../service/pipeline.ts';
-import type { Service } from '../../service/service.ts';
-import type { AuditSettings } from '../../settings/audit_settings.ts';
-import { NodeDisk } from '../../storage/disk/node_disk.ts';
-import { addAuditMetrics } from '../metrics/audit_metrics.ts';
+import { AuditLog } from '../audit/audit_log.ts';
+import { AuditMiddleware } from '../audit/audit_middleware.ts';
+import { HeadSigner } from '../audit/head_keys.ts';
+import { withRecordedWatches } from '../audit/recorded_watches.ts';
+import { jsonText, shownText } from '../audit/shown_text.ts';
+import { KvError, messageOf } from '../errors.ts';
+import { checkPrivateFile } from '../foundation/private_file.ts';
+import { VERSION } from '../foundation/version.ts';
+import type { MemberReplaced } from '../node/background/member_replacement.ts';
+import type { Logger } from '../observability/logger.ts';
+import type { Metrics } from '../observability/metrics/registry.ts';
+import type { Ports } from '../ports.ts';
+import type { Middleware } from '../service/pipeline.ts';
+import type { Service } from '../service/service.ts';
+import type { AuditSettings } from '../settings/audit_settings.ts';
+import { NodeDisk } from '../storage/disk/node_disk.ts';
+import { addAuditMetrics } from './metrics/audit_metrics.ts';
 
 export interface AuditTrail {
   /** Outside of what may reject a call: rejections are recorded, too. */

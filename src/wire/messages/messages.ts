@@ -4,11 +4,11 @@
  *
  * Keys are stored keys (kv/model/keyspace.ts) everywhere.
  */
-import type { KvEvent, RangeSelection } from '../kv/model/command.ts';
-import type { Alarm } from '../kv/model/maintenance_command.ts';
-import type { WatchFilters } from '../kv/watch/watch_hub.ts';
-import type { Role } from '../raft/types.ts';
-import type { StoredRecord } from '../record.ts';
+import type { KvEvent, RangeSelection } from '../../kv/model/command.ts';
+import type { Alarm } from '../../kv/model/maintenance_command.ts';
+import type { WatchFilters } from '../../kv/watch/watch_hub.ts';
+import type { Role } from '../../raft/types.ts';
+import type { StoredRecord } from '../../record.ts';
 
 /**
  * linearizable: sees every write that was acknowledged before the read began. sequential: local; never behind `minRevision`; refused by a node that has heard of no

@@ -5,7 +5,7 @@ import { storedKey } from '../../src/kv/model/keyspace.ts';
 import type { Alarm } from '../../src/kv/model/maintenance_command.ts';
 import type { KvService } from '../../src/node/calls/kv_service.ts';
 import { findDiffering } from '../../src/node/calls/maintenance_service.ts';
-import type { MemberHash } from '../../src/wire/client/maintenance_messages.ts';
+import type { MemberHash } from '../../src/wire/messages/maintenance_messages.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { type ClusterLab, text, until, withLab } from './cluster_lab.ts';

@@ -12,7 +12,7 @@ import type {
   KeyHash,
   QuotaUsage,
   UpgradeStatus,
-} from '../../src/wire/client/maintenance_messages.ts';
+} from '../../src/wire/messages/maintenance_messages.ts';
 
 export const SOME_HASH: KeyHash = {
   revision: 7,
@@ -40,7 +40,7 @@ export const SOME_UPGRADE: UpgradeStatus = {
   waitingFor: 'node 2',
 };
 
-export abstract class FakeUpkeep {
+export abstract class FakeMaintenance {
   readonly quotas: QuotaService = {
     set: async (prefix, { maxBytes, maxKeys, maxRequestsPerSecond }) => {
       await this.enter(`quotas.set ${shownPrefix(prefix)} ${maxBytes} ${maxKeys} ${maxRequestsPerSecond}`);
