@@ -21,9 +21,9 @@ COPY --from=build /kvorum/build/esm /opt/kvorum/build/esm
 # The directory is one level below the volume: file systems put folders of their own at the top, and others set the rights there.
 ENV NODE_ENV=production \
     KVORUM_DATA=/var/lib/kvorum/node \
-    KVORUM_DOOR_CLIENT_LISTEN=0.0.0.0:7400 \
-    KVORUM_DOOR_PEER_LISTEN=0.0.0.0:7401 \
-    KVORUM_DOOR_ETCD_LISTEN=none \
+    KVORUM_SERVER_CLIENT_LISTEN=0.0.0.0:7400 \
+    KVORUM_SERVER_PEER_LISTEN=0.0.0.0:7401 \
+    KVORUM_SERVER_ETCD_LISTEN=none \
     KVORUM_PROBES_LISTEN=0.0.0.0:7402
 EXPOSE 7400 7401 7402
 VOLUME /var/lib/kvorum

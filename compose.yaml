@@ -24,7 +24,7 @@ x-node: &node
 x-environment: &environment
   KVORUM_CLUSTER: 1=kvorum-1:7401/kvorum-1:7400,2=kvorum-2:7401/kvorum-2:7400,3=kvorum-3:7401/kvorum-3:7400
   # Nobody else is in the network of this project, and the ports below are open to this machine alone.
-  KVORUM_DOOR_INSECURE: "yes"
+  KVORUM_SERVER_INSECURE: "yes"
 
 services:
   kvorum-1:

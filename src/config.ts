@@ -3,11 +3,14 @@
  *
  * Invariants: an unknown setting is refused; an error names the setting, the value given (secrets are hidden) and what is allowed.
  */
+
 import type { z } from 'zod';
 import { KvError } from './errors.ts';
 import { nearestOf } from './foundation/did_you_mean.ts';
+import { isObject } from './foundation/is_object.ts';
 import { clip, describeIssue } from './foundation/schema_issues.ts';
 import { addressSchema, configSchema, SECTIONS } from './settings/config_schema.ts';
+import { withCurrentSections } from './settings/renamed_section.ts';
 import { shownConfig } from './settings/shown_config.ts';
 
 const KIB = 1024;
@@ -26,16 +29,20 @@ export type Limits = Config['limits'];
 export type StorageConfig = Config['storage'];
 export type RaftConfig = Config['raft'];
 export type MembershipConfig = Config['membership'];
-export type DoorConfig = Config['door'];
+export type DoorConfig = Config['server'];
 export type NodeConfig = Config['node'];
 /** What a caller may give: every setting is optional. */
-export type ConfigInput = z.input<typeof configSchema>;
+export type ConfigInput = z.input<typeof configSchema> & {
+  /** @deprecated Use `server`. */
+  door?: z.input<typeof configSchema>['server'];
+};
 
 /**
  * Checks settings and fills in defaults.
  * @throws KvError CONFIG_INVALID naming each wrong setting, the value given and what is allowed.
  */
-export function parseConfig(input: unknown): Config {
+export function parseConfig(given: unknown): Config {
+  const input = isObject(given) ? withCurrentSections(given) : given;
   const result = configSchema.safeParse(input ?? {});
   if (!result.success) {
     const { issues } = result.error;
@@ -63,11 +70,11 @@ export function parseConfig(input: unknown): Config {
       { details: { setting: 'limits.maxCommandBytes' } },
     );
   }
-  if (config.door.maxFrameBytes < config.limits.maxCommandBytes + KIB) {
+  if (config.server.maxFrameBytes < config.limits.maxCommandBytes + KIB) {
     throw new KvError(
       'CONFIG_INVALID',
-      `wrong configuration: door.maxFrameBytes is ${config.door.maxFrameBytes}, allowed: at least limits.maxCommandBytes + 1 KiB (${config.limits.maxCommandBytes + KIB})`,
-      { details: { setting: 'door.maxFrameBytes' } },
+      `wrong configuration: server.maxFrameBytes is ${config.server.maxFrameBytes}, allowed: at least limits.maxCommandBytes + 1 KiB (${config.limits.maxCommandBytes + KIB})`,
+      { details: { setting: 'server.maxFrameBytes' } },
     );
   }
   checkOneSecret(config.nats);

@@ -146,3 +146,21 @@ export function messageOf(thrown: unknown): string {
 export function isDamage(error: unknown): boolean {
   return error instanceof KvError && error.code === 'CORRUPT';
 }
+
+/** The error for an argument that the caller must correct. */
+export const invalidArgument = (message: string): KvError => new KvError('INVALID_ARGUMENT', message);
+
+/** The error for damage at a known offset of a file. */
+export function corruptFile(file: string, offset: number, problem: string): KvError {
+  return new KvError('CORRUPT', `${file}: damaged at offset ${offset}: ${problem}`, {
+    details: { file, offset, problem },
+  });
+}
+
+/** The code of a call's error or failed result, or 'OK'. */
+export function outcomeCode(error: unknown, answer: unknown): string {
+  if (error !== undefined) return error instanceof KvError ? error.code : 'INTERNAL';
+  const refused =
+    typeof answer === 'object' && answer !== null && 'type' in answer && answer.type === 'failed';
+  return refused && 'code' in answer && typeof answer.code === 'string' ? answer.code : 'OK';
+}

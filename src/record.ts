@@ -137,3 +137,8 @@ export function copyWith(record: StoredRecord, value: Uint8Array): StoredRecord 
     expiresAtMs: record.expiresAtMs,
   };
 }
+
+/** Returns undefined for a tombstone. */
+export function liveRecord(record: StoredRecord | undefined): StoredRecord | undefined {
+  return record === undefined || (record.flags & FLAG_TOMBSTONE) !== 0 ? undefined : record;
+}

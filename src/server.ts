@@ -56,7 +56,7 @@ export interface ServerOptions {
   readonly founders?: Founders | undefined;
   /** HOST:PORT of any member of a running cluster (its client address): join it, whoever founded it. */
   readonly join?: string | undefined;
-  /** Where clients of etcd are served as well if that is free, unless `door.etcdListen` says where they are in any case. */
+  /** Where clients of etcd are served as well if that is free, unless `server.etcdListen` says where they are in any case. */
   readonly etcdListenIfFree?: string | undefined;
   /** Who to be when joining a cluster where rights are enforced: somebody with the action `members`. And how to reach it over TLS. */
   readonly joinAs?: JoinOptions['joinAs'];
@@ -86,12 +86,12 @@ export interface Server {
 export async function startServer(given: ServerOptions): Promise<Server> {
   const ports = realPorts();
   const config = parseConfig(given.config);
-  const addresses = await resolveListenAddresses(config.door);
+  const addresses = await resolveListenAddresses(config.server);
   const founders = withOwnId(given.founders, addresses.peerAdvertise ?? addresses.peerListen);
   const options = { ...given, founders };
   const bus = openBus(config, ports, options.logger);
   if (addresses.peerListen === undefined && bus === undefined)
-    throw new KvError('CONFIG_INVALID', 'door.peerListen is none, and nats.servers names no other way');
+    throw new KvError('CONFIG_INVALID', 'server.peerListen is none, and nats.servers names no other way');
   let guards: Guards | undefined;
   let probes: Probes | undefined;
   try {

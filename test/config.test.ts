@@ -27,18 +27,18 @@ test('no settings at all: every default is there, and the defaults pass their ow
   assert.is(config.storage.blockCacheBytes, undefined);
   assert.is(config.storage.compression, 'none');
   assert.is(config.storage.compactionRateBytes, undefined);
-  assert.is(config.door.clientListen, '127.0.0.1:7400');
-  assert.is(config.door.clientAdvertise, undefined);
+  assert.is(config.server.clientListen, '127.0.0.1:7400');
+  assert.is(config.server.clientAdvertise, undefined);
   assert.is(config.raft.heartbeatTicks, 2);
   assert.equal(parseConfig({}), config);
   assert.equal(parseConfig({ storage: {} }), config);
 });
 
 test('what is given stands, and what is not given keeps its default', () => {
-  const config = parseConfig({ storage: { durability: 'os' }, door: { clientListen: '[::1]:0' } });
+  const config = parseConfig({ storage: { durability: 'os' }, server: { clientListen: '[::1]:0' } });
   assert.is(config.storage.durability, 'os');
   assert.is(config.storage.relaxedFlushMs, 50);
-  assert.is(config.door.clientListen, '[::1]:0');
+  assert.is(config.server.clientListen, '[::1]:0');
   assert.is(parseConfig({ node: { historyRevisions: 0 } }).node.historyRevisions, 0);
 });
 
@@ -66,8 +66,8 @@ const WRONG: readonly (readonly [unknown, string])[] = [
   [{ storage: { durability: 'never' } }, 'storage.durability is "never", allowed: fsync, os, relaxed'],
   [{ storage: { tree: 'b' } }, 'storage.tree is "b", allowed: tables, rocksdb'],
   [
-    { door: { clientListen: 'here' } },
-    'door.clientListen is "here", allowed: must be HOST:PORT; door.clientListen is "here", allowed: the port must be 0 to 65535',
+    { server: { clientListen: 'here' } },
+    'server.clientListen is "here", allowed: must be HOST:PORT; server.clientListen is "here", allowed: the port must be 0 to 65535',
   ],
   [{ storage: { compression: 'zip' } }, 'storage.compression is "zip", allowed: none, lz4'],
   [{ storage: { blockSizeBytes: 512 } }, 'storage.blockSizeBytes is 512, allowed: at least 1024'],
@@ -76,9 +76,12 @@ const WRONG: readonly (readonly [unknown, string])[] = [
     'storage.tableSizeBytes is 2147483648, allowed: at most 1073741824',
   ],
   [{ storage: { compactionRateBytes: 0 } }, 'storage.compactionRateBytes is 0, allowed: at least 1048576'],
-  [{ door: { clientListen: '::1:80' } }, 'door.clientListen is "::1:80", allowed: must be HOST:PORT'],
-  [{ door: { peerListen: 'h:65536' } }, 'door.peerListen is "h:65536", allowed: the port must be 0 to 65535'],
-  [{ door: { peerAdvertise: 7 } }, 'door.peerAdvertise is 7, allowed: a value of type string'],
+  [{ server: { clientListen: '::1:80' } }, 'server.clientListen is "::1:80", allowed: must be HOST:PORT'],
+  [
+    { server: { peerListen: 'h:65536' } },
+    'server.peerListen is "h:65536", allowed: the port must be 0 to 65535',
+  ],
+  [{ server: { peerAdvertise: 7 } }, 'server.peerAdvertise is 7, allowed: a value of type string'],
   [{ storage: 5 }, 'storage is 5, allowed: a value of type object'],
   [5, 'configuration is 5, allowed: a value of type object'],
   ['{}', 'configuration is "***", allowed: a value of type object'],
@@ -125,8 +128,8 @@ test('the largest value must fit a command, and the largest command a frame', ()
     66 * 1024,
   );
   assert.match(
-    refusal({ door: { maxFrameBytes: 16 * 1024 * 1024 } }),
-    'door.maxFrameBytes is 16777216, allowed: at least limits.maxCommandBytes + 1 KiB (16778240)',
+    refusal({ server: { maxFrameBytes: 16 * 1024 * 1024 } }),
+    'server.maxFrameBytes is 16777216, allowed: at least limits.maxCommandBytes + 1 KiB (16778240)',
   );
 });
 

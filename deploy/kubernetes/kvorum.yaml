@@ -191,15 +191,15 @@ spec:
               value: 1=kvorum-0.kvorum-peers.$(POD_NAMESPACE).svc:7401/kvorum-0.kvorum-peers.$(POD_NAMESPACE).svc:7400,2=kvorum-1.kvorum-peers.$(POD_NAMESPACE).svc:7401/kvorum-1.kvorum-peers.$(POD_NAMESPACE).svc:7400,3=kvorum-2.kvorum-peers.$(POD_NAMESPACE).svc:7401/kvorum-2.kvorum-peers.$(POD_NAMESPACE).svc:7400
             - name: KVORUM_JOIN_FILE
               value: /etc/kvorum/join/$(POD_NAME)
-            - name: KVORUM_DOOR_CLIENT_LISTEN
+            - name: KVORUM_SERVER_CLIENT_LISTEN
               value: "0.0.0.0:7400"
-            - name: KVORUM_DOOR_PEER_LISTEN
+            - name: KVORUM_SERVER_PEER_LISTEN
               value: "0.0.0.0:7401"
             - name: KVORUM_PROBES_LISTEN
               value: "0.0.0.0:7402"
-            - name: KVORUM_DOOR_CLIENT_ADVERTISE
+            - name: KVORUM_SERVER_CLIENT_ADVERTISE
               value: $(POD_NAME).kvorum-peers.$(POD_NAMESPACE).svc:7400
-            - name: KVORUM_DOOR_PEER_ADVERTISE
+            - name: KVORUM_SERVER_PEER_ADVERTISE
               value: $(POD_NAME).kvorum-peers.$(POD_NAMESPACE).svc:7401
             - name: KVORUM_PROBES_DRAIN_MS
               value: "5000"
@@ -207,7 +207,7 @@ spec:
             - name: KVORUM_ENDPOINTS
               value: $(POD_NAME).kvorum-peers.$(POD_NAMESPACE).svc:7400
             # A port has no TLS: the network of the cluster is trusted.
-            - name: KVORUM_DOOR_INSECURE
+            - name: KVORUM_SERVER_INSECURE
               value: "yes"
           ports:
             - name: client

@@ -5,7 +5,7 @@
  *
  * Invariants: nothing is made for a call that is not recorded; a request is looked at for its names and keys only (described_call.ts); `end` does not throw.
  */
-import { KvError } from '../errors.ts';
+import { KvError, outcomeCode } from '../errors.ts';
 import type { Clock } from '../ports.ts';
 import type { Middleware, ServiceCall } from '../service/pipeline.ts';
 import { isDenial } from './denials.ts';
@@ -81,7 +81,7 @@ export class AuditMiddleware implements Middleware {
       if (importance === 'counted') this.#countKeepAlive();
       return;
     }
-    const result = resultOf(error, answer);
+    const result = outcomeCode(error, answer);
     if (!isWanted && !isDenial(result)) return;
     // The door's own reads: health checks, and the look at what a long delete removes.
     if (importance === 'read' && call.identity?.user === '') return;
@@ -94,7 +94,7 @@ export class AuditMiddleware implements Middleware {
     const writes = this.#finishedWrites;
     this.#finishedWrites = [];
     for (const { call, tookMs, answer } of writes)
-      this.#record(call, tookMs, resultOf(undefined, answer), answer);
+      this.#record(call, tookMs, outcomeCode(undefined, answer), answer);
   };
 
   #record(call: ServiceCall, tookMs: number, result: string, answer: unknown): void {
@@ -142,13 +142,6 @@ export class AuditMiddleware implements Middleware {
     this.#keepAlives.calls++;
     if (Math.abs(nowMs - this.#keepAlives.sinceMs) >= COUNTS_INTERVAL_MS) this.flush();
   }
-}
-
-function resultOf(error: unknown, answer: unknown): string {
-  if (error !== undefined) return error instanceof KvError ? error.code : 'INTERNAL';
-  const refused =
-    typeof answer === 'object' && answer !== null && 'type' in answer && answer.type === 'failed';
-  return refused && 'code' in answer && typeof answer.code === 'string' ? answer.code : 'OK';
 }
 
 /** Operations whose answer is the revision itself. */

@@ -3,7 +3,7 @@
  *
  * Invariant: what is added while an addition to the same key is under way goes into the next one together: callers of one store never stand in each other's way.
  */
-import { KvError } from '../errors.ts';
+import { invalidArgument } from '../errors.ts';
 import type { Key, KeyEntry, Store } from './types/store_types.ts';
 
 /** What counters need of a store. */
@@ -27,7 +27,7 @@ export class Counters {
 
   /** @throws KvError INVALID_ARGUMENT, and what a transaction throws */
   add(key: Key, by: number, ttlMs: number | undefined): Promise<number> {
-    if (!Number.isSafeInteger(by)) throw invalid(`by is ${by}, allowed: whole numbers`);
+    if (!Number.isSafeInteger(by)) throw invalidArgument(`by is ${by}, allowed: whole numbers`);
     return new Promise((resolve, reject) => {
       const addition = { by, ttlMs, resolve, reject };
       const name = Buffer.from(key).toString('latin1');
@@ -92,9 +92,9 @@ function summedUp(key: Key, entry: KeyEntry | undefined, additions: readonly Add
   for (const addition of additions) {
     const next = sum + addition.by;
     if (!Number.isSafeInteger(next)) {
-      addition.reject(invalid(`${sum} and ${addition.by} are more than a number can hold exactly`));
+      addition.reject(invalidArgument(`${sum} and ${addition.by} are more than a number can hold exactly`));
     } else if (expires && addition.ttlMs === undefined) {
-      addition.reject(invalid('the key expires: say with ttlMs when it does from now on; 0: never'));
+      addition.reject(invalidArgument('the key expires: say with ttlMs when it does from now on; 0: never'));
     } else {
       possible.push(addition);
       sums.push(next);
@@ -112,7 +112,5 @@ function numberIn(key: Key, entry: KeyEntry | undefined): number {
   const number = Number(text);
   if (/^[+-]?\d+$/.test(text.trim()) && Number.isSafeInteger(number)) return number;
   const name = JSON.stringify(Buffer.from(key).toString());
-  throw invalid(`the value of ${name} is no whole number: ${JSON.stringify(text.slice(0, 40))}`);
+  throw invalidArgument(`the value of ${name} is no whole number: ${JSON.stringify(text.slice(0, 40))}`);
 }
-
-const invalid = (message: string): KvError => new KvError('INVALID_ARGUMENT', message);

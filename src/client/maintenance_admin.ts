@@ -11,13 +11,13 @@ import type {
   Quota,
   QuotaSettings,
   StoreAlarm,
-  StoreUpkeep,
+  StoreMaintenance,
 } from './types/maintenance_types.ts';
 import type { Key } from './types/store_types.ts';
 
 const NO_OPTIONS: ChannelOptions = {};
 
-export class MaintenanceAdmin implements StoreUpkeep {
+export class MaintenanceAdmin implements StoreMaintenance {
   readonly #calls: MaintenanceCalls;
 
   constructor(calls: MaintenanceCalls) {

@@ -8,6 +8,7 @@ import { KvError } from '../errors.ts';
 import type { CommandResult, Operation } from '../kv/model/command.ts';
 import type { StoredRecord } from '../record.ts';
 import { encodePut } from '../wire/commands/command_codec.ts';
+import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import type { GetRequest, GetResponse } from '../wire/messages/messages.ts';
 import { AuthAdmin } from './auth_admin.ts';
 import { Counters } from './increment.ts';
@@ -39,14 +40,15 @@ import {
 import { entriesOf, rangeRequest, readOptionsOf } from './requests/ranges.ts';
 import { textKey } from './requests/text_keys.ts';
 import { txnBody, txnResponse } from './requests/txn_form.ts';
-import { StoreCore, type StoreOptions, unexpected } from './store_core.ts';
+import { unexpected } from './requests/unexpected_result.ts';
+import { StoreCore, type StoreOptions } from './store_core.ts';
 import { LeaseClient } from './store_leases.ts';
 import { scanEntries, watchEvents } from './store_streams.ts';
 import type { StoreAuth } from './types/auth_types.ts';
 import { NOT_AT_ONCE } from './types/channel.ts';
 import type { StoreLeases } from './types/lease_types.ts';
 import type { ContendOptions, Election, Lock } from './types/lock_types.ts';
-import type { StoreUpkeep } from './types/maintenance_types.ts';
+import type { StoreMaintenance } from './types/maintenance_types.ts';
 import type { StoreSnapshot } from './types/snapshot_types.ts';
 import type {
   BatchOperation,
@@ -144,13 +146,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
       if (done !== undefined) {
         return done instanceof Promise ? done.then(this.putDone) : Promise.resolve(this.putDone(done));
       }
-      const written =
-        core.session === undefined
-          ? core.channel.write(encodePut(key, encoded, ttlMs, 0, 0, 0), options)
-          : core.write(
-              (id) => encodePut(key, encoded, ttlMs, id.session, id.sequence, id.acknowledgedBelow),
-              options,
-            );
+      const written = core.channel.write(encodePut(key, encoded, ttlMs, 0, 0, 0), options);
       return written instanceof Promise ? written.then(this.putDone) : Promise.resolve(this.putDone(written));
     } catch (error) {
       return Promise.reject(error);
@@ -160,7 +156,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
   /** The long way round. */
   private async putLeased(key: Key, value: In, options: PutOptions): Promise<{ readonly revision: number }> {
     const operation = putOperation({ key, value, ...options }, this.form, this.core.limits);
-    return this.putDone(await this.core.run((id) => ({ type: 'write', id, operation }), options));
+    return this.putDone(await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options));
   }
 
   async delete(key: Key, options: CallOptions = NO_OPTIONS): Promise<{ revision: number; deleted: boolean }> {
@@ -168,7 +164,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     if (options !== NO_OPTIONS) CALL_OPTIONS.check(options);
     const stored = storedKeyOf(key, this.core.limits.maxKeyBytes);
     const operation: Operation = { type: 'delete', key: stored, end: undefined, prevKv: false };
-    const result = await this.core.run((id) => ({ type: 'write', id, operation }), options);
+    const result = await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options);
     if (result.type !== 'delete') throw unexpected(result);
     this.core.saw(result.revision);
     return { revision: result.revision, deleted: result.deleted > 0 };
@@ -187,7 +183,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     this.core.checkOpen();
     TOUCH_OPTIONS.check(options);
     const operation = touchOperation(key, options.ttlMs, this.core.limits);
-    const result = await this.core.run((id) => ({ type: 'write', id, operation }), options);
+    const result = await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options);
     if (result.type !== 'touch') throw unexpected(result);
     this.core.saw(result.revision);
     return result.found;
@@ -200,8 +196,8 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     this.core.checkOpen();
     if (options !== NO_OPTIONS) CALL_OPTIONS.check(options);
     const success = batchOperations(operations, this.form, this.core.limits);
-    const written = this.core.run(
-      (id) => ({ type: 'txn', id, compares: NONE, success, failure: NONE }),
+    const written = this.core.write(
+      { type: 'txn', id: NO_WRITE_ID, compares: NONE, success, failure: NONE },
       options,
     );
     const result = written instanceof Promise ? await written : written;
@@ -215,7 +211,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     core.checkOpen();
     if (options !== NO_OPTIONS) CALL_OPTIONS.check(options);
     const body = txnBody(request, form, core.limits);
-    const result = await core.run((id) => ({ type: 'txn', id, ...body }), options);
+    const result = await core.write({ type: 'txn', id: NO_WRITE_ID, ...body }, options);
     if (result.type !== 'txn') throw unexpected(result);
     core.saw(result.revision);
     return txnResponse(request, result, form);
@@ -288,11 +284,15 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     return new AuthAdmin(channel.auth, limits.maxKeyBytes);
   }
 
-  get upkeep(): StoreUpkeep {
+  get upkeep(): StoreMaintenance {
+    return this.maintenance;
+  }
+
+  get maintenance(): StoreMaintenance {
     const { channel } = this.core;
-    if (channel.upkeep === undefined)
+    if (channel.maintenance === undefined)
       throw new KvError('UNSUPPORTED', 'the upkeep of the store is not for threads that read');
-    return new MaintenanceAdmin(channel.upkeep);
+    return new MaintenanceAdmin(channel.maintenance);
   }
 
   increment(key: Key, options: IncrementOptions = NO_OPTIONS): Promise<number> {

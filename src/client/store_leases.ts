@@ -1,13 +1,15 @@
 /** Leases of the public store: the same for the embedded store and for a cluster. */
+
 import { KvError } from '../errors.ts';
-import type { Command, CommandResult, WriteId } from '../kv/model/command.ts';
+import type { Command, CommandResult } from '../kv/model/command.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import type { Ports } from '../ports.ts';
 import type { MaybePromise } from '../record.ts';
 import { checkLeaseId } from '../wire/commands/lease_codec.ts';
+import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import { LeaseKeeper } from './locks/lease_keeper.ts';
 import { checkedLease, checkTtl } from './requests/operations.ts';
-import { unexpected } from './store_core.ts';
+import { unexpected } from './requests/unexpected_result.ts';
 import type { Channel, LeaseCalls } from './types/channel.ts';
 import type { GrantOptions, KeptLease, Lease, LeaseTimes, StoreLeases } from './types/lease_types.ts';
 import type { CallOptions } from './types/store_types.ts';
@@ -21,7 +23,7 @@ export interface LeaseSource {
   readonly closeController: AbortController;
   checkOpen(): void;
   saw(revision: number): void;
-  run(make: (id: WriteId) => Command, options: CallOptions): MaybePromise<CommandResult>;
+  write(command: Command, options: CallOptions): MaybePromise<CommandResult>;
 }
 
 export class LeaseClient implements StoreLeases {
@@ -35,7 +37,7 @@ export class LeaseClient implements StoreLeases {
     const lease = checkedLease(options.id);
     const ttlMs = checkTtl(options.ttlMs);
     if (ttlMs === 0) throw new KvError('INVALID_ARGUMENT', 'ttlMs is missing or 0, allowed: at least 1');
-    const result = await this.#run((id) => ({ type: 'leaseGrant', id, lease, ttlMs }), options);
+    const result = await this.#run({ type: 'leaseGrant', id: NO_WRITE_ID, lease, ttlMs }, options);
     if (result.type !== 'lease') throw unexpected(result);
     return { id: result.lease, ttlMs: result.ttlMs };
   }
@@ -48,7 +50,7 @@ export class LeaseClient implements StoreLeases {
 
   async revoke(id: bigint, options: CallOptions = NO_OPTIONS): Promise<void> {
     checkLeaseId(id);
-    const result = await this.#run((write) => ({ type: 'leaseRevoke', id: write, lease: id }), options);
+    const result = await this.#run({ type: 'leaseRevoke', id: NO_WRITE_ID, lease: id }, options);
     if (result.type !== 'done') throw unexpected(result);
   }
 
@@ -77,9 +79,9 @@ export class LeaseClient implements StoreLeases {
     return [...leases];
   }
 
-  async #run(make: (id: WriteId) => Command, options: CallOptions): Promise<CommandResult> {
+  async #run(command: Command, options: CallOptions): Promise<CommandResult> {
     this.#source.checkOpen();
-    const result = await this.#source.run(make, options);
+    const result = await this.#source.write(command, options);
     this.#source.saw(result.revision);
     return result;
   }

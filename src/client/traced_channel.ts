@@ -22,7 +22,7 @@ class TracedChannel implements Channel {
   readonly needsSession: boolean;
   readonly auth: Channel['auth'];
   readonly leases: Channel['leases'];
-  readonly upkeep: Channel['upkeep'];
+  readonly maintenance: Channel['maintenance'];
   readonly snapshot: NonNullable<Channel['snapshot']>;
   readonly #channel: Channel;
   readonly #tracer: Tracer;
@@ -33,7 +33,7 @@ class TracedChannel implements Channel {
     this.needsSession = channel.needsSession;
     this.auth = channel.auth;
     this.leases = channel.leases;
-    this.upkeep = channel.upkeep;
+    this.maintenance = channel.maintenance;
     this.snapshot = (options) => {
       if (channel.snapshot === undefined) throw new KvError('UNSUPPORTED', 'this store gives no snapshots');
       return channel.snapshot(options);

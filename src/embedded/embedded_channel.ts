@@ -37,7 +37,7 @@ export class EmbeddedChannel implements Channel {
   readonly needsSession = false;
   readonly auth: AuthCalls;
   readonly leases: LeaseCalls;
-  readonly upkeep: MaintenanceCalls;
+  readonly maintenance: MaintenanceCalls;
   readonly #service: LocalService;
   readonly #stop: () => Promise<void>;
   readonly #timers: Timers | undefined;
@@ -64,7 +64,7 @@ export class EmbeddedChannel implements Channel {
         this.#ask(options, false, (trusted) => leases.timeToLive(lease, withKeys, trusted)),
       list: (options) => this.#ask(options, false, (trusted) => leases.list(trusted)),
     };
-    this.upkeep = {
+    this.maintenance = {
       compact: (request, options) => this.#ask(options, true, (trusted) => service.compact(request, trusted)),
       hash: (request, options) => this.#ask(options, false, (trusted) => service.hash(request, trusted)),
       clusterHash: (options) => this.#ask(options, false, (trusted) => service.clusterHash(trusted)),

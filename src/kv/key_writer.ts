@@ -5,7 +5,7 @@
  * handed over once per command, by ascending subRevision; records in results and events are copies.
  */
 
-import { copyRecord, FLAG_TOMBSTONE, type StoredRecord } from '../record.ts';
+import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import { expiryRowKey } from './expiry.ts';
 import type { LeaseTable } from './lease_table.ts';
@@ -13,7 +13,7 @@ import type { KvEvent, TouchOp } from './model/command.ts';
 import { SPACE_USER } from './model/keyspace.ts';
 import { leaseRowKey } from './model/lease_rows.ts';
 import { MAX_WRITE_AMPLIFICATION_BYTES } from './model/limits.ts';
-import { EMPTY_BYTES, live } from './model/records.ts';
+import { EMPTY_BYTES } from './model/records.ts';
 import { type QuotaTable, quotaBytes } from './quotas.ts';
 
 /** The revision of a store that nothing was written to (etcd's first, too). */
@@ -100,7 +100,7 @@ export class KeyWriter {
 
   /** Writes the key's value again with another expiry. False, and nothing written, when there is no such key. */
   touch(operation: TouchOp, sub: number): boolean {
-    const old = live(this.engine.latest(operation.key));
+    const old = liveRecord(this.engine.latest(operation.key));
     if (old === undefined) return false;
     // The value is a view of the memory that is about to be written to.
     const value = new Uint8Array(old.value);

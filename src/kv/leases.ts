@@ -5,7 +5,7 @@
  * without keys does not need; an end is decided by the store's time, which entries carry, on every node alike.
  */
 
-import { copyRecord, copyWithoutValue, type StoredRecord } from '../record.ts';
+import { copyRecord, copyWithoutValue, liveRecord, type StoredRecord } from '../record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import type { KeyWriter } from './key_writer.ts';
 import type { LeaseTable } from './lease_table.ts';
@@ -19,7 +19,7 @@ import type {
 } from './model/command.ts';
 import { keyOfLeaseRow, leaseRows } from './model/lease_rows.ts';
 import { MAX_WRITE_AMPLIFICATION_BYTES, type StateMachineLimits } from './model/limits.ts';
-import { live, RECORD_OVERHEAD_BYTES, tombstoneBytes } from './model/records.ts';
+import { RECORD_OVERHEAD_BYTES, tombstoneBytes } from './model/records.ts';
 import type { Refusal } from './model/refusal.ts';
 import { walkRange } from './ranges/walk.ts';
 import { failed } from './sessions.ts';
@@ -115,7 +115,7 @@ export class Leases {
   keysOf(id: bigint, withValues: boolean): StoredRecord[] {
     const copy = withValues ? copyRecord : copyWithoutValue;
     return this.namesOf(id).flatMap((key) => {
-      const record = live(this.engine.latest(key));
+      const record = liveRecord(this.engine.latest(key));
       return record === undefined ? [] : [copy(record)];
     });
   }
@@ -183,7 +183,7 @@ export class Attachments {
     if (id === 0n) return undefined;
     const lease = this.table.get(id);
     if (lease === undefined) return leaseNotFound(id);
-    if (live(this.engine.latest(key))?.lease === id) return undefined;
+    if (liveRecord(this.engine.latest(key))?.lease === id) return undefined;
     const maxKeyBytes = maxAttachedKeyBytes(this.maxKeys);
     if (key.length > maxKeyBytes) {
       return { code: 'KEY_TOO_LARGE', message: `a key with a lease may have ${maxKeyBytes - 1} bytes` };

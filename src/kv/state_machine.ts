@@ -6,7 +6,7 @@
  * first write; records in results and events are copies. The shell calls `engine.load(machine.reads(command))` before `apply`.
  */
 
-import { copyRecord, copyWithoutValue } from '../record.ts';
+import { copyRecord, copyWithoutValue, liveRecord } from '../record.ts';
 import type { KvEngine, LoadRequest } from '../storage/engine/engine_port.ts';
 import { AlarmTable } from './alarms.ts';
 import { AuthTable } from './auth/auth.ts';
@@ -36,7 +36,6 @@ import {
 } from './model/limits.ts';
 import type { Alarm, AlarmCommand } from './model/maintenance_command.ts';
 import type { QuotaCommand, QuotaCountedCommand } from './model/quota_command.ts';
-import { live } from './model/records.ts';
 import type { Refusal } from './model/refusal.ts';
 import { type QuotaState, QuotaTable } from './quotas.ts';
 import { failed, type SessionState, SessionTable } from './sessions.ts';
@@ -285,7 +284,7 @@ export class StateMachine {
     let sub = 0;
     for (const key of command.keys) {
       // A key named twice is a tombstone the second time.
-      const record = live(this.engine.latest(key));
+      const record = liveRecord(this.engine.latest(key));
       if (record === undefined || record.expiresAtMs === 0 || record.expiresAtMs > this.writer.timeMs)
         continue;
       if (sub === 0) this.writer.revision++;

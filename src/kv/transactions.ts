@@ -5,7 +5,7 @@
  * writes, and never otherwise; the versions that one command writes are numbered by subRevision in the order of its operations, nested ones in their place.
  */
 
-import { copyRecord, copyWithoutValue, type StoredRecord } from '../record.ts';
+import { copyRecord, copyWithoutValue, liveRecord, type StoredRecord } from '../record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import type { KeyWriter } from './key_writer.ts';
 import type { LeaseTable } from './lease_table.ts';
@@ -26,7 +26,7 @@ import type {
   WriteCommand,
 } from './model/command.ts';
 import type { StateMachineLimits } from './model/limits.ts';
-import { live, recordBytes } from './model/records.ts';
+import { recordBytes } from './model/records.ts';
 import type { Refusal } from './model/refusal.ts';
 import { type QuotaTable, quotaBytes } from './quotas.ts';
 import { readRange } from './ranges/txn_ranges.ts';
@@ -110,14 +110,14 @@ export class Transactions {
   private refusedByQuota(key: Uint8Array, value: Uint8Array): Refusal | undefined {
     const { quotas } = this.options;
     if (!quotas.covers(key)) return undefined;
-    const old = live(this.engine.latest(key));
+    const old = liveRecord(this.engine.latest(key));
     if (old === undefined) return quotas.refuses(key, quotaBytes(key, value), 1);
     return quotas.refuses(key, value.length - old.value.length, 0);
   }
 
   private deleteKey({ key, prevKv }: DeleteOp, limits: StateMachineLimits): CommandResult {
     const { writer } = this;
-    const found = live(this.engine.latest(key));
+    const found = liveRecord(this.engine.latest(key));
     if (found === undefined) {
       return { type: 'delete', revision: writer.revision, deleted: 0, previous: NO_RECORDS };
     }

@@ -5,7 +5,7 @@
  * doing (who watches, what is cached).
  */
 
-import { copyRecord, copyWithoutValue, type StoredRecord } from '../record.ts';
+import { copyRecord, copyWithoutValue, liveRecord, type StoredRecord } from '../record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import type {
   DeleteOp,
@@ -25,7 +25,7 @@ import {
   MAX_WRITE_AMPLIFICATION_BYTES,
   type StateMachineLimits,
 } from './model/limits.ts';
-import { live, recordBytes, tombstoneBytes } from './model/records.ts';
+import { recordBytes, tombstoneBytes } from './model/records.ts';
 import type { Refusal } from './model/refusal.ts';
 import { type Growth, type QuotaTable, quotaBytes } from './quotas.ts';
 import { compareHolds, type LooksLeft } from './ranges/compare.ts';
@@ -200,7 +200,7 @@ class Planner {
   }
 
   private touch({ key }: TouchOp): void {
-    const old = live(this.context.engine.latest(key));
+    const old = liveRecord(this.context.engine.latest(key));
     if (old === undefined) return;
     this.plan.writes = true;
     this.takeSpare(old, old.value.length);
@@ -210,7 +210,7 @@ class Planner {
     this.plan.writes = true;
     const { key, lease, prevKv, ignoreValue, ignoreLease } = operation;
     if (prevKv || ignoreValue || ignoreLease) {
-      const old = live(this.context.engine.latest(key));
+      const old = liveRecord(this.context.engine.latest(key));
       if (old === undefined) {
         if (ignoreValue || ignoreLease) this.firstRefusal = KEY_NOT_FOUND;
       } else if (prevKv && !this.takeBytes(recordBytes(old))) {
@@ -227,7 +227,7 @@ class Planner {
     const withValues = prevKv || this.context.valuesWanted;
     const victims: StoredRecord[] = [];
     if (end === undefined) {
-      const record = live(engine.latest(key));
+      const record = liveRecord(engine.latest(key));
       if (record !== undefined) this.victim(record, prevKv, withValues, victims);
     } else {
       const readValues = withValues || this.growth !== undefined;
@@ -312,7 +312,7 @@ class Planner {
 
 /** By how much a put makes its prefixes grow. */
 function addPut(growth: Growth, engine: KvEngine, { key, value }: PutOp): void {
-  const old = live(engine.latest(key));
+  const old = liveRecord(engine.latest(key));
   if (old === undefined) growth.add(key, quotaBytes(key, value), 1);
   else growth.add(key, value.length - old.value.length, 0);
 }

@@ -33,7 +33,7 @@ import {
 } from './maintenance_parts.ts';
 import type { NodeOptions } from './node_options.ts';
 import type { NodeParts } from './node_parts.ts';
-import { PeerFrames } from './peers/peer_frames.ts';
+import { PeerFrames } from './peer_frames.ts';
 import { PeerRpc } from './peers/peer_rpc.ts';
 import { answerQuestion } from './peers/status_questions.ts';
 import { ClockSync } from './replication/clock_sync.ts';

@@ -3,7 +3,7 @@
  *
  * Invariants: bounded by the methods of the service and the codes there are; a call that was refused in apply counts by the code of its refusal.
  */
-import { KvError } from '../errors.ts';
+import { outcomeCode } from '../errors.ts';
 import { Histogram } from './metrics/instruments.ts';
 import type { Metrics, Sample } from './metrics/registry.ts';
 
@@ -26,7 +26,7 @@ export class CallMetrics {
 
   end({ operation }: { readonly operation: string }, tookMs: number, error: unknown, answer: unknown): void {
     const method = this.#method(operation);
-    const code = codeOf(error, answer);
+    const code = outcomeCode(error, answer);
     method.running--;
     method.codes.set(code, (method.codes.get(code) ?? 0) + 1);
     method.seconds.observe(tookMs / 1_000);
@@ -62,12 +62,4 @@ export class CallMetrics {
     this.#methods.set(operation, fresh);
     return fresh;
   }
-}
-
-/** OK, or the code of what a call failed with, or by which a write was refused in apply. */
-export function codeOf(error: unknown, answer: unknown): string {
-  if (error !== undefined) return error instanceof KvError ? error.code : 'INTERNAL';
-  const refused =
-    typeof answer === 'object' && answer !== null && 'type' in answer && answer.type === 'failed';
-  return refused && 'code' in answer && typeof answer.code === 'string' ? answer.code : 'OK';
 }

@@ -22,7 +22,7 @@ import type { ClientTls } from './security/client_tls.ts';
 
 export interface DoorOptions {
   readonly logger: Logger;
-  /** Where clients of etcd are served as well if that is free, unless `door.etcdListen` says where they are in any case. */
+  /** Where clients of etcd are served as well if that is free, unless `server.etcdListen` says where they are in any case. */
   readonly etcdListenIfFree?: string | undefined;
 }
 
@@ -50,17 +50,17 @@ export async function openDoors(
   { service, metrics, tls, life, traces }: DoorParts,
 ): Promise<Doors> {
   const { limits } = config;
-  const { maxConnections, maxConnectionsPerAddress } = config.door;
+  const { maxConnections, maxConnectionsPerAddress } = config.server;
   const counts = new ConnectionCounts(maxConnectionsPerAddress);
   const { logger } = options;
   const log = (message: string, details?: Readonly<Record<string, unknown>>): void =>
     logger.warn(message, { ...details });
   const { bounds } = tls;
   const traffic = new ClientTraffic();
-  const answers = new AnswerBudget({ limitBytes: config.door.maxQueuedBytes, ports, log });
+  const answers = new AnswerBudget({ limitBytes: config.server.maxQueuedBytes, ports, log });
   const etcd = new EtcdDoor({
     service,
-    config: config.door,
+    config: config.server,
     limits,
     ports,
     log,
@@ -81,7 +81,7 @@ export async function openDoors(
   addGrpcMetrics(metrics, etcd.counts);
   const protocol = {
     service,
-    config: { ...config.door, clientListen: addresses.clientListen },
+    config: { ...config.server, clientListen: addresses.clientListen },
     limits,
     ports,
     addresses: counts,
@@ -109,7 +109,7 @@ export async function openDoors(
     doors.push(tcp);
     if (bus !== undefined)
       doors.push(await startNatsDoor({ ...protocol, bus, traffic, cluster: config.nats.cluster }));
-    const etcdAddress = await listenForEtcd(etcd, config.door.etcdListen, options);
+    const etcdAddress = await listenForEtcd(etcd, config.server.etcdListen, options);
     tls.onChange(() => {
       etcd.recheckCertificates();
       tcp.recheckCertificates();

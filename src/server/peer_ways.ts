@@ -81,7 +81,7 @@ export function natsNameIn(peerAddress: string | undefined): string | undefined 
 }
 
 /** As the settings say; else the one under which the node came to its cluster; else by its id. */
-export function natsNameOfNode({ nats, door }: Config, { nodeId, configuration }: Identity): string {
+export function natsNameOfNode({ nats, server }: Config, { nodeId, configuration }: Identity): string {
   const own = configuration.members.find(({ id }) => id === nodeId);
-  return nats.node ?? natsNameIn(door.peerAdvertise) ?? natsNameIn(own?.peerAddress) ?? `node-${nodeId}`;
+  return nats.node ?? natsNameIn(server.peerAdvertise) ?? natsNameIn(own?.peerAddress) ?? `node-${nodeId}`;
 }

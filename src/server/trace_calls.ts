@@ -3,7 +3,7 @@
  *
  * Invariants: a call without a trace costs one look at its options; the names of users, keys and values stand in no span.
  */
-import { codeOf } from '../observability/call_metrics.ts';
+import { outcomeCode } from '../errors.ts';
 import type { Attributes, Tracer } from '../observability/tracing/tracer.ts';
 import type { Middleware, ServiceCall } from '../service/pipeline.ts';
 import { traceStages } from '../service/trace_stages.ts';
@@ -44,7 +44,7 @@ export class TraceCalls implements Middleware {
     if (span === undefined) return;
     const endMs = startedMs + tookMs;
     if (stages !== undefined) traceStages(this.#tracer, span, stages, endMs, this.#node);
-    const code = codeOf(error, answer);
+    const code = outcomeCode(error, answer);
     span.end(code === 'OK' ? undefined : code, endMs);
   }
 }

@@ -1,6 +1,8 @@
 /** The settings of tokens: what a node issues and accepts, and whom it trusts to name its users. */
+
 import * as z from 'zod';
 import { isError } from '../errors.ts';
+import { optionalText } from './optional_text.ts';
 import { secret } from './secret_text.ts';
 import { PUBLIC_KEY_METHODS, readTokenWords } from './token_words.ts';
 
@@ -16,8 +18,6 @@ export const listIn = (text: string): string[] =>
 /** Whether the keys are fetched, not read from a file. */
 export const isUrl = (place: string): boolean => /^[a-z][a-z0-9+.-]+:\/\//i.test(place);
 
-const text = (effect: string) => z.string().min(1).describe(effect).optional();
-
 export const auth = z
   .strictObject({
     token: z
@@ -27,15 +27,15 @@ export const auth = z
       .describe(
         'Tokens that a node issues, in the words of etcd: `simple`, which only Kvorum can read, or `jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=10m`. With `pub-key` alone it verifies and issues none.',
       ),
-    jwks: text(
+    jwks: optionalText(
       'Public keys of an outside issuer whose tokens are accepted, too: the URL or the file of a JSON Web Key Set. Needs `issuer` and `audience`.',
     )
       .refine((value) => value === undefined || !isUrl(value) || isFetchable(value), {
         error: 'must be a file, an https URL, or an http URL of this machine, without a password',
       })
       .meta(secret('credentials')),
-    issuer: text('What these tokens must name as their issuer (`iss`).'),
-    audience: text('What they must be for (`aud`): one of these, separated by commas.'),
+    issuer: optionalText('What these tokens must name as their issuer (`iss`).'),
+    audience: optionalText('What they must be for (`aud`): one of these, separated by commas.'),
     algorithms: z
       .string()
       .refine((value) => areMethods(listIn(value)), {
@@ -48,7 +48,7 @@ export const auth = z
       .string()
       .default('')
       .describe('Stands before that name in the store, so that the issuer can name no other users.'),
-    rolesClaim: text(
+    rolesClaim: optionalText(
       'The claim that lists roles. With it users without a password are made when they first come, and have the roles of their token that exist in the store, never `root`.',
     ),
   })

@@ -3,6 +3,7 @@
  *
  * Invariant: each has a sentence (`describe`): docs/configuration.md and `kvorum config docs` are made of them.
  */
+
 import * as z from 'zod';
 import { isNatsName, isPeerAddress } from '../foundation/address.ts';
 import { auditSettings } from './audit_settings.ts';
@@ -10,6 +11,7 @@ import { auth } from './auth_settings.ts';
 import { backup } from './backup_settings.ts';
 import { logSettings } from './log_settings.ts';
 import { membership } from './membership_settings.ts';
+import { optionalText } from './optional_text.ts';
 import { probes } from './probe_settings.ts';
 import { rates } from './rate_settings.ts';
 import { secret, secretText } from './secret_text.ts';
@@ -191,7 +193,7 @@ const raft = z.strictObject({
   ),
 });
 
-const door = z.strictObject({
+const server = z.strictObject({
   clientListen: address('Where clients connect. Loopback unless told otherwise.').default('127.0.0.1:7400'),
   clientAdvertise: address('What clients are told to connect to, where that differs.').optional(),
   etcdListen: addressOrNone(
@@ -266,7 +268,6 @@ const door = z.strictObject({
 
 const natsName = (effect: string) =>
   z.string().refine(isNatsName, 'must be up to 64 letters, digits, - and _').describe(effect);
-const text = (effect: string) => z.string().min(1).describe(effect).optional();
 
 const nats = z.strictObject({
   servers: z
@@ -282,16 +283,16 @@ const nats = z.strictObject({
   node: natsName(
     'Name of this node in subjects, different on every node. Without it `node-ID`, or what the cluster has on record.',
   ).optional(),
-  user: text('User at the NATS servers.'),
+  user: optionalText('User at the NATS servers.'),
   password: secretText('Password of `user`.'),
-  passwordFile: text('File with that password, in place of `password`.'),
+  passwordFile: optionalText('File with that password, in place of `password`.'),
   token: secretText('Token, where the servers ask for one.'),
-  tokenFile: text('File with that token, in place of `token`.'),
-  nkeyFile: text('File with the seed of an nkey.'),
-  credentialsFile: text("File with a user's JWT and seed, as `nsc` writes it."),
-  tlsCaFile: text("Certificate authorities that the servers' certificates are checked against."),
-  tlsCertFile: text('Certificate that this node shows to the servers.'),
-  tlsKeyFile: text('Key of `tlsCertFile`.'),
+  tokenFile: optionalText('File with that token, in place of `token`.'),
+  nkeyFile: optionalText('File with the seed of an nkey.'),
+  credentialsFile: optionalText("File with a user's JWT and seed, as `nsc` writes it."),
+  tlsCaFile: optionalText("Certificate authorities that the servers' certificates are checked against."),
+  tlsCertFile: optionalText('Certificate that this node shows to the servers.'),
+  tlsKeyFile: optionalText('Key of `tlsCertFile`.'),
 });
 
 const node = z.strictObject({
@@ -360,7 +361,7 @@ export const SECTIONS = {
   storage,
   raft,
   membership,
-  door,
+  server,
   tls,
   peerTls,
   nats,
@@ -379,7 +380,7 @@ export const configSchema = z.strictObject({
   storage: storage.prefault({}),
   raft: raft.prefault({}),
   membership: membership.prefault({}),
-  door: door.prefault({}),
+  server: server.prefault({}),
   tls: tls.prefault({}),
   peerTls: peerTls.prefault({}),
   nats: nats.prefault({}),

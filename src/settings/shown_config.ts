@@ -1,13 +1,10 @@
 /** Settings as they may be shown: in errors, in `kvorum config print` and in logs. The marks of the schema say which of them are secrets (secret_text.ts). */
+
 import type { z } from 'zod';
+import { isObject } from '../foundation/is_object.ts';
 import { SECTIONS } from './config_schema.ts';
 import { addressesWithoutCredentials, HIDDEN, withoutCredentials } from './hidden_credentials.ts';
 import { secrecyOf } from './secret_text.ts';
-
-type Settings = Readonly<Record<string, unknown>>;
-
-const isSettings = (value: unknown): value is Settings =>
-  typeof value === 'object' && value !== null && !Array.isArray(value);
 
 const shapeOf = (section: string): Readonly<Record<string, z.ZodType>> =>
   Object.hasOwn(SECTIONS, section) ? SECTIONS[section as keyof typeof SECTIONS].shape : {};
@@ -24,11 +21,11 @@ export function shownSetting<Value>(section: string, name: string, value: Value)
 
 /** Settings that were not checked yet, without what is secret in them. Text or a list where settings belong may hold anything. */
 export function shownConfig(input: unknown): unknown {
-  if (!isSettings(input)) return hiddenText(input);
+  if (!isObject(input)) return hiddenText(input);
   return Object.fromEntries(
     Object.entries(input).map(([section, values]) => [
       section,
-      isSettings(values)
+      isObject(values)
         ? Object.fromEntries(
             Object.entries(values).map(([name, value]) => [name, shownSetting(section, name, value)]),
           )

@@ -7,7 +7,7 @@
  * Invariant: an error says what is allowed in place of the wrong word; no file is read here.
  */
 
-import { KvError } from '../errors.ts';
+import { invalidArgument } from '../errors.ts';
 import { nearestOf } from '../foundation/did_you_mean.ts';
 import { millisecondsOf } from '../foundation/durations.ts';
 
@@ -39,18 +39,18 @@ export const isSecretMethod = (method: string): boolean => SECRET_METHODS.includ
 /** undefined: simple tokens. @throws KvError INVALID_ARGUMENT */
 export function readTokenWords(text: string): JwtWords | undefined {
   const [kind = '', ...options] = text.split(',').map((word) => word.trim());
-  if (kind !== 'simple' && kind !== 'jwt') throw wrong('simple, or jwt with options');
+  if (kind !== 'simple' && kind !== 'jwt') throw invalidArgument('simple, or jwt with options');
   if (kind === 'simple') {
-    if (options.length > 0) throw wrong('simple without options');
+    if (options.length > 0) throw invalidArgument('simple without options');
     return undefined;
   }
   const values = optionsOf(options);
   const [publicKey, privateKey] = [values.get('pub-key'), values.get('priv-key')];
   const method = methodOf(values.get('sign-method'));
   if (publicKey === undefined && privateKey === undefined)
-    throw wrong('jwt with priv-key=FILE, or with pub-key=FILE for a node that issues no tokens');
+    throw invalidArgument('jwt with priv-key=FILE, or with pub-key=FILE for a node that issues no tokens');
   if (isSecretMethod(method) && publicKey !== undefined)
-    throw wrong(`${method} with priv-key=FILE alone: it has no public key`);
+    throw invalidArgument(`${method} with priv-key=FILE alone: it has no public key`);
   return { method, publicKey, privateKey, ttlMs: ttlOf(values.get('ttl') ?? DEFAULT_TTL) };
 }
 
@@ -61,10 +61,10 @@ function optionsOf(options: readonly string[]): Map<string, string> {
     if (!OPTIONS.includes(name)) {
       const near = nearestOf(name, OPTIONS);
       const hint = near === undefined ? '' : ` (did you mean ${near}?)`;
-      throw wrong(`${OPTIONS.join(', ')} as options of jwt, not ${JSON.stringify(name)}${hint}`);
+      throw invalidArgument(`${OPTIONS.join(', ')} as options of jwt, not ${JSON.stringify(name)}${hint}`);
     }
-    if (value === '') throw wrong(`${name}= with a value`);
-    if (values.has(name)) throw wrong(`${name}= once`);
+    if (value === '') throw invalidArgument(`${name}= with a value`);
+    if (values.has(name)) throw invalidArgument(`${name}= once`);
     values.set(name, value);
   }
   return values;
@@ -72,7 +72,7 @@ function optionsOf(options: readonly string[]): Map<string, string> {
 
 function methodOf(given: string | undefined): string {
   const method = METHODS.find((one) => one === given);
-  if (method === undefined) throw wrong(`jwt with sign-method= and one of ${METHODS.join(', ')}`);
+  if (method === undefined) throw invalidArgument(`jwt with sign-method= and one of ${METHODS.join(', ')}`);
   return method;
 }
 
@@ -82,8 +82,6 @@ function ttlOf(text: string): number {
   const ttlMs =
     parts.join('') === text ? parts.reduce((sum, part) => sum + millisecondsOf('ttl', part, 0), 0) : 0;
   if (ttlMs < LEAST_TTL_MS || ttlMs > MOST_TTL_MS)
-    throw wrong('a ttl such as 90s, 10m or 1h30m, from 1s to 30d');
+    throw invalidArgument('a ttl such as 90s, 10m or 1h30m, from 1s to 30d');
   return ttlMs;
 }
-
-const wrong = (allowed: string): KvError => new KvError('INVALID_ARGUMENT', allowed);

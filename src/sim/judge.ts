@@ -43,14 +43,16 @@ export interface JudgeOptions {
 /** What is wrong with a run; empty: nothing. */
 export function judge(recorder: Recorder, options: JudgeOptions): readonly Violation[] {
   const { operations, watchers } = recorder;
-  const { rights, contention, upkeep } = recorder;
+  const { rights, contention, maintenance } = recorder;
   const history = new EventHistory({ operations, watchers });
   const leases = new LeaseHistory(operations, watchers, history);
   const clocks = {
     clocks: new ClockBounds(options.nodes, options.clocks),
     graceMs: options.graceMs,
     disturbances:
-      upkeep === undefined ? options.disturbances : [...options.disturbances, ...timesWithoutExpiry(upkeep)],
+      maintenance === undefined
+        ? options.disturbances
+        : [...options.disturbances, ...timesWithoutExpiry(maintenance)],
     starts: options.starts ?? [],
   };
   const kept = 'keptRevisions' in options ? options.keptRevisions : 0;
@@ -73,7 +75,7 @@ export function judge(recorder: Recorder, options: JudgeOptions): readonly Viola
     ...(contention === undefined
       ? []
       : checkContention(operations, watchers, history, contention, clocks.clocks.right).violations),
-    ...(upkeep === undefined ? [] : checkMaintenance(operations, upkeep)),
+    ...(maintenance === undefined ? [] : checkMaintenance(operations, maintenance)),
     ...linearizable(recorder, options.maxSteps),
   ];
 }

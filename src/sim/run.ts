@@ -163,7 +163,7 @@ class Run {
       nowMs,
       sleep: (delayMs) => world.sleep(delayMs),
       connect: (name, overhear, login) => world.client(name, { overhear, ...login }),
-      upkeep: () => world.admin().upkeep,
+      maintenance: () => world.admin().maintenance,
       limits: world.config.limits,
       parts,
     });

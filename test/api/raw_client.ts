@@ -107,7 +107,7 @@ export async function withDoor(
 ): Promise<void> {
   const config = parseConfig({ door: { clientListen: '127.0.0.1:0', ...door } });
   const service = new FakeService();
-  const options = { service, config: config.door, limits: config.limits, ports: realPorts(), ...more };
+  const options = { service, config: config.server, limits: config.limits, ports: realPorts(), ...more };
   const started = await startTcpDoor(options);
   const clients: RawClient[] = [];
   try {

@@ -57,7 +57,7 @@ test.after.each(async () => {
 });
 
 async function start(): Promise<Lab> {
-  const { door, limits } = parseConfig({
+  const { server: door, limits } = parseConfig({
     door: { clientListen: '127.0.0.1:0', maxQueuedBytes: LIMIT },
   });
   const ports = realPorts();

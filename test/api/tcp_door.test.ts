@@ -322,7 +322,7 @@ test('an address that is taken is refused with its name', async () => {
     const config = parseConfig({ door: { clientListen: door.address } });
     const service = new FakeService();
     try {
-      await startTcpDoor({ service, config: config.door, limits: config.limits, ports: realPorts() });
+      await startTcpDoor({ service, config: config.server, limits: config.limits, ports: realPorts() });
       assert.unreachable();
     } catch (error) {
       assert.instance(error, KvError);

@@ -105,7 +105,7 @@ test('a wrong setting is named with what was given and what is allowed', async (
     refused(['serve'], /required option '--data <directory>' not specified/),
     refused(
       ['serve', '--data', data, '--listen', 'here'],
-      /door\.clientListen is "here", allowed: must be HOST:PORT/,
+      /server\.clientListen is "here", allowed: must be HOST:PORT/,
     ),
     refused(['local', '--nodes', '10', '--data', `${data}/l`], /--nodes is 10, allowed: 1 to 9/),
     refused(['local', '--base-port', '65530', '--data', `${data}/l`], /--base-port is 65530, allowed: 1 to/),

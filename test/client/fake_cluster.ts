@@ -28,7 +28,7 @@ export async function withCluster(
     const service = new FakeService(store, id);
     const started = await startTcpDoor({
       service,
-      config: config.door,
+      config: config.server,
       limits: config.limits,
       ports: realPorts(),
       closeTimeoutMs: 50,

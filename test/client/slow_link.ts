@@ -138,7 +138,7 @@ export async function withSlowLink(
   };
   await scheduler.drive(
     async () => {
-      const { door: config, limits } = parseConfig({});
+      const { server: config, limits } = parseConfig({});
       const data = new FakeStore();
       const service = new FakeService(data, 1);
       const member = {

@@ -379,7 +379,7 @@ test('the admin client speaks every administrative request', () =>
     assert.is(await admin.moveLeader(3), 3);
     assert.equal(await admin.upgradeStatus(), SOME_UPGRADE);
     assert.is((await admin.finishUpgrade()).waitingFor, '');
-    const { upkeep } = admin;
+    const { maintenance: upkeep } = admin;
     assert.is(await upkeep.compact(5, { physical: true }), 6);
     assert.equal(await upkeep.nodeHash({ revision: 7, compactRevision: 3 }), SOME_HASH);
     assert.equal(await upkeep.hash(), await service.clusterHash());

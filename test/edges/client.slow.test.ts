@@ -207,7 +207,7 @@ test('a client of a node that answers nonsense', async () => {
   const { service } = (await lab.leader()).node;
   const door = await startTcpDoor({
     service,
-    config: config.door,
+    config: config.server,
     limits: config.limits,
     ports: realPorts(),
   });

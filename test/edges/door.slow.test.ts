@@ -291,7 +291,7 @@ async function withRealNode(run: (door: TcpDoor, lab: ClusterLab) => Promise<voi
   const { service } = await lab.leader().then(({ node }) => node);
   const door = await startTcpDoor({
     service,
-    config: config.door,
+    config: config.server,
     limits: config.limits,
     ports: realPorts(),
   });

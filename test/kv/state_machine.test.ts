@@ -259,14 +259,14 @@ test('a key written twice in one transaction is refused whatever the branch, and
   }
   assert.is(
     findWriteConflict([remove('a', 'c'), put('c', '1'), range('a'), range('a', 'z'), remove('x', 'x')]),
-    'apart',
+    'disjoint',
   );
 });
 
 test('many keys in one transaction: duplicates are found in any order', () => {
   const names = Array.from({ length: 20 }, (_, i) => `k${(i * 7) % 20}`);
-  assert.is(findWriteConflict(names.map((name) => put(name, ''))), 'apart');
-  assert.is(findWriteConflict([...names].sort().map((name) => put(name, ''))), 'apart');
+  assert.is(findWriteConflict(names.map((name) => put(name, ''))), 'disjoint');
+  assert.is(findWriteConflict([...names].sort().map((name) => put(name, ''))), 'disjoint');
   assert.is(findWriteConflict([...names, 'k3'].map((name) => put(name, ''))), 'writes');
 });
 

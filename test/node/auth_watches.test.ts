@@ -3,16 +3,13 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { AuthGate } from '../../src/node/calls/auth/auth_gate.ts';
 import { AuthWatches } from '../../src/node/calls/auth/auth_watches.ts';
-import type { WatchRequest } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
 
 /** Takes the right away from a watch; `backWhenFresh`: it was given again in what this node has not applied yet. Gives what the reader is told, and how often it was delivered to. */
 async function lose(backWhenFresh: boolean): Promise<{ code: string; cancelled: boolean }> {
   let mayRead = true;
   let cancelled = false;
-  const auth = { onChange: (): void => undefined };
   const gate = {
-    auth,
     checkKeys: () => {
       if (!mayRead) throw new KvError('PERMISSION_DENIED', 'no right to read');
     },
@@ -20,19 +17,19 @@ async function lose(backWhenFresh: boolean): Promise<{ code: string; cancelled: 
   const watches = new AuthWatches(gate, async () => {
     mayRead = backWhenFresh;
   });
-  const request = { start: Uint8Array.of(1), end: undefined } as WatchRequest;
+  const request = { start: Uint8Array.of(1), end: undefined };
   const code = await new Promise<string>((resolve) => {
     const sink = { deliver: () => true, end: (error: Error) => resolve((error as KvError).code) };
-    watches.start(request, sink, undefined, () => ({
+    const handle = {
       fromRevision: 1,
       resume: () => undefined,
       progress: () => true,
       cancel: () => {
         cancelled = true;
       },
-    }));
+    };
     mayRead = false;
-    auth.onChange();
+    watches.endForbidden([{ ...request, identity: undefined, sink, handle }]);
     assert.ok(cancelled, 'at once: the next event may be none of its business');
   });
   return { code, cancelled };

@@ -1,6 +1,7 @@
 /**
  * Import rules over the sources, type imports included: layers, packages, cycles, files and folders that nobody uses. Each gives its problems as text.
  */
+import { dirname } from 'node:path/posix';
 import { importProblem, layerOf, packageProblem } from './layers.ts';
 import { resolveImport, type SourceFile } from './source_file.ts';
 
@@ -42,7 +43,32 @@ function edgesOf(files: readonly SourceFile[]): Map<string, string[]> {
 
 /** Every import cycle that a depth-first walk closes, written `a -> b -> a`. */
 export function cycles(files: readonly SourceFile[]): string[] {
-  const edges = edgesOf(files);
+  return cyclesIn(edgesOf(files));
+}
+
+/** Cycles among folders with the same parent. A folder includes everything below it. */
+export function folderCycles(files: readonly SourceFile[]): string[] {
+  const edges = new Map<string, Set<string>>();
+  for (const [path, targets] of edgesOf(files)) {
+    const from = path.split('/').slice(0, -1);
+    for (const target of targets) {
+      const to = target.split('/').slice(0, -1);
+      const depth = from.findIndex((name, at) => name !== to[at]) + 1;
+      if (depth === 0 || depth > to.length) continue;
+      const folder = from.slice(0, depth).join('/');
+      edges.set(folder, (edges.get(folder) ?? new Set<string>()).add(to.slice(0, depth).join('/')));
+    }
+  }
+  return cyclesIn(edges);
+}
+
+/** Folders that directly hold more than `maxFiles` files. */
+export function crowdedFolders(files: readonly SourceFile[], maxFiles: number): string[] {
+  const folders = files.map(({ path }) => dirname(path));
+  return [...new Set(folders)].filter((folder) => folders.filter((one) => one === folder).length > maxFiles);
+}
+
+function cyclesIn(edges: ReadonlyMap<string, Iterable<string>>): string[] {
   const done = new Set<string>();
   const found: string[] = [];
   const visit = (path: string, trail: string[]): void => {
@@ -57,7 +83,7 @@ export function cycles(files: readonly SourceFile[]): string[] {
     trail.pop();
     done.add(path);
   };
-  for (const file of files) visit(file.path, []);
+  for (const path of edges.keys()) visit(path, []);
   return found;
 }
 

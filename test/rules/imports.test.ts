@@ -5,7 +5,14 @@
 
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import { cycles, layerProblems, orphans, unreachableFolders } from './import_rules.ts';
+import {
+  crowdedFolders,
+  cycles,
+  folderCycles,
+  layerProblems,
+  orphans,
+  unreachableFolders,
+} from './import_rules.ts';
 import { importProblem, LAYERS, layerOf, packageProblem } from './layers.ts';
 import { readSources, type SourceFile, sourceFile } from './source_file.ts';
 
@@ -26,7 +33,23 @@ test('every import is one that its layer may make', () => {
 });
 
 test('no import cycles, type imports included', () => {
-  assert.equal(cycles(product), []);
+  assert.equal(cycles(everything), []);
+});
+
+test('folders of src import their siblings one way, and hold at most 16 files', () => {
+  const sources = product.filter(({ path }) => path.startsWith('src/'));
+  assert.equal(folderCycles(sources), []);
+  assert.equal(crowdedFolders(sources, 16), []);
+});
+
+test('a cycle of folders and a crowded folder are found', () => {
+  const files = sample({
+    'src/a/x.ts': "import type { Y } from '../b/deep/y.ts';",
+    'src/a/z.ts': '',
+    'src/b/deep/y.ts': "import { z } from '../../a/z.ts';",
+  });
+  assert.equal(folderCycles(files), ['src/a -> src/b -> src/a']);
+  assert.equal(crowdedFolders(files, 1), ['src/a']);
 });
 
 test('no file that nothing imports', () => {

@@ -5,6 +5,7 @@ import { test } from '../suite.ts';
 import { readSources, type SourceFile, sourceFile } from './source_file.ts';
 import {
   ASSEMBLY_RULES,
+  commentWidth,
   fileNames,
   lineLimit,
   MAX_LINES,
@@ -234,6 +235,12 @@ test('errors that are swallowed are found', () => {
 test('tests that are left out are found', () => {
   fires(noHiddenTests, 'test/x.test.ts', ["test.only('a', run);", "test.skip('a', run);"]);
   silent(noHiddenTests, 'test/x.test.ts', ["test('only', run);"]);
+});
+
+test('a comment wider than the formatter allows is found, a long string is not', () => {
+  const long = 'x'.repeat(108);
+  fires(commentWidth, 'src/a.ts', [`// ${long}`, `/**\n * ${long}\n */`, `a(); // ${long}`]);
+  silent(commentWidth, 'src/a.ts', [`// ${long.slice(1)}`, `a('// ${long}');`]);
 });
 
 test.run();

@@ -149,6 +149,21 @@ export const lineLimit: Rule = (file) => {
   return lines > MAX_LINES ? [`${file.path}:${lines}: ${lines} lines, allowed: ${MAX_LINES}`] : [];
 };
 
+/** The formatter's `lineWidth`. It does not wrap comments itself. */
+export const LINE_WIDTH = 110;
+
+/** Comment lines fit the formatter's width. A linter directive cannot be wrapped. */
+export const commentWidth: Rule = (file) => {
+  const code = file.code.split('\n');
+  return file.commentedCode
+    .split('\n')
+    .flatMap((line, at) =>
+      line.length > LINE_WIDTH && line !== code[at] && !line.includes('// biome-ignore')
+        ? [`${file.path}:${at + 1}: a comment of ${line.length} columns, allowed: ${LINE_WIDTH}`]
+        : [],
+    );
+};
+
 /** Purpose and invariants stand first. */
 export const opensWithComment: Rule = (file) =>
   /^(?:#![^\n]*\n)?\s*\/[/*]/.test(file.text) ? [] : [`${file.path}:1: does not open with a comment`];
@@ -201,6 +216,7 @@ export const SOURCE_RULES: readonly Rule[] = [
   noAny,
   noBarrel,
   lineLimit,
+  commentWidth,
   opensWithComment,
   fileNames,
   noSilentCatch,
@@ -208,4 +224,4 @@ export const SOURCE_RULES: readonly Rule[] = [
 ];
 
 /** For assembly/, which is another language: `any` and `catch` do not exist there. */
-export const ASSEMBLY_RULES: readonly Rule[] = [lineLimit, opensWithComment, fileNames];
+export const ASSEMBLY_RULES: readonly Rule[] = [lineLimit, commentWidth, opensWithComment, fileNames];

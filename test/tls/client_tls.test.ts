@@ -42,7 +42,7 @@ test('true and false mean yes and no', () => {
     { settings: { door: { insecure: true }, tls: { clientCertAuth: false } }, placeOf: () => 'a file' },
     environmentSettings({ KVORUM_TLS_CLIENT_CERT_AUTH: 'true' }),
   ]);
-  assert.is(config.door.insecure, 'yes');
+  assert.is(config.server.insecure, 'yes');
   assert.is(config.tls.clientCertAuth, 'yes');
 });
 

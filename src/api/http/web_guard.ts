@@ -1,9 +1,9 @@
 /**
  * Rejects requests that a web page sends without being allowed to: any page in a browser can reach the ports of its user's machine, and of the network that the machine is in.
  *
- * - A page names itself in `Origin`, and browsers say in `Sec-Fetch-Site` where a request comes from. Both must be the node's own, or allowed by `door.allowedOrigins`.
+ * - A page names itself in `Origin`, and browsers say in `Sec-Fetch-Site` where a request comes from. Both must be the node's own, or allowed by `server.allowedOrigins`.
  * - A page can also point a name of its own to the node's address (DNS rebinding), and is the node's own then. So browsers must use a host that is known:
- *   an address, `localhost`, a name of a member, or one of `door.allowedHosts`.
+ *   an address, `localhost`, a name of a member, or one of `server.allowedHosts`.
  *
  * Programs send none of these headers, and notice nothing.
  */
@@ -64,7 +64,7 @@ function refusalOf(
   const isOwn =
     origin === undefined || (authority !== undefined && /^https?:\/\/(.*)$/.exec(origin)?.[1] === authority);
   if (!isOwn || site === 'cross-site' || site === 'same-site')
-    return `web pages${origin === undefined ? '' : ` of ${origin}`} may not use this port: door.allowedOrigins allows them`;
+    return `web pages${origin === undefined ? '' : ` of ${origin}`} may not use this port: server.allowedOrigins allows them`;
   if (authority === undefined) return undefined;
   const isBrowser =
     origin !== undefined ||
@@ -72,7 +72,7 @@ function refusalOf(
     request.header('user-agent')?.startsWith('Mozilla/') === true;
   const host = hostOf(authority);
   if (!isBrowser || isKnownHost(host)) return undefined;
-  return `this node is not known as ${host}: door.allowedHosts names it`;
+  return `this node is not known as ${host}: server.allowedHosts names it`;
 }
 
 function withOrigin(answer: HttpAnswer, origin: string): HttpAnswer {

@@ -101,14 +101,14 @@ export class ArchiveSession {
     const stop = (): void => stopping.abort();
     signal.addEventListener('abort', stop);
     if (signal.aborted) stop();
-    const upkeep = this.#upkeep(stopping.signal);
+    const maintenance = this.#maintenance(stopping.signal);
     try {
       while (!signal.aborted) await this.#step(signal);
       await this.#archive();
     } finally {
       stop();
       signal.removeEventListener('abort', stop);
-      await upkeep;
+      await maintenance;
     }
   }
 
@@ -227,7 +227,7 @@ export class ArchiveSession {
   }
 
   /** Snapshots, merging and retention, beside the log. */
-  async #upkeep(signal: AbortSignal): Promise<void> {
+  async #maintenance(signal: AbortSignal): Promise<void> {
     const { ports, logger, leaseTerm } = this.#options;
     let failures = 0;
     while (!signal.aborted) {

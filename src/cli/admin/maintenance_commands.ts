@@ -19,7 +19,7 @@ export function addMaintenanceCommands(program: Command): void {
     .action((revision: string, { physical }: { physical?: boolean }) =>
       withAdmin(globals(), async (admin) => {
         const compactRevision = positiveInteger('revision', revision, 0);
-        const current = await admin.upkeep.compact(compactRevision, { physical });
+        const current = await admin.maintenance.compact(compactRevision, { physical });
         if (globals().json) printJson({ compactRevision, revision: current });
         else print(`compacted at ${compactRevision}; the store is at ${current}`);
       }),
@@ -31,7 +31,7 @@ export function addMaintenanceCommands(program: Command): void {
     .addHelpText('after', '\nMembers that differ raise the alarm CORRUPT.\n\nExample:\n  kvorum hash')
     .action(() =>
       withAdmin(globals(), async (admin) => {
-        const compared = await admin.upkeep.hash();
+        const compared = await admin.maintenance.hash();
         if (compared.differing.length > 0) process.exitCode = EXIT_FAILED;
         if (globals().json) return printJson(compared);
         const rows = compared.members.map(({ id, hash, problem }) => [
@@ -49,7 +49,9 @@ export function addMaintenanceCommands(program: Command): void {
   alarm
     .command('list')
     .description('the active alarms')
-    .action(() => withAdmin(globals(), async (admin) => showAlarms(await admin.upkeep.alarms(), globals())));
+    .action(() =>
+      withAdmin(globals(), async (admin) => showAlarms(await admin.maintenance.alarms(), globals())),
+    );
   for (const action of ['raise', 'clear'] as const) {
     alarm
       .command(action)
@@ -58,7 +60,7 @@ export function addMaintenanceCommands(program: Command): void {
       .argument('[member]', 'whom it concerns', '0')
       .action((type: string, member: string) =>
         withAdmin(globals(), async (admin) => {
-          const changed = await admin.upkeep.changeAlarm(action, alarmOf(type, member));
+          const changed = await admin.maintenance.changeAlarm(action, alarmOf(type, member));
           const verb = action === 'raise' ? 'active: ' : 'cleared: ';
           showAlarms(changed === undefined ? [] : [changed], globals(), verb);
         }),

@@ -20,7 +20,7 @@ export function addQuotaCommands(program: Command): void {
     .description('the quotas, and what there is under them')
     .action(() =>
       withAdmin(globals(), async (admin) => {
-        const quotas = await admin.upkeep.quotas();
+        const quotas = await admin.maintenance.quotas();
         if (globals().json) return printJson(quotas.map((one) => ({ ...one, prefix: shown(one.prefix) })));
         if (quotas.length === 0) return note('no quotas');
         const rows = quotas.map(({ prefix, counted, bytes, keys, ...limits }) => [
@@ -45,7 +45,7 @@ export function addQuotaCommands(program: Command): void {
     .addHelpText('after', '\nExample:\n  kvorum quota set teams/blue/ --bytes 64M --keys 10000')
     .action((prefix: string, { bytes, keys, rate }: SetOptions) =>
       withAdmin(globals(), async (admin) => {
-        const revision = await admin.upkeep.setQuota(keyOf(prefix), {
+        const revision = await admin.maintenance.setQuota(keyOf(prefix), {
           maxBytes: bytes === undefined ? 0 : byteCount(bytes),
           maxKeys: keys === undefined ? 0 : positiveInteger('--keys', keys),
           maxRequestsPerSecond: rate === undefined ? 0 : positiveInteger('--rate', rate),
@@ -62,7 +62,7 @@ export function addQuotaCommands(program: Command): void {
     .argument('<prefix>')
     .action((prefix: string) =>
       withAdmin(globals(), async (admin) => {
-        const revision = await admin.upkeep.removeQuota(keyOf(prefix));
+        const revision = await admin.maintenance.removeQuota(keyOf(prefix));
         if (globals().json) printJson({ prefix, revision });
         else print('removed');
       }),

@@ -3,6 +3,7 @@
  *
  * Invariant: what is wrong is said with its line.
  */
+
 import { readFileSync } from 'node:fs';
 import {
   findNodeAtLocation,
@@ -14,8 +15,9 @@ import {
 } from 'jsonc-parser';
 import { isMap, isPair, isScalar, LineCounter, parseDocument } from 'yaml';
 import { KvError } from '../../errors.ts';
+import { isObject } from '../../foundation/is_object.ts';
 import { savedText } from '../../foundation/text_file.ts';
-import { isSettings, type SettingsSource } from './settings_source.ts';
+import type { SettingsSource } from './settings_source.ts';
 
 interface Parsed {
   readonly value: unknown;
@@ -32,7 +34,7 @@ export function readConfigFile(path: string): SettingsSource {
     throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause });
   }
   const { value, lineOf } = parse(path, text);
-  if (!isSettings(value)) throw wrong(path, undefined, 'holds no object with settings');
+  if (!isObject(value)) throw wrong(path, undefined, 'holds no object with settings');
   return { settings: value, placeOf: (setting) => placeOf(path, lineOf(setting)) };
 }
 

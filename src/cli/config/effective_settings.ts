@@ -3,11 +3,14 @@
  *
  * Invariant: only what is in force is judged, but for names that nobody knows; an error names the place where the setting stands.
  */
+
 import { type Config, type ConfigInput, parseConfig } from '../../config.ts';
 import { KvError } from '../../errors.ts';
+import { isObject } from '../../foundation/is_object.ts';
+import { FORMER_SECTION, SECTION, withCurrentSections } from '../../settings/renamed_section.ts';
 import { parseAmount } from './amounts.ts';
 import { knownSettings } from './known_settings.ts';
-import { isSettings, type SettingsSource } from './settings_source.ts';
+import type { SettingsSource } from './settings_source.ts';
 
 export interface EffectiveSettings {
   readonly config: Config;
@@ -18,7 +21,8 @@ export interface EffectiveSettings {
 }
 
 /** Later sources come before earlier ones. @throws KvError CONFIG_INVALID */
-export function effectiveSettings(sources: readonly SettingsSource[]): EffectiveSettings {
+export function effectiveSettings(givenSources: readonly SettingsSource[]): EffectiveSettings {
+  const sources = givenSources.map(withCurrentNames);
   const placeOf = (path: readonly string[]): string | undefined =>
     sources.findLast(({ settings }) => has(settings, path))?.placeOf(path);
   const fail = (message: string, setting: readonly string[]): never => {
@@ -32,7 +36,7 @@ export function effectiveSettings(sources: readonly SettingsSource[]): Effective
       // YAML's way to write a section without settings.
       const values = given ?? {};
       const before = sections.get(section);
-      const joined = isSettings(before) && isSettings(values) ? { ...before, ...values } : values;
+      const joined = isObject(before) && isObject(values) ? { ...before, ...values } : values;
       sections.set(section, joined);
     }
   const read = (section: string, name: string, value: unknown): unknown => {
@@ -50,7 +54,7 @@ export function effectiveSettings(sources: readonly SettingsSource[]): Effective
   const given = Object.fromEntries(
     [...sections].map(([section, values]) => [
       section,
-      isSettings(values)
+      isObject(values)
         ? Object.fromEntries(
             Object.entries(values).map(([name, value]) => [name, read(section, name, value)]),
           )
@@ -67,6 +71,16 @@ export function effectiveSettings(sources: readonly SettingsSource[]): Effective
   }
 }
 
+function withCurrentNames(source: SettingsSource): SettingsSource {
+  return {
+    settings: withCurrentSections(source.settings),
+    placeOf(path) {
+      const formerPath = [FORMER_SECTION, ...path.slice(1)];
+      return source.placeOf(path[0] === SECTION && has(source.settings, formerPath) ? formerPath : path);
+    },
+  };
+}
+
 /** People write `true` where a setting has the words yes and no, and so do flags of etcd. */
 function asWord(value: unknown): unknown {
   if (value === true || value === 'true') return 'yes';
@@ -76,7 +90,7 @@ function asWord(value: unknown): unknown {
 function has(settings: unknown, path: readonly string[]): boolean {
   let at = settings;
   for (const name of path) {
-    if (!isSettings(at) || !Object.hasOwn(at, name)) return false;
+    if (!isObject(at) || !Object.hasOwn(at, name)) return false;
     at = at[name];
   }
   return path.length > 0;

@@ -1,9 +1,11 @@
 /**
- * Settings from the environment, as containers are given them: `door.clientListen` is `KVORUM_DOOR_CLIENT_LISTEN`.
+ * Settings from the environment, as containers are given them: `server.clientListen` is `KVORUM_SERVER_CLIENT_LISTEN`.
  *
  * A variable that is empty is not set. One that names no setting is passed over, with a note where it resembles one: others put variables of such names there, too (Kubernetes for a service `kvorum`).
  */
+
 import { nearestOf } from '../../foundation/did_you_mean.ts';
+import { FORMER_SECTION, SECTION } from '../../settings/renamed_section.ts';
 import { knownSettings } from './known_settings.ts';
 import type { SettingsSource } from './settings_source.ts';
 import { CLIENT_VARIABLES, CONFIG_VARIABLE, NODE_VARIABLES } from './variables.ts';
@@ -21,9 +23,16 @@ export function variableOf(section: string, name: string): string {
   return PREFIX + `${section}_${name}`.replaceAll(/[A-Z]/g, (letter) => `_${letter}`).toUpperCase();
 }
 
+/** Every setting, under its former section too. */
+function acceptedNames(): { section: string; name: string }[] {
+  return knownSettings().flatMap((setting) =>
+    setting.section === SECTION ? [setting, { ...setting, section: FORMER_SECTION }] : [setting],
+  );
+}
+
 export function environmentSettings(environment: Environment): SettingsSource {
   const sections: Record<string, Record<string, string>> = {};
-  for (const { section, name } of knownSettings()) {
+  for (const { section, name } of acceptedNames()) {
     const value = environment[variableOf(section, name)]?.trim();
     if (value === undefined || value === '') continue;
     sections[section] ??= {};
@@ -34,7 +43,7 @@ export function environmentSettings(environment: Environment): SettingsSource {
 
 /** A line for every variable that was hardly meant to say nothing. */
 export function unknownVariables(environment: Environment): string[] {
-  const known = knownSettings().map(({ section, name }) => variableOf(section, name));
+  const known = acceptedNames().map(({ section, name }) => variableOf(section, name));
   return Object.keys(environment).flatMap((given) => {
     if (!given.startsWith(PREFIX) || known.includes(given) || OTHERS.includes(given)) return [];
     const ending = given.slice(PREFIX.length - 1);
@@ -44,7 +53,7 @@ export function unknownVariables(environment: Environment): string[] {
     );
     const meant =
       near === undefined
-        ? known.filter((one) => one.endsWith(ending))
+        ? known.filter((one) => one.endsWith(ending) && !one.startsWith(variableOf(FORMER_SECTION, '')))
         : known.filter((one) => one.replaceAll('_', '') === near);
     return meant.length === 0 ? [] : [`${given} is no setting; did you mean ${meant.join(' or ')}?`];
   });

@@ -1,4 +1,4 @@
-/** Options of a command that are settings of a node: `--listen` is `door.clientListen`. */
+/** Options of a command that are settings of a node: `--listen` is `server.clientListen`. */
 import { type Command, Option } from 'commander';
 import type { EffectiveSettings } from './effective_settings.ts';
 import type { SettingsSource } from './settings_source.ts';
@@ -52,7 +52,7 @@ const OPTIONS: readonly SettingOption[] = [
     option: 'listen',
     flag: '--listen',
     value: '<host:port>',
-    section: 'door',
+    section: 'server',
     name: 'clientListen',
     about: 'where clients connect (default 127.0.0.1:7400)',
   },
@@ -60,7 +60,7 @@ const OPTIONS: readonly SettingOption[] = [
     option: 'peerListen',
     flag: '--peer-listen',
     value: '<host:port>',
-    section: 'door',
+    section: 'server',
     name: 'peerListen',
     about: 'where other nodes connect (default 127.0.0.1:7401); "none" where they use a NATS server',
   },
@@ -68,7 +68,7 @@ const OPTIONS: readonly SettingOption[] = [
     option: 'etcdListen',
     flag: '--etcd-listen',
     value: '<host:port>',
-    section: 'door',
+    section: 'server',
     name: 'etcdListen',
     about: `where clients of etcd connect as well; "none" for nowhere else (default ${ETCD_LISTEN} if that is free)`,
   },
@@ -76,7 +76,7 @@ const OPTIONS: readonly SettingOption[] = [
     option: 'advertise',
     flag: '--advertise',
     value: '<host:port>',
-    section: 'door',
+    section: 'server',
     name: 'clientAdvertise',
     about: 'the address clients are told, where it differs',
   },
@@ -84,7 +84,7 @@ const OPTIONS: readonly SettingOption[] = [
     option: 'peerAdvertise',
     flag: '--peer-advertise',
     value: '<host:port>',
-    section: 'door',
+    section: 'server',
     name: 'peerAdvertise',
     about: 'the address other nodes are told, where it differs',
   },
@@ -140,7 +140,7 @@ const OPTIONS: readonly SettingOption[] = [
     option: 'insecure',
     flag: '--insecure',
     value: '[yes|no]',
-    section: 'door',
+    section: 'server',
     name: 'insecure',
     about: 'no warning where clients or nodes of other machines connect without TLS',
   },

@@ -11,7 +11,7 @@ Options of \`kvorum serve\` come before environment variables, those before a fi
 
 - **A file**: \`kvorum serve --config kvorum.yaml\` (or \`KVORUM_CONFIG\`), as JSON or YAML.
   JSON may have comments and trailing commas.
-- **The environment**: \`door.clientListen\` is \`KVORUM_DOOR_CLIENT_LISTEN\`.
+- **The environment**: \`server.clientListen\` is \`KVORUM_SERVER_CLIENT_LISTEN\`.
   A variable that is empty is not set.
 - **Options**: \`kvorum serve --help\` lists them.
   \`--data\`, \`--id\`, \`--cluster\`, \`--join\` and \`--join-file\` can be given as \`KVORUM_DATA\`, \`KVORUM_ID\`, \`KVORUM_CLUSTER\`, \`KVORUM_JOIN\` and \`KVORUM_JOIN_FILE\`, too.
@@ -21,7 +21,7 @@ Sizes take units (\`64MB\`, \`64MiB\` and \`64M\` are all 64 × 1,024 × 1,024 b
 
 \`\`\`yaml
 # kvorum.yaml
-door:
+server:
   clientListen: 0.0.0.0:7400
 node:
   historyHours: 24
@@ -41,7 +41,7 @@ const SECTION_TITLES: Readonly<Record<string, string>> = {
   storage: 'memory, log and tables',
   raft: 'how nodes follow their leader',
   membership: 'replacing dead members, and who leads',
-  door: 'addresses and connections',
+  server: 'addresses and connections',
   tls: 'TLS for clients',
   peerTls: 'TLS between nodes',
   auth: 'tokens and who issues them',

@@ -8,6 +8,3 @@ export interface SettingsSource {
   /** Names where a setting stands, for messages: `kvorum.yaml, line 3`. */
   placeOf(setting: readonly string[]): string;
 }
-
-export const isSettings = (value: unknown): value is Settings =>
-  typeof value === 'object' && value !== null && !Array.isArray(value);

@@ -26,7 +26,7 @@ export function settingsAsYaml(settings: EffectiveSettings, onlyGiven: boolean):
   return lines.length === 0 ? '# nothing is set: every setting has its default' : lines.join('\n');
 }
 
-/** By the whole name: `door.clientListen`. */
+/** By the whole name: `server.clientListen`. */
 export function settingsAsJson(settings: EffectiveSettings, onlyGiven: boolean): Record<string, object> {
   return Object.fromEntries(
     shownOf(settings, onlyGiven).map(({ setting: { section, name }, value, from }) => [

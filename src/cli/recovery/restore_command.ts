@@ -143,7 +143,7 @@ async function directoryOptions(flags: RestoreFlags): Promise<NewDirectoryOption
   return {
     disk: new NodeDisk(),
     ports: realPorts(),
-    config: parseConfig({ storage: { tree }, door: { clientListen: listen, peerListen } }),
+    config: parseConfig({ storage: { tree }, server: { clientListen: listen, peerListen } }),
     path: resolve(data),
     nodeId: positiveInteger('--id', id),
     members,

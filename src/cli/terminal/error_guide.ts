@@ -75,7 +75,7 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
     unsure: true,
   },
   FRAME_TOO_LARGE: {
-    means: 'A message is larger than `door.maxFrameBytes`.',
+    means: 'A message is larger than `server.maxFrameBytes`.',
     help: 'Ask for less at once.',
     unsure: true,
   },

@@ -4,7 +4,9 @@
  * Invariants: with `--json` every line of standard output is one JSON document; bytes that are no text are shown as `base64:...`; the exit status is 0 for
  * success, 1 for a failure, 2 for a key that is not there (get) or a condition that did not hold (txn).
  */
+
 import { isError, KvError } from '../../errors.ts';
+import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
 import { ERROR_GUIDE } from './error_guide.ts';
 
 /** All of them remove, wherever something can be removed. */
@@ -15,14 +17,13 @@ export const EXIT_FAILED = 1;
 export const EXIT_ABSENT = 2;
 
 const BASE64 = 'base64:';
-const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 /** What a terminal would obey instead of showing it, but for line ends and tabs. */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
 const COMMANDS_OF_TERMINALS = /[\0-\x08\x0b-\x1f\x7f-\x9f]/g;
 
 /** Bytes as a person or a program reads them: what begins with `base64:` is bytes, never a text. */
 export function shown(bytes: Uint8Array): string {
-  const text = textOf(bytes);
+  const text = tryDecodeUtf8(bytes);
   return text === undefined || text.startsWith(BASE64) ? base64Of(bytes) : text;
 }
 
@@ -38,14 +39,6 @@ export function keyOf(typed: string): string | Uint8Array {
   if (!typed.startsWith(BASE64)) return typed;
   const bytes = Buffer.from(typed.slice(BASE64.length), 'base64');
   return bytes.length > 0 && shownKey(bytes) === typed ? new Uint8Array(bytes) : typed;
-}
-
-function textOf(bytes: Uint8Array): string | undefined {
-  try {
-    return strict.decode(bytes);
-  } catch {
-    return undefined;
-  }
 }
 
 const base64Of = (bytes: Uint8Array): string =>

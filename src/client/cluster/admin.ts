@@ -17,7 +17,7 @@ import type {
 } from '../../wire/messages/messages.ts';
 import { MaintenanceAdmin } from '../maintenance_admin.ts';
 import type { ChannelOptions } from '../types/channel.ts';
-import type { StoreUpkeep } from '../types/maintenance_types.ts';
+import type { StoreMaintenance } from '../types/maintenance_types.ts';
 import { ClusterClient } from './cluster_client.ts';
 import { ClusterMaintenance } from './cluster_maintenance.ts';
 import { plainCall } from './plain_call.ts';
@@ -40,12 +40,12 @@ export function connectAdmin(options: AdminOptions): AdminClient {
 
 export class AdminClient implements AsyncDisposable {
   /** Compaction, hashes, alarms, quotas. */
-  readonly upkeep: StoreUpkeep;
+  readonly maintenance: StoreMaintenance;
   private readonly cluster: ClusterClient;
 
   constructor(cluster: ClusterClient) {
     this.cluster = cluster;
-    this.upkeep = new MaintenanceAdmin(new ClusterMaintenance(cluster));
+    this.maintenance = new MaintenanceAdmin(new ClusterMaintenance(cluster));
   }
 
   /** The status of one node: any of the endpoints. */

@@ -14,11 +14,12 @@ import { readMembers } from '../../wire/client/client_admin_codec.ts';
 import { type Welcome, wireTimeoutMs } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { cancelled } from '../requests/deadline.ts';
+import { retryPauseMs } from '../retries/retry_pause.ts';
+import { isRetryableElsewhere, type RequestKind } from '../retries/retry_policy.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import { type Attempts, Call, type CallOwner, type CallRequest, type PendingCall } from './call.ts';
 import { ClientCredentials, type LoginOptions } from './credentials.ts';
 import { type AddressOf, Endpoints } from './endpoints.ts';
-import { retryPauseMs } from './retry_pause.ts';
 import type { TcpConnection } from './tcp_connection.ts';
 
 export const DEFAULT_TIMEOUT_MS = 5_000;
@@ -36,16 +37,6 @@ const REFRESH_TIMEOUT_MS = 1_500;
 const LOST_MS = 3_000;
 const CONNECT_TIMEOUT_MS = 2_000;
 const FOREVER_MS = 2 ** 31 - 1;
-/** Errors for which another attempt, perhaps with another node, is worth it. */
-const RETRYABLE_ELSEWHERE: ReadonlySet<string> = new Set([
-  'NOT_LEADER',
-  'NO_LEADER',
-  'TIMEOUT',
-  'UNAVAILABLE',
-  'OVERLOADED',
-  'CLOSED',
-  'AUTH_STALE',
-]);
 /** A call that is refused for want of a name so often is refused for good. */
 const MAX_NAMELESS_ATTEMPTS = 10;
 /** After so many attempts a call no longer follows every hint at once: two nodes may point to each other. */
@@ -214,8 +205,8 @@ export class ClusterClient implements CallOwner {
       this.refreshSoon();
     }
     const nowMs = this.ports.clock.monotonicMs();
-    const behind = error.code === 'FUTURE_REVISION' && call.request.retryWhenBehind;
-    const again = this.again(error, connection, call, RETRYABLE_ELSEWHERE) || behind;
+    const kind = call.request.retryWhenBehind ? 'revision' : 'call';
+    const again = this.again(error, connection, call, kind);
     if (this.closed || !again || (call.outcomeUnknown && !call.request.repeatable)) {
       call.fail(error);
       return;
@@ -244,10 +235,10 @@ export class ClusterClient implements CallOwner {
    * Whether an attempt that failed may be followed by another, and where: elsewhere after one of the `passing` errors, at the same node where it was refused for want of a name and
    * that can be mended. Refusals for want of a name are counted apart from whatever else was met: an outage before says nothing about the name.
    */
-  again(error: KvError, connection: TcpConnection, of: Attempts, passing: ReadonlySet<string>): boolean {
+  again(error: KvError, connection: TcpConnection, of: Attempts, kind: RequestKind): boolean {
     of.avoid = connection;
     of.reauthentication = undefined;
-    if (passing.has(error.code)) return true;
+    if (isRetryableElsewhere(error, kind)) return true;
     if (of.unauthenticatedAttempts >= MAX_NAMELESS_ATTEMPTS) return false;
     of.reauthentication = this.credentials?.reauthenticate(error, connection);
     if (of.reauthentication === undefined) return false;

@@ -23,13 +23,6 @@ const GRANT_BYTES = WINDOW_BYTES / 4;
 /** A node writes its snapshot before it sends it. */
 const OPEN_TIMEOUT_MS = 120_000;
 const PAUSE_MS = 200;
-/** Refusals after which another node, or the same a little later, may give one. */
-const RETRYABLE_ELSEWHERE: ReadonlySet<string> = new Set([
-  'UNAVAILABLE',
-  'CLOSED',
-  'OVERLOADED',
-  'AUTH_STALE',
-]);
 
 /**
  * Resolves when a node has made one. The time-out is for that; the signal is for all of it.
@@ -84,7 +77,7 @@ async function snapshotOf(
     }
     release();
     const error = flow.error ?? new KvError('UNAVAILABLE', 'the node gave no snapshot');
-    const again = cluster.again(error, connection, attempts, RETRYABLE_ELSEWHERE);
+    const again = cluster.again(error, connection, attempts, 'snapshot');
     if (!again || cluster.isClosed || clock.monotonicMs() + PAUSE_MS >= deadlineMs) throw error;
     await cluster.pause(attempts, PAUSE_MS);
   }

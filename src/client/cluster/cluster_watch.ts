@@ -22,17 +22,6 @@ const FIRST_PAUSE_MS = 25;
 const MAX_PAUSE_MS = 1_000;
 /** A stream that lasted so long had a name: who has none is refused at once. */
 const NAMED_MS = 100;
-/** Ends of a stream after which another node may go on. */
-const RETRYABLE_ELSEWHERE: ReadonlySet<string> = new Set([
-  'UNAVAILABLE',
-  'CLOSED',
-  'TIMEOUT',
-  'NOT_LEADER',
-  'NO_LEADER',
-  'OVERLOADED',
-  'FUTURE_REVISION',
-  'AUTH_STALE',
-]);
 
 /**
  * Delivers until the signal aborts. Opening it takes no longer than the time-out; once it is open it outlasts any outage, unless the caller named a time-out, which
@@ -102,7 +91,7 @@ async function* batches(
     if (signal?.aborted) return;
     const error = stream.error ?? new KvError('UNAVAILABLE', 'the node ended the watch');
     if (clock.monotonicMs() - openedMs >= NAMED_MS) attempts.unauthenticatedAttempts = 0;
-    if (!cluster.again(error, connection, attempts, RETRYABLE_ELSEWHERE) || cluster.isClosed) throw error;
+    if (!cluster.again(error, connection, attempts, 'revision') || cluster.isClosed) throw error;
     failures++;
     if (opened && failures === 1)
       deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Number.POSITIVE_INFINITY);

@@ -47,7 +47,7 @@ export class TcpChannel implements Channel {
   readonly needsSession = true;
   readonly auth: AuthCalls;
   readonly leases: LeaseCalls;
-  readonly upkeep: MaintenanceCalls;
+  readonly maintenance: MaintenanceCalls;
   private readonly cluster: ClusterClient;
 
   /** Closing the channel closes the cluster client. */
@@ -55,7 +55,7 @@ export class TcpChannel implements Channel {
     this.cluster = cluster;
     this.auth = new ClusterAuth(cluster);
     this.leases = new ClusterLeases(cluster);
-    this.upkeep = new ClusterMaintenance(cluster);
+    this.maintenance = new ClusterMaintenance(cluster);
   }
 
   write(command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {

@@ -3,11 +3,13 @@
  *
  * Invariant: a wait outlasts whatever passes, as long as its signal lets it: a leader that is gone, nodes that cannot be reached.
  */
+
 import type { TxnBody, TxnResult } from '../../kv/model/command.ts';
 import type { RecipeStore } from '../../recipes/recipe_store.ts';
 import { pauseAfter } from '../../recipes/retry_backoff.ts';
+import { NO_WRITE_ID } from '../../wire/commands/write_id.ts';
 import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
-import { unexpected } from '../store_core.ts';
+import { unexpected } from '../requests/unexpected_result.ts';
 import type { LeaseSource } from '../store_leases.ts';
 import type { CallOptions } from '../types/store_types.ts';
 
@@ -16,7 +18,7 @@ export function recipeStore(source: LeaseSource, options: CallOptions): RecipeSt
   return {
     async txn(body: TxnBody): Promise<TxnResult> {
       source.checkOpen();
-      const result = await source.run((id) => ({ type: 'txn', id, ...body }), options);
+      const result = await source.write({ type: 'txn', id: NO_WRITE_ID, ...body }, options);
       if (result.type !== 'txn') throw unexpected(result);
       source.saw(result.revision);
       return result;

@@ -5,7 +5,7 @@ import { KnownOptions } from './known_options.ts';
 const CALL = ['signal', 'timeoutMs'];
 const READ = [...CALL, 'level', 'revision', 'atTimeMs'];
 const VIEW = [
-  ...['limit', 'sortTarget', 'sortOrder', 'keysOnly', 'counted', 'countOnly'],
+  ...['limit', 'sortTarget', 'sortOrder', 'keysOnly', 'withTotal', 'counted', 'countOnly'],
   ...['minModRevision', 'maxModRevision', 'minCreateRevision', 'maxCreateRevision'],
 ];
 
@@ -20,7 +20,19 @@ export const RANGE_OPTIONS = new KnownOptions('range', ['key', ...BOUNDS, ...VIE
 export const WATCH_OPTIONS = new KnownOptions('watch', ['key', ...BOUNDS, 'fromRevision', 'prevKv', ...CALL]);
 export const TXN_REQUEST = new KnownOptions('txn', ['compare', 'then', 'else', 'type']);
 export const COMPARE = new KnownOptions('a comparison', [
-  ...['key', 'end', 'prefix', 'value', 'version', 'modRevision', 'createRevision', 'lease', 'exists', 'is'],
+  ...[
+    'key',
+    'end',
+    'prefix',
+    'value',
+    'version',
+    'modRevision',
+    'createRevision',
+    'lease',
+    'exists',
+    'op',
+    'is',
+  ],
 ]);
 
 /** By type. */

@@ -3,7 +3,7 @@
  *
  * Invariant: an empty range is asked for like any other, since its answer tells a revision.
  */
-import { KvError } from '../../errors.ts';
+import { invalidArgument } from '../../errors.ts';
 import type { RangeSelection, SortOrder, SortTarget } from '../../kv/model/command.ts';
 import { USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { StoredRecord } from '../../record.ts';
@@ -28,8 +28,8 @@ export function readOptionsOf(options: ReadCallOptions, seenRevision: number): R
   const { atTimeMs } = options;
   if (atTimeMs !== undefined) {
     if (!Number.isSafeInteger(atTimeMs) || atTimeMs < 0)
-      throw invalid(`atTimeMs is ${atTimeMs}, allowed: whole milliseconds from 0`);
-    if (options.revision !== undefined) throw invalid('a read names either a revision or a time');
+      throw invalidArgument(`atTimeMs is ${atTimeMs}, allowed: whole milliseconds from 0`);
+    if (options.revision !== undefined) throw invalidArgument('a read names either a revision or a time');
   }
   return { level, minRevision: level === 'sequential' ? seenRevision : 0, revision, atTimeMs };
 }
@@ -53,16 +53,16 @@ export function selectedKeys(selection: KeySelection, maxKeyBytes: number): Sele
 export function selectionOf(view: RangeView): RangeSelection {
   const { sortTarget = 'key', limit } = view;
   if (!TARGETS.includes(sortTarget))
-    throw invalid(`sortTarget is ${String(sortTarget)}, allowed: ${TARGETS.join(', ')}`);
+    throw invalidArgument(`sortTarget is ${String(sortTarget)}, allowed: ${TARGETS.join(', ')}`);
   if (limit !== undefined && (!Number.isSafeInteger(limit) || limit < 1))
-    throw invalid(`limit is ${limit}, allowed: whole numbers from 1`);
+    throw invalidArgument(`limit is ${limit}, allowed: whole numbers from 1`);
   return {
     limit: limit ?? 0,
     sortTarget,
     sortOrder: sortOrderOf(view, sortTarget),
     keysOnly: view.keysOnly ?? false,
     countOnly: view.countOnly ?? false,
-    counted: view.counted ?? false,
+    counted: view.counted ?? view.withTotal ?? false,
     minModRevision: checkRevision(view.minModRevision, 'minModRevision'),
     maxModRevision: checkRevision(view.maxModRevision, 'maxModRevision'),
     minCreateRevision: checkRevision(view.minCreateRevision, 'minCreateRevision'),
@@ -73,7 +73,7 @@ export function selectionOf(view: RangeView): RangeSelection {
 /** Keys lie in order: upwards they need no sort. */
 function sortOrderOf({ sortOrder = 'ascend' }: RangeView, target: SortTarget): SortOrder {
   if (sortOrder !== 'ascend' && sortOrder !== 'descend')
-    throw invalid(`sortOrder is ${String(sortOrder)}, allowed: ascend, descend`);
+    throw invalidArgument(`sortOrder is ${String(sortOrder)}, allowed: ascend, descend`);
   return target === 'key' && sortOrder === 'ascend' ? 'none' : sortOrder;
 }
 
@@ -84,8 +84,4 @@ export function entriesOf<Out, K>(
   form: ValueForm<never, Out, K>,
 ): KeyEntry<Out | undefined, K>[] {
   return records.map((record) => (keysOnly ? keyOf(record, form) : entryOf(record, form)));
-}
-
-function invalid(message: string): KvError {
-  return new KvError('INVALID_ARGUMENT', message);
 }

@@ -147,9 +147,10 @@ function txnCompare<In>(
     if (typeof compare.exists !== 'boolean') throw new KvError('INVALID_ARGUMENT', 'exists is true or false');
     return { ...none, target: 'version', result: compare.exists ? '>' : '=' };
   }
-  const result = compare.is ?? '=';
+  const name = compare.is === undefined ? 'op' : 'is';
+  const result = compare[name] ?? '=';
   if (!RELATIONS.has(result))
-    throw new KvError('INVALID_ARGUMENT', `is: ${String(result)}, allowed: ${[...RELATIONS].join(' ')}`);
+    throw new KvError('INVALID_ARGUMENT', `${name}: ${String(result)}, allowed: ${[...RELATIONS].join(' ')}`);
   if ('value' in compare)
     return { ...none, target: 'value', result, value: valueBytes(compare.value, form, limits) };
   if ('lease' in compare) return { ...none, target: 'lease', result, lease: comparedLease(compare.lease) };

@@ -77,7 +77,7 @@ export interface Channel {
   /** Where leases can be kept alive. */
   readonly leases?: LeaseCalls | undefined;
   /** Where the store can be looked after. */
-  readonly upkeep?: MaintenanceCalls | undefined;
+  readonly maintenance?: MaintenanceCalls | undefined;
   /**
    * `decoded`: what `command` says, for a channel in this process; valid during the call. The bytes are the caller's again as soon as there is a result, and not a
    * promise. A session that the nodes have forgotten is thrown (SESSION_EXPIRED, with `maybeApplied` where an attempt before may have been applied); other refusals are

@@ -65,7 +65,7 @@ export interface HashComparison {
 }
 
 /** Once rights are enforced, all but a look at the alarms needs an action: `compaction`, `maintenance` (hashes), `alarms`, `quotas`. */
-export interface StoreUpkeep {
+export interface StoreMaintenance {
   /**
    * Drops history up to a revision, which stays readable; gives the store's. `physical`: only when the node asked has flushed what there was.
    * @throws KvError COMPACTED, FUTURE_REVISION
@@ -101,3 +101,6 @@ export interface StoreUpkeep {
   /** @throws KvError NOT_FOUND */
   removeQuota(prefix: Key, options?: CallOptions): Promise<number>;
 }
+
+/** @deprecated Use `StoreMaintenance`. */
+export type StoreUpkeep = StoreMaintenance;

@@ -9,7 +9,7 @@ import type { ReadLevel } from '../../wire/messages/messages.ts';
 import type { StoreAuth } from './auth_types.ts';
 import type { StoreLeases } from './lease_types.ts';
 import type { ContendOptions, Election, Lock } from './lock_types.ts';
-import type { StoreUpkeep } from './maintenance_types.ts';
+import type { StoreMaintenance } from './maintenance_types.ts';
 import type { StoreSnapshot } from './snapshot_types.ts';
 
 export type Key = string | Uint8Array;
@@ -78,9 +78,11 @@ export interface RangeView {
   /** Entries come without their values. */
   readonly keysOnly?: boolean | undefined;
   /** Count all keys of the range, those beyond the limit and those that are filtered out as well. Without it `count` is the number of entries. */
-  readonly counted?: boolean | undefined;
+  readonly withTotal?: boolean | undefined;
   /** The same, and no entries. */
   readonly countOnly?: boolean | undefined;
+  /** @deprecated Use `withTotal`. */
+  readonly counted?: boolean | undefined;
   readonly minModRevision?: number | undefined;
   readonly maxModRevision?: number | undefined;
   readonly minCreateRevision?: number | undefined;
@@ -170,15 +172,21 @@ type Relation = '=' | '!=' | '>' | '<';
 type Compared =
   | { readonly key: Key; readonly end?: Key | undefined; readonly prefix?: undefined }
   | { readonly prefix: Key; readonly key?: undefined; readonly end?: undefined };
+interface Operator {
+  /** Default: `=`. */
+  readonly op?: Relation | undefined;
+  /** @deprecated Use `op`. */
+  readonly is?: Relation | undefined;
+}
 /** A key that is not there has version, revisions and lease 0, and no value: every comparison of that is false. */
 export type TxnCompare<V = Value> = Compared &
   (
-    | { readonly value: V; readonly is?: Relation | undefined }
-    | { readonly version: number; readonly is?: Relation | undefined }
-    | { readonly modRevision: number; readonly is?: Relation | undefined }
-    | { readonly createRevision: number; readonly is?: Relation | undefined }
+    | ({ readonly value: V } & Operator)
+    | ({ readonly version: number } & Operator)
+    | ({ readonly modRevision: number } & Operator)
+    | ({ readonly createRevision: number } & Operator)
     /** 0n: attached to none. */
-    | { readonly lease: bigint; readonly is?: Relation | undefined }
+    | ({ readonly lease: bigint } & Operator)
     /** Of a range: whether it holds any key. */
     | { readonly exists: boolean }
   );
@@ -261,7 +269,9 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
   /** Users, roles and rights. */
   readonly auth: StoreAuth;
   /** Compaction, hashes, alarms, quotas. */
-  readonly upkeep: StoreUpkeep;
+  readonly maintenance: StoreMaintenance;
+  /** @deprecated Use `maintenance`. */
+  readonly upkeep: StoreMaintenance;
   /**
    * Adds to a whole number that stands as decimal text (`'42'`), and gives the sum. A missing key counts as 0; a lease stays.
    * @throws KvError INVALID_ARGUMENT when the value is no such number, or the sum is beyond Number.MAX_SAFE_INTEGER

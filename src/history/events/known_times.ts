@@ -47,7 +47,7 @@ export class KnownTimes {
 }
 
 /** The place of the first number of an ascending list that is not below `least`. */
-function firstAtOrAbove(sorted: readonly number[], least: number): number {
+export function firstAtOrAbove(sorted: readonly number[], least: number): number {
   let low = 0;
   let high = sorted.length;
   while (low < high) {

@@ -9,7 +9,9 @@
  *
  * Linear in events, plus one pass over the history for each watcher.
  */
+
 import { type EventHistory, firstCovered, type KeyVersion, lastCovered } from '../events/event_history.ts';
+import { firstAtOrAbove } from '../events/known_times.ts';
 import {
   type BatchSeen,
   inRange,
@@ -145,7 +147,7 @@ function checkGaps(
   const first = firstCovered(watcher);
   const covered = lastCovered(watcher);
   const to = ended === undefined ? Math.max(covered, mustReach) : covered;
-  for (let at = lowerBound(revisions, first); at < revisions.length; at++) {
+  for (let at = firstAtOrAbove(revisions, first); at < revisions.length; at++) {
     const revision = revisions[at]!;
     if (revision > to) return;
     for (const version of history.byRevision.get(revision) as readonly KeyVersion[]) {
@@ -186,15 +188,4 @@ function checkEnd(watcher: WatcherRecord, allowed: readonly string[], found: Vio
   }
   if (watcher.batches.length === 0 && NOT_OPENED.has(ended.code)) return;
   if (!allowed.includes(ended.code)) found.add(`watcher ${name} ended with ${ended.code}`, details);
-}
-
-function lowerBound(sorted: readonly number[], from: number): number {
-  let low = 0;
-  let high = sorted.length;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (sorted[middle]! < from) low = middle + 1;
-    else high = middle;
-  }
-  return low;
 }

@@ -6,11 +6,13 @@
  * of time, the transactions are strictly serializable exactly when these edges have no ring: any order that keeps the edges gives every read what it read.
  * A transaction of unknown outcome happened when someone saw an element of it; else it is left out, which changes no read.
  */
+
 import type { Operation } from '../model/history.ts';
 import { canonical, isList, type JsonValue } from '../model/json_value.ts';
 import type { TxnAnomaly } from './txn_anomaly.ts';
 import { ringName, TxnGraph } from './txn_graph.ts';
 import type { Micro, Txn } from './txn_history.ts';
+import { describePosition } from './txn_history.ts';
 import { addRealtime, addRevisions } from './txn_order.ts';
 
 interface Append {
@@ -87,11 +89,6 @@ function collectAppends(txn: Txn, keys: Map<string, KeyHistory>): boolean {
   return true;
 }
 
-function where(operation: Operation): string {
-  const { returnLine } = operation;
-  return `process ${operation.process}${returnLine === undefined ? '' : `, line ${returnLine}`}`;
-}
-
 function elementsOf(value: JsonValue | undefined): string[] {
   return value !== undefined && value !== null && isList(value) ? value.map(canonical) : [];
 }
@@ -102,7 +99,7 @@ function collectReads(txn: Txn, keys: Map<string, KeyHistory>, anomalies: TxnAno
   const wrong = ({ key, value }: Micro, why: string, name = 'internal'): void => {
     anomalies.push({
       name,
-      text: `${where(txn.operation)}: read ${key} as ${canonical(value ?? null)}, ${why}`,
+      text: `${describePosition(txn.operation)}: read ${key} as ${canonical(value ?? null)}, ${why}`,
       operations: [txn.operation],
     });
   };
@@ -154,7 +151,7 @@ function problemOf(
   const { txn, elements } = read;
   const found = (name: string, what: string, other?: Operation): TxnAnomaly => ({
     name,
-    text: `${where(txn.operation)}: ${what}`,
+    text: `${describePosition(txn.operation)}: ${what}`,
     operations: other === undefined ? [txn.operation] : [txn.operation, other],
   });
   if (new Set(elements).size < elements.length)
@@ -163,7 +160,7 @@ function problemOf(
   if (differs >= 0)
     return found(
       'incompatible-order',
-      `read ${key} as [${elements.join()}], but ${where(longest.txn.operation)} read [${longest.elements.join()}]`,
+      `read ${key} as [${elements.join()}], but ${describePosition(longest.txn.operation)} read [${longest.elements.join()}]`,
       longest.txn.operation,
     );
   for (const element of elements) {
@@ -173,7 +170,7 @@ function problemOf(
     if (append.txn.operation.outcome === 'fail')
       return found(
         'G1a',
-        `read ${element} in ${key}, whose append failed (${where(append.txn.operation)})`,
+        `read ${element} in ${key}, whose append failed (${describePosition(append.txn.operation)})`,
         append.txn.operation,
       );
     if (append.txn === txn) return found('internal', `read ${element} in ${key} before it appended it`);
@@ -182,7 +179,7 @@ function problemOf(
   if (last !== undefined && elements.length > 0 && last.place + 1 < last.of)
     return found(
       'G1b',
-      `read ${key} up to ${elements[elements.length - 1]}, in the middle of what ${where(last.txn.operation)} appended`,
+      `read ${key} up to ${elements[elements.length - 1]}, in the middle of what ${describePosition(last.txn.operation)} appended`,
       last.txn.operation,
     );
   return undefined;

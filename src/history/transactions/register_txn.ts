@@ -4,11 +4,12 @@
  * Where the value that a transaction read was written by one other only, that one precedes it (wr), and so does whoever read the same value an operation that replaced it (rw).
  * Whoever read a key that was never set, and that nobody sets to null, precedes all that set it. These are certain, so a ring of them is a violation; without a ring nothing is proved.
  */
-import type { Operation } from '../model/history.ts';
+
 import { canonical, type JsonValue } from '../model/json_value.ts';
 import type { TxnAnomaly } from './txn_anomaly.ts';
 import { ringName, TxnGraph } from './txn_graph.ts';
 import type { Micro, Txn } from './txn_history.ts';
+import { describePosition } from './txn_history.ts';
 import { addRealtime, addRevisions } from './txn_order.ts';
 
 const UNSET = 'null';
@@ -75,18 +76,13 @@ function collectWrites(txn: Txn, versions: Versions): void {
   }
 }
 
-function where(operation: Operation): string {
-  const { returnLine } = operation;
-  return `process ${operation.process}${returnLine === undefined ? '' : `, line ${returnLine}`}`;
-}
-
 function collectReads(txn: Txn, versions: Versions, anomalies: TxnAnomaly[]): void {
   const own = new Map<string, string>();
   const before = new Map<string, string>();
   const found = (name: string, { key, value }: Micro, why: string, other?: Txn): void => {
     anomalies.push({
       name,
-      text: `${where(txn.operation)}: read ${key} as ${text(value)}, ${why}`,
+      text: `${describePosition(txn.operation)}: read ${key} as ${text(value)}, ${why}`,
       operations: other === undefined ? [txn.operation] : [txn.operation, other.operation],
     });
   };
@@ -110,8 +106,8 @@ function collectReads(txn: Txn, versions: Versions, anomalies: TxnAnomaly[]): vo
     const { hidden } = version;
     if (hidden === undefined || hidden === txn) found('unwritten-value', micro, 'which nobody wrote');
     else if (hidden.operation.outcome === 'fail')
-      found('G1a', micro, `whose write failed (${where(hidden.operation)})`, hidden);
-    else found('G1b', micro, `which ${where(hidden.operation)} had overwritten itself`, hidden);
+      found('G1a', micro, `whose write failed (${describePosition(hidden.operation)})`, hidden);
+    else found('G1b', micro, `which ${describePosition(hidden.operation)} had overwritten itself`, hidden);
   }
 }
 

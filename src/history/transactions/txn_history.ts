@@ -129,3 +129,9 @@ function stepTxn(
 function sameRead(held: JsonValue, read: JsonValue): boolean {
   return canonical(held) === canonical(read) || (held === null && isList(read) && read.length === 0);
 }
+
+/** Names a transaction's process and line for a report. */
+export function describePosition(operation: Operation): string {
+  const { returnLine } = operation;
+  return `process ${operation.process}${returnLine === undefined ? '' : `, line ${returnLine}`}`;
+}

@@ -1,14 +1,6 @@
-/**
- * Small questions about records.
- */
-import { FLAG_TOMBSTONE, type StoredRecord } from '../../record.ts';
+import type { StoredRecord } from '../../record.ts';
 
 export const EMPTY_BYTES: Uint8Array = new Uint8Array(0);
-
-/** The record when it is there and no tombstone. */
-export function live(record: StoredRecord | undefined): StoredRecord | undefined {
-  return record === undefined || (record.flags & FLAG_TOMBSTONE) !== 0 ? undefined : record;
-}
 
 /** What a record weighs against a limit in bytes: its data and a little for the rest. */
 export function recordBytes(record: StoredRecord): number {

@@ -3,10 +3,9 @@
  * other target of a missing key counts as 0. Over a range a comparison must hold for every key; a range that holds none is compared as a missing key.
  */
 
-import { compareKeys, type StoredRecord } from '../../record.ts';
+import { compareKeys, liveRecord, type StoredRecord } from '../../record.ts';
 import type { KvEngine } from '../../storage/engine/engine_port.ts';
 import type { Compare, CompareResult } from '../model/command.ts';
-import { live } from '../model/records.ts';
 import { walkRange } from './walk.ts';
 
 /** How many keys may still be looked at. */
@@ -25,7 +24,7 @@ export function compareHolds(
   left: LooksLeft,
 ): boolean | undefined {
   const { end } = compare;
-  if (end === undefined) return recordHolds(compare, live(engine.latest(compare.key)));
+  if (end === undefined) return recordHolds(compare, liveRecord(engine.latest(compare.key)));
   let holds = true;
   const walk = {
     start: compare.key,

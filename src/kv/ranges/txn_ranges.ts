@@ -2,10 +2,10 @@
  * Ranges within a transaction: what they look at, what they show, and what the puts of the same transaction may add to that.
  */
 
-import { compareKeys, keyAfter } from '../../record.ts';
+import { compareKeys, keyAfter, liveRecord } from '../../record.ts';
 import type { KvEngine } from '../../storage/engine/engine_port.ts';
 import type { PutOp, RangeOp, RangeResult } from '../model/command.ts';
-import { live, RECORD_OVERHEAD_BYTES } from '../model/records.ts';
+import { RECORD_OVERHEAD_BYTES } from '../model/records.ts';
 import { RangeCollector } from './range_collector.ts';
 import { feedsReverse, looksAtAll, needsNoValues } from './range_selection.ts';
 import { walkRange } from './walk.ts';
@@ -25,7 +25,7 @@ export function lookAtRange(
   const { key, end, revision, limit } = operation;
   const at = revision === 0 ? newest : revision;
   if (end === undefined) {
-    const record = live(at >= newest ? engine.latest(key) : engine.at(key, at));
+    const record = liveRecord(at >= newest ? engine.latest(key) : engine.at(key, at));
     if (record === undefined) return 0;
     collector?.add(record);
     return 1;

@@ -7,10 +7,10 @@
  * Invariants: every event of the range with from <= revision <= `completeUpTo` is in the answer, none above it; a revision is in it whole or not at
  * all; at least one revision is (a single one may exceed the budget).
  */
-import { copyRecord, FLAG_TOMBSTONE, type StoredRecord } from '../../record.ts';
+import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../../record.ts';
 import type { KvEvent } from '../model/command.ts';
 import { equalKeys } from '../model/key_order.ts';
-import { live, recordBytes } from '../model/records.ts';
+import { recordBytes } from '../model/records.ts';
 
 export interface WatchHistoryOptions {
   readonly fromRevision: number;
@@ -79,7 +79,7 @@ export class WatchHistoryCollector {
     if (open !== undefined) {
       this.open = undefined;
       const kept = open.record.modRevision <= this.limit;
-      if (kept && live(record) !== undefined && equalKeys(open.record.key, record.key)) {
+      if (kept && liveRecord(record) !== undefined && equalKeys(open.record.key, record.key)) {
         open.previous = copyRecord(record);
         this.bytes += recordBytes(record);
       }

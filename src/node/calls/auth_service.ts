@@ -17,7 +17,7 @@ import { signToken } from '../../security/tokens.ts';
 import type { AuthService, CallOptions, SignedIn } from '../../service/service.ts';
 import { actionOf } from '../../wire/commands/actions.ts';
 import { checkAuthChange } from '../../wire/commands/as_user.ts';
-import { type ClientCommandLimits, encodeCommand } from '../../wire/commands/command_codec.ts';
+import type { ClientCommandLimits } from '../../wire/commands/command_codec.ts';
 import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../wire/messages/auth_messages.ts';
 import type { FeatureGate } from '../upgrade/feature_gate.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
@@ -123,10 +123,7 @@ export class NodeAuthService implements AuthService {
 
   /** @throws KvError for what was refused when it was applied */
   async #write(change: AuthChange, options: CallOptions): Promise<void> {
-    const result = await this.#options.submitter.submitInternal(
-      encodeCommand({ type: 'authChange', change }),
-      options,
-    );
+    const result = await this.#options.submitter.submitInternal({ type: 'authChange', change }, options);
     if (result.type === 'failed') throw new KvError(result.code, result.message);
   }
 

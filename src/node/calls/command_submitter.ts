@@ -14,7 +14,7 @@ import { type Identity, THE_CLUSTER } from '../../security/identity.ts';
 import type { CallOptions } from '../../service/service.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { checkForwardedCommand, encodeAsUser } from '../../wire/commands/as_user.ts';
-import { checkClientCommand, decodeCommand } from '../../wire/commands/command_codec.ts';
+import { checkClientCommand, decodeCommand, encodeCommand } from '../../wire/commands/command_codec.ts';
 import { assertMakesRoom } from '../directory/disk_reserve.ts';
 import { checkReadable } from '../replication/preflight_reads.ts';
 import type { ReadyLoop } from '../replication/ready_loop.ts';
@@ -80,8 +80,8 @@ export class CommandSubmitter {
   }
 
   /** Submits a command that clients may not send themselves: this node has built it for the caller. */
-  async submitInternal(bytes: Uint8Array, call: CallOptions): Promise<CommandResult> {
-    return this.#authorize(this.#submission(bytes, undefined, false, call), call.identity);
+  async submitInternal(command: Command, call: CallOptions): Promise<CommandResult> {
+    return this.#authorize(this.#submission(encodeCommand(command), command, true, call), call.identity);
   }
 
   /** Submits a command that another node has authorized. REQUIRES: this node leads. */

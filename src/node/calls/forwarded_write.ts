@@ -1,6 +1,6 @@
 /** A write that another node has forwarded together with its trace: a span here, below that of the other node. */
+import { outcomeCode } from '../../errors.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
-import { codeOf } from '../../observability/call_metrics.ts';
 import type { TraceContext, Tracer } from '../../observability/tracing/tracer.ts';
 import type { Clock } from '../../ports.ts';
 import type { CallOptions } from '../../service/service.ts';
@@ -29,7 +29,7 @@ export async function tracedWrite(
     if (tracer === undefined || span === undefined) return;
     const endMs = clock.monotonicMs();
     if (options.stages !== undefined) traceStages(tracer, span, options.stages, endMs, node);
-    const code = codeOf(error, result);
+    const code = outcomeCode(error, result);
     span.end(code === 'OK' ? undefined : code, endMs);
   };
   try {

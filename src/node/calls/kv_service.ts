@@ -114,7 +114,6 @@ export class KvService implements LocalService {
   readonly leases: NodeLeaseService;
   readonly #gate: AuthGate;
   readonly #submitter: CommandSubmitter;
-  readonly #authWatches: AuthWatches;
   readonly #members: MembershipCalls;
   readonly range: Service['range'];
   readonly rangePage: Service['rangePage'];
@@ -151,7 +150,8 @@ export class KvService implements LocalService {
     const ranges = new RangeReads(reads, options.stateMachine, ports, config.node);
     this.range = (request, call) => ranges.range(request, call);
     this.rangePage = (request, call) => readRangePage(reads, request, call);
-    this.#authWatches = new AuthWatches(gate, barrier);
+    const authWatches = new AuthWatches(gate, barrier);
+    gate.auth.onChange = () => authWatches.endForbidden(options.watches.open);
     const submitter = new CommandSubmitter({ ...serviceOptions, isSingleNode: () => reads.isSingleNode() });
     this.#submitter = submitter;
     this.leases = new NodeLeaseService(serviceOptions);
@@ -237,13 +237,13 @@ export class KvService implements LocalService {
   /** "From now on" begins with what this node applies next: nothing that is written after this call is missed. */
   async watch(request: WatchRequest, sink: WatchSink, options?: CallOptions): Promise<WatchHandle> {
     this.#options.checkOpen();
-    const start = (one: WatchRequest, to: WatchSink): WatchHandle => this.#options.watches.start(one, to);
-    const begin = (): WatchHandle => this.#authWatches.start(request, sink, options?.identity, start);
-    if (!this.#gate.auth.enabled) return begin();
-    return whenFresh(
-      () => this.#reads.fresh(),
-      () => this.#gate.checkKeys(options?.identity, request.start, request.end),
-    ).then(begin);
+    const check = (): void => this.#gate.checkKeys(options?.identity, request.start, request.end);
+    if (this.#gate.auth.enabled) {
+      await whenFresh(() => this.#reads.fresh(), check);
+      // Permissions may have changed during the wait.
+      check();
+    }
+    return this.#options.watches.start(request, sink, options?.identity);
   }
 
   status(): NodeStatus {

@@ -3,6 +3,7 @@
  *
  * Invariant: few hashes are computed at once, since each reads the whole store.
  */
+
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import type { CommandResult, PlainCommand } from '../../kv/model/command.ts';
@@ -10,6 +11,7 @@ import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts'
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Clock, Timers } from '../../ports.ts';
 import type { RaftCore } from '../../raft/types.ts';
+import { throwIfFailed } from '../../service/failed_result.ts';
 import type { CallOptions, SnapshotStream } from '../../service/service.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { SnapshotClaim } from '../../storage/snapshot/snapshot_store.ts';
@@ -85,7 +87,7 @@ export class MaintenanceService {
   async compact(request: CompactRequest, options?: CallOptions): Promise<number> {
     const { engine, applier } = this.#options;
     const command = encodeCommand({ type: 'compact', revision: request.revision });
-    const { revision } = accepted(await this.#options.write(command, options));
+    const { revision } = throwIfFailed(await this.#options.write(command, options));
     if (request.physical) {
       await this.#until((store) => store.compactRevision >= request.revision, options);
       await engine.checkpoint(applier.appliedIndex, applier.appliedTerm, applier.capture);
@@ -240,14 +242,8 @@ export class MaintenanceService {
   }
 }
 
-/** @throws KvError for what was refused in apply */
-function accepted(result: CommandResult): CommandResult {
-  if (result.type === 'failed') throw new KvError(result.code, result.message);
-  return result;
-}
-
 function alarmsOf(result: CommandResult): AlarmsResponse {
-  const { type, revision } = accepted(result);
+  const { type, revision } = throwIfFailed(result);
   if (result.type !== 'alarms') throw new KvError('INTERNAL', `an alarm was answered with ${type}`);
   return { revision, alarms: result.alarms };
 }

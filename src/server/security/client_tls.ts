@@ -85,7 +85,7 @@ export function openClientTls({ config, ports, logger }: ClientTlsOptions): Clie
     };
   const { certFile, keyFile, trustedCaFile: caFile, crlFile } = config.tls;
   const credentials = new TlsCredentials({ files: { certFile, keyFile, caFile, crlFile }, ports, logger });
-  const { maxConnections: maxWaiting, maxConnectionsPerAddress } = config.door;
+  const { maxConnections: maxWaiting, maxConnectionsPerAddress } = config.server;
   const addresses = new ConnectionCounts(maxConnectionsPerAddress);
   return {
     bounds,

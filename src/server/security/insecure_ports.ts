@@ -12,10 +12,10 @@ export interface ListenAddresses {
 }
 
 export function warnOfInsecurePorts(config: Config, listen: ListenAddresses, logger: Logger): void {
-  const { door, peerTls } = config;
-  if (door.insecure === 'yes') return;
+  const { server, peerTls } = config;
+  if (server.insecure === 'yes') return;
   const hasPeerTls = (peerTls.mode ?? peerTls.certFile ?? 'off') !== 'off';
-  const forClients = clientTlsMode(config.tls).mode === 'off' ? [listen.clientListen, door.etcdListen] : [];
+  const forClients = clientTlsMode(config.tls).mode === 'off' ? [listen.clientListen, server.etcdListen] : [];
   const forPeers = hasPeerTls ? [] : [listen.peerListen];
   const open = [...forClients, ...forPeers].filter(
     (address) => address !== undefined && address !== 'none' && !isLoopback(address),

@@ -23,11 +23,11 @@ import type {
   Operation,
   OperationResult,
   RangeSelection,
-  WriteId,
 } from '../../kv/model/command.ts';
 import { storedKey, userKey } from '../../kv/model/keyspace.ts';
 import type { StoredRecord } from '../../record.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
+import { NO_WRITE_ID } from '../../wire/commands/write_id.ts';
 import { tokenOf, valueBytes } from './values.ts';
 
 const encoder = new TextEncoder();
@@ -77,19 +77,19 @@ export class DirectCalls {
     }
     switch (step?.type) {
       case 'put': {
-        await this.#run((id) => ({ type: 'write', id, operation: putOf(step) }), timeoutMs);
+        await this.#run({ type: 'write', id: NO_WRITE_ID, operation: putOf(step) }, timeoutMs);
         return [{ type: 'put' }];
       }
       case 'grant': {
         const result = await this.#run(
-          (id) => ({ type: 'leaseGrant', id, lease: 0n, ttlMs: step.ttlMs }),
+          { type: 'leaseGrant', id: NO_WRITE_ID, lease: 0n, ttlMs: step.ttlMs },
           timeoutMs,
         );
         if (result.type !== 'lease') throw unexpected(result);
         return [{ type: 'lease', lease: String(result.lease), ttlMs: result.ttlMs }];
       }
       case 'revoke':
-        await this.#run((id) => ({ type: 'leaseRevoke', id, lease: BigInt(step.lease) }), timeoutMs);
+        await this.#run({ type: 'leaseRevoke', id: NO_WRITE_ID, lease: BigInt(step.lease) }, timeoutMs);
         return [{ type: 'done' }];
       case 'keepAlive': {
         const ttlMs = await this.#leases.keepAlive(BigInt(step.lease), timeoutMs);
@@ -110,14 +110,14 @@ export class DirectCalls {
     }
   }
 
-  async #run(make: (id: WriteId) => Command, timeoutMs: number): Promise<CommandResult> {
-    const result = await this.#core.run(make, { timeoutMs });
+  async #run(command: Command, timeoutMs: number): Promise<CommandResult> {
+    const result = await this.#core.write(command, { timeoutMs });
     if (result.type === 'failed') throw new KvError(result.code, result.message);
     return result;
   }
 
   async #txn(asked: TxnAsked, timeoutMs: number): Promise<TxnAnswer> {
-    const result = await this.#run((id) => ({ type: 'txn', id, ...txnOf(asked) }), timeoutMs);
+    const result = await this.#run({ type: 'txn', id: NO_WRITE_ID, ...txnOf(asked) }, timeoutMs);
     if (result.type !== 'txn') throw unexpected(result);
     return answerOf(result);
   }

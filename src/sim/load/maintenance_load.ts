@@ -3,7 +3,7 @@
  *
  * Invariants: one change after the other; an alarm that was raised is cleared, whatever becomes of the call, before the next is raised; no limit is set on what the simulator itself writes in the end.
  */
-import type { StoreUpkeep } from '../../client/types/maintenance_types.ts';
+import type { StoreMaintenance } from '../../client/types/maintenance_types.ts';
 import type { MaintenanceChange, MaintenanceRecord } from '../../history/guarantees/maintenance_check.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { asked, attempt, settle } from './changes.ts';
@@ -19,18 +19,18 @@ export class MaintenanceLoad {
   readonly #random: SeededRandom;
   readonly #nowMs: () => number;
   readonly #sleep: (delayMs: number) => Promise<void>;
-  readonly #upkeep: StoreUpkeep;
+  readonly #maintenance: StoreMaintenance;
 
   constructor(
     random: SeededRandom,
     nowMs: () => number,
     sleep: (delayMs: number) => Promise<void>,
-    upkeep: StoreUpkeep,
+    maintenance: StoreMaintenance,
   ) {
     this.#random = random;
     this.#nowMs = nowMs;
     this.#sleep = sleep;
-    this.#upkeep = upkeep;
+    this.#maintenance = maintenance;
   }
 
   /** Works until it is told to stop. */
@@ -52,19 +52,19 @@ export class MaintenanceLoad {
     const maxKeys = random.chance(0.5) ? random.int(1, 15) : 0;
     const limits = prefix === '' ? {} : { maxBytes, maxKeys };
     await this.#note({ about: { prefix }, to: 'on' }, async () => {
-      await this.#upkeep.setQuota(prefix, limits, { timeoutMs: CHANGE_TIMEOUT_MS });
+      await this.#maintenance.setQuota(prefix, limits, { timeoutMs: CHANGE_TIMEOUT_MS });
     });
   }
 
   async #removeQuota(prefix: string): Promise<void> {
     await this.#note({ about: { prefix }, to: 'off' }, async () => {
-      await this.#upkeep.removeQuota(prefix, { timeoutMs: CHANGE_TIMEOUT_MS });
+      await this.#maintenance.removeQuota(prefix, { timeoutMs: CHANGE_TIMEOUT_MS });
     });
   }
 
   #look(): Promise<void> {
     return attempt(async () => {
-      await this.#upkeep.quotas({ timeoutMs: CHANGE_TIMEOUT_MS });
+      await this.#maintenance.quotas({ timeoutMs: CHANGE_TIMEOUT_MS });
     });
   }
 
@@ -72,13 +72,13 @@ export class MaintenanceLoad {
     const alarm = { type, member: 0 };
     const options = { timeoutMs: CHANGE_TIMEOUT_MS };
     const raised = await this.#note({ about: { alarm: type }, to: 'on' }, async () => {
-      await this.#upkeep.changeAlarm('raise', alarm, options);
+      await this.#maintenance.changeAlarm('raise', alarm, options);
     });
     if (raised === 'fail') return;
     await this.#sleep(this.#random.between(5, 150));
     for (;;) {
       const cleared = await this.#note({ about: { alarm: type }, to: 'off' }, async () => {
-        await this.#upkeep.changeAlarm('clear', alarm, options);
+        await this.#maintenance.changeAlarm('clear', alarm, options);
       });
       if (cleared === 'ok') return;
       await this.#sleep(CLEAR_EVERY_MS);
@@ -90,7 +90,7 @@ export class MaintenanceLoad {
     while (going()) {
       for (const type of ['nospace', 'corrupt'] as const) {
         await attempt(async () => {
-          await this.#upkeep.changeAlarm('clear', { type, member: 0 }, { timeoutMs: CHANGE_TIMEOUT_MS });
+          await this.#maintenance.changeAlarm('clear', { type, member: 0 }, { timeoutMs: CHANGE_TIMEOUT_MS });
         });
       }
       await this.#sleep(TIDY_EVERY_MS);

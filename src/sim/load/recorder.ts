@@ -79,7 +79,11 @@ export class Recorder {
   /** Where clients contend for locks and offices. */
   contention: ContentionRecord | undefined;
   /** Where quotas are set and alarms raised. */
-  upkeep: MaintenanceRecord | undefined;
+  maintenance: MaintenanceRecord | undefined;
+  /** @deprecated Use `maintenance`. */
+  get upkeep(): MaintenanceRecord | undefined {
+    return this.maintenance;
+  }
   /** The largest revision that any client was told of. */
   newestRevision = 1;
   readonly nowMs: () => number;

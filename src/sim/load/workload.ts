@@ -7,7 +7,7 @@
  * Invariants: at most `ops` calls; everything is written down (recorder.ts); `pause`, `settle` and `judge` may be called in this order only, once each.
  */
 import type { Channel } from '../../client/types/channel.ts';
-import type { StoreUpkeep } from '../../client/types/maintenance_types.ts';
+import type { StoreMaintenance } from '../../client/types/maintenance_types.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
 import { lastCovered } from '../../history/events/event_history.ts';
@@ -52,7 +52,7 @@ export interface WorkloadOptions {
     login: Login | undefined,
   ) => WorkloadClient;
   /** What looks after the store: asked for where the part `quotas` is used. */
-  readonly upkeep?: (() => StoreUpkeep) | undefined;
+  readonly maintenance?: (() => StoreMaintenance) | undefined;
   readonly limits: { readonly maxValueBytes: number; readonly maxKeyBytes: number };
   /** At once. Default: 8 to 16, drawn. */
   readonly clients?: number | undefined;
@@ -147,10 +147,10 @@ export class Workload {
 
   /** Quotas and alarms, while clients work; afterwards no alarm may keep anybody from anything. */
   async #lookAfter(): Promise<void> {
-    const { nowMs, sleep, upkeep } = this.#options;
-    if (upkeep === undefined) throw new Error('nobody looks after this store');
-    const load = new MaintenanceLoad(this.#random.fork('upkeep'), nowMs, sleep, upkeep());
-    this.recorder.upkeep = load.record;
+    const { nowMs, sleep, maintenance } = this.#options;
+    if (maintenance === undefined) throw new Error('nobody looks after this store');
+    const load = new MaintenanceLoad(this.#random.fork('upkeep'), nowMs, sleep, maintenance());
+    this.recorder.maintenance = load.record;
     await load.run(() => this.#running > 0);
     await load.tidy(() => !this.#stopped);
   }

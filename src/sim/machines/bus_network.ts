@@ -3,6 +3,7 @@
  *
  * Every frame is followed from `send` to its delivery: the network knows which frames may come next, and tells its observer of any other one.
  */
+
 import { crc32 } from 'node:zlib';
 import { NatsWay } from '../../../transports/nats.ts';
 import { StreamTransport } from '../../../transports/stream_transport.ts';
@@ -14,6 +15,7 @@ import type { NodeId } from '../../raft/types.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { Trace } from '../core/trace.ts';
 import { describeFrame } from '../timeline/frame_text.ts';
+import { linkKey } from './link_key.ts';
 import type { MessageBroker } from './message_broker.ts';
 import {
   type FrameObserver,
@@ -63,12 +65,12 @@ export class BusNetwork implements NodeNetwork {
   }
 
   setLink(from: NodeId, to: NodeId, fault: LinkFault): void {
-    this.#links.set(keyOf(from, to), fault);
+    this.#links.set(linkKey(from, to), fault);
     this.#broker.setRoute(laneOf(from), laneOf(to), fault);
   }
 
   fault(from: NodeId, to: NodeId): LinkFault {
-    return this.#links.get(keyOf(from, to)) ?? HEALTHY;
+    return this.#links.get(linkKey(from, to)) ?? HEALTHY;
   }
 
   heal(): void {
@@ -81,7 +83,7 @@ export class BusNetwork implements NodeNetwork {
     const frame = { id: ++this.#frames, sum: crc32(payload), sizeBytes: payload.length };
     const text = this.#trace.recording ? describeFrame(payload) : undefined;
     this.#trace.add('send', laneOf(from), kindOfFrame(payload), frame.sum, laneOf(to), frame.id, text);
-    const key = keyOf(from, to);
+    const key = linkKey(from, to);
     const underWay = this.#underWay.get(key);
     if (underWay === undefined) this.#underWay.set(key, [frame]);
     else underWay.push(frame);
@@ -90,7 +92,7 @@ export class BusNetwork implements NodeNetwork {
 
   /** @internal A transport is about to hand out a frame. */
   delivered(to: NodeId, from: NodeId, payload: Uint8Array): void {
-    const underWay = this.#underWay.get(keyOf(from, to)) ?? [];
+    const underWay = this.#underWay.get(linkKey(from, to)) ?? [];
     const sum = crc32(payload);
     const at = underWay.findIndex((frame) => frame.sum === sum && frame.sizeBytes === payload.length);
     const frame = underWay[at];
@@ -106,7 +108,6 @@ export class BusNetwork implements NodeNetwork {
   }
 }
 
-const keyOf = (from: NodeId, to: NodeId): string => `${from}>${to}`;
 const laneOf = (id: NodeId): string => `node-${id}`;
 
 interface ObservedOptions {

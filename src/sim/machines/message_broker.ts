@@ -7,12 +7,14 @@
  * Invariants: messages from one client to another keep their order; what is published while the publisher, the subscriber or the broker is disconnected is lost; subscriptions outlive a
  * connection; what waits for one client is bounded in bytes: a slow consumer is disconnected; messages are copied, processes share no memory.
  */
+
 import { crc32 } from 'node:zlib';
 import type { Bus, BusMessage, BusSubscription, PublishOptions } from '../../nats/bus.ts';
 import type { Scheduler } from '../core/scheduler.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { Trace } from '../core/trace.ts';
+import { linkKey } from './link_key.ts';
 import { HEALTHY, type LinkFault } from './node_network.ts';
 import { OrderedPipe } from './ordered_pipe.ts';
 import { Subscription } from './subscription.ts';
@@ -81,7 +83,7 @@ export class MessageBroker {
 
   /** Sets what is the matter with messages from one machine to another, in place of what was. Their order stays. */
   setRoute(from: string, to: string, fault: LinkFault): void {
-    this.#routes.set(routeKey(from, to), fault);
+    this.#routes.set(linkKey(from, to), fault);
     if (fault.held === true) return;
     for (const connection of this.#connections) if (connection.lane === to) connection.resume();
   }
@@ -219,15 +221,13 @@ export class MessageBroker {
   }
 
   #route(from: string, to: string): LinkFault {
-    return this.#routes.get(routeKey(from, to)) ?? HEALTHY;
+    return this.#routes.get(linkKey(from, to)) ?? HEALTHY;
   }
 
   #drawMs([from, to]: Range): number {
     return this.#random.between(from, to);
   }
 }
-
-const routeKey = (from: string, to: string): string => `${from}>${to}`;
 
 interface Receiver {
   readonly connection: Connection;

@@ -6,6 +6,7 @@
  * it); what one link holds is bounded in bytes; payloads are copied, nodes share no memory. A link that is cut for longer than its nodes' patience is
  * a lost connection for both ends; it comes back some time after the cut is mended.
  */
+
 import { crc32 } from 'node:zlib';
 import { joinParts, type TransportEvents, type TransportStats } from '../../../transports/transport.ts';
 import { KvError } from '../../errors.ts';
@@ -17,6 +18,7 @@ import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { Trace } from '../core/trace.ts';
 import { describeFrame } from '../timeline/frame_text.ts';
+import { linkKey } from './link_key.ts';
 import {
   type FrameObserver,
   HEALTHY,
@@ -97,7 +99,7 @@ export class PeerNetwork implements NodeNetwork {
   }
 
   fault(from: NodeId, to: NodeId): LinkFault {
-    return this.#links.get(keyOf(from, to))?.fault ?? HEALTHY;
+    return this.#links.get(linkKey(from, to))?.fault ?? HEALTHY;
   }
 
   /** Lifts every fault. */
@@ -186,7 +188,7 @@ export class PeerNetwork implements NodeNetwork {
 
   /** @internal */
   queuedBytes(from: NodeId, to: NodeId): number {
-    return this.#links.get(keyOf(from, to))?.queuedBytes ?? 0;
+    return this.#links.get(linkKey(from, to))?.queuedBytes ?? 0;
   }
 
   /** @internal Puts a frame on its way. False: it is lost already. */
@@ -251,7 +253,7 @@ export class PeerNetwork implements NodeNetwork {
   }
 
   #link(from: NodeId, to: NodeId): Link {
-    const key = keyOf(from, to);
+    const key = linkKey(from, to);
     let link = this.#links.get(key);
     if (link === undefined) {
       link = { from, to, fault: HEALTHY, queuedBytes: 0, epoch: 0, lastArrivalMs: 0, waiting: [], cuts: 0 };
@@ -259,10 +261,6 @@ export class PeerNetwork implements NodeNetwork {
     }
     return link;
   }
-}
-
-function keyOf(from: NodeId, to: NodeId): string {
-  return `${from}>${to}`;
 }
 
 /** One life of a node on the network. */

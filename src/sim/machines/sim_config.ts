@@ -35,7 +35,7 @@ const SIM_INPUT = {
     maxAppendBytes: 64 * KIB,
     snapshotChunkBytes: 16 * KIB,
   },
-  door: { maxFrameBytes: MIB, maxQueuedBytesPerConnection: 256 * KIB, maxConnections: 256 },
+  server: { maxFrameBytes: MIB, maxQueuedBytesPerConnection: 256 * KIB, maxConnections: 256 },
   node: {
     requestTimeoutMs: 2_000,
     historyRevisions: 500,
@@ -57,7 +57,7 @@ export function simConfig(input: ConfigInput = {}): Config {
     storage: { ...SIM_INPUT.storage, ...input.storage },
     raft: { ...SIM_INPUT.raft, ...input.raft },
     membership,
-    door: { ...SIM_INPUT.door, ...input.door },
+    server: { ...SIM_INPUT.server, ...input.server, ...input.door },
     node: { ...SIM_INPUT.node, ...input.node },
   });
   const given = input.storage ?? {};
@@ -84,7 +84,7 @@ export function overridden(settings: ConfigInput, by: ConfigInput = {}): ConfigI
     storage: { ...settings.storage, ...by.storage },
     raft: { ...settings.raft, ...by.raft },
     membership: { ...settings.membership, ...by.membership },
-    door: { ...settings.door, ...by.door },
+    server: { ...settings.server, ...settings.door, ...by.server, ...by.door },
     node: { ...settings.node, ...by.node },
   };
 }

@@ -181,7 +181,7 @@ export class SimNode {
     const { config } = this;
     return startTcpDoor({
       service: node.service,
-      config: { ...config.door, clientListen: member.clientAddress },
+      config: { ...config.server, clientListen: member.clientAddress },
       limits: config.limits,
       ports: life.ports,
       listen: streams.listenFor(life),

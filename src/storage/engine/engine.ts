@@ -17,6 +17,7 @@ import {
   type AppliedState,
   FLAG_TOMBSTONE,
   keyAfter,
+  liveRecord,
   type MaybePromise,
   type ScanPage,
   type ScanRequest,
@@ -268,7 +269,7 @@ export class StorageEngine implements Engine {
 
   get(key: Uint8Array, revision: number, copiesValue = false): MaybePromise<StoredRecord | undefined> {
     const record = this.#layers.find(key, revision, copiesValue) ?? this.#tree.get(key, revision);
-    return record instanceof Promise ? record.then(live) : live(record);
+    return record instanceof Promise ? record.then(liveRecord) : liveRecord(record);
   }
 
   scan(request: ScanRequest): MaybePromise<ScanPage> {
@@ -427,8 +428,4 @@ export class StorageEngine implements Engine {
     this.#failed = true;
     this.onFailure(error);
   }
-}
-
-function live(record: StoredRecord | undefined): StoredRecord | undefined {
-  return record === undefined || (record.flags & FLAG_TOMBSTONE) !== 0 ? undefined : record;
 }

@@ -10,8 +10,10 @@
  * the CRC-32 over the four-byte crcs of all blocks, in order: no block can be missing, doubled or moved. `sizeBytes` is the whole file's length.
  * A payload is packed records (record_codec.ts) in record order, which goes on from block to block.
  */
+
 import { crc32 } from 'node:zlib';
 import { KvError } from '../../errors.ts';
+import { viewOf } from '../../foundation/byte_views.ts';
 import type { AppliedState } from '../../record.ts';
 import { isNewer } from '../newer_format.ts';
 import { MAX_RECORD_BYTES } from './record_codec.ts';
@@ -27,10 +29,6 @@ export const FOOTER_BYTES = 28;
 export const BLOCK_TARGET_BYTES = 64 * 1024;
 export const MAX_PAYLOAD_BYTES = BLOCK_TARGET_BYTES + MAX_RECORD_BYTES;
 export const MAX_STATE_BYTES = 1024 * 1024 * 1024;
-
-function viewOf(bytes: Uint8Array): DataView {
-  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-}
 
 function setU64(view: DataView, at: number, value: number): void {
   view.setUint32(at, value % 0x100000000, true);

@@ -4,10 +4,12 @@
  * Invariant: whatever it hands out has passed every check up to there: checksums, counts, lengths and the order of records. That the file is complete is
  * known when the last block has been followed by the footer.
  */
-import { KvError } from '../../errors.ts';
+
+import { corruptFile, KvError } from '../../errors.ts';
 import { type AppliedState, compareKeys, type StoredRecord } from '../../record.ts';
 import type { Disk, DiskFile } from '../disk/disk.ts';
 import { newerFormat } from '../newer_format.ts';
+import { readBytes } from './read_bytes.ts';
 import { RecordReader } from './record_codec.ts';
 import {
   BLOCK_HEADER_BYTES,
@@ -57,7 +59,7 @@ export class SnapshotReader {
   static async start(file: SnapshotFile, sizeBytes: number = file.sizeBytes()): Promise<SnapshotReader> {
     const headerBytes = await headerLength(file, sizeBytes);
     const header = decodeHeader(await readBytes(file, 0, headerBytes));
-    if (!header.ok) throw corrupt(file.path, 0, header.problem);
+    if (!header.ok) throw corruptFile(file.path, 0, header.problem);
     return new SnapshotReader(file, sizeBytes, header.value, headerBytes);
   }
 
@@ -144,19 +146,8 @@ export class SnapshotReader {
   }
 
   #corrupt(offset: number, problem: string): KvError {
-    return corrupt(this.#file.path, offset, problem);
+    return corruptFile(this.#file.path, offset, problem);
   }
-}
-
-async function readBytes(file: SnapshotFile, offset: number, length: number): Promise<Uint8Array> {
-  const bytes = new Uint8Array(length);
-  return bytes.subarray(0, await file.read(bytes, offset));
-}
-
-function corrupt(file: string, offset: number, problem: string): KvError {
-  return new KvError('CORRUPT', `${file}: damaged at offset ${offset}: ${problem}`, {
-    details: { file, offset, problem },
-  });
 }
 
 /** How long the header of a snapshot of `sizeBytes` is. @throws KvError CORRUPT, UNSUPPORTED_VERSION */
@@ -166,7 +157,7 @@ export async function headerLength(file: SnapshotFile, sizeBytes: number): Promi
   if (stateLength.ok) return HEADER_FIXED_BYTES + stateLength.value + CRC_BYTES;
   const later = laterVersion(await laterHeader(file, fixed));
   if (later !== undefined) throw newerFormat(file.path, 8, later, VERSION);
-  throw corrupt(file.path, 0, stateLength.problem);
+  throw corruptFile(file.path, 0, stateLength.problem);
 }
 
 /** The header of a file whose version is unknown, if its length is where it is today; else its fixed part. */

@@ -7,9 +7,11 @@
  * Invariants: whether a trailer is there follows from the length alone (length % 512 is 32), as clients of etcd decide it; a snapshot of that very length is taken for one without trailer when its own
  * footer ends the file; what follows a snapshot and is no trailer is damage.
  */
+
 import { createHash } from 'node:crypto';
 import { KvError } from '../../errors.ts';
 import type { Disk, DiskFile } from '../disk/disk.ts';
+import { readBytes } from './read_bytes.ts';
 import { BLOCK_HEADER_BYTES, decodeBlockHeader, FOOTER_BYTES } from './snapshot_format.ts';
 import { headerLength, SnapshotReader } from './snapshot_reader.ts';
 
@@ -55,7 +57,7 @@ async function contentBytes(file: DiskFile): Promise<number> {
   const total = file.sizeBytes();
   let at = await headerLength(file, total);
   for (;;) {
-    const header = await read(file, at, BLOCK_HEADER_BYTES);
+    const header = await readBytes(file, at, BLOCK_HEADER_BYTES);
     if (header.length < BLOCK_HEADER_BYTES)
       throw corrupt(file, Math.min(at, total), 'the file ends without a footer');
     const { payloadLength } = decodeBlockHeader(header);
@@ -73,14 +75,9 @@ async function checkTrailer(file: DiskFile, sizeBytes: number): Promise<void> {
   const hash = createHash('sha256');
   const end = total - DIGEST_BYTES;
   for (let at = 0; at < end; at += READ_BYTES)
-    hash.update(await read(file, at, Math.min(READ_BYTES, end - at)));
-  const found = await read(file, end, DIGEST_BYTES);
+    hash.update(await readBytes(file, at, Math.min(READ_BYTES, end - at)));
+  const found = await readBytes(file, end, DIGEST_BYTES);
   if (Buffer.compare(hash.digest(), found) !== 0) throw corrupt(file, end, 'the SHA-256 at the end is wrong');
-}
-
-async function read(file: DiskFile, offset: number, length: number): Promise<Uint8Array> {
-  const bytes = new Uint8Array(length);
-  return bytes.subarray(0, await file.read(bytes, offset));
 }
 
 function corrupt(file: DiskFile, offset: number, problem: string): KvError {

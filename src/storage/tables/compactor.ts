@@ -5,6 +5,7 @@
  * merge has no room, a part of it is done that has (fitting_compaction.ts); one that finds no space after all is given up without a trace and tried again later; a table in
  * which damage was met is in no compaction from then on.
  */
+
 import { KvError } from '../../errors.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
 import { type Disk, DiskError } from '../disk/disk.ts';
@@ -21,7 +22,7 @@ import { fitToRoom } from './compaction/fitting_compaction.ts';
 import { garbageBytes } from './compaction/garbage.ts';
 import { compactionRate, RateLimiter } from './compaction/rate_limiter.ts';
 import { parseTableName, type TableInfo, type TableOptions } from './format/format.ts';
-import { bytesOfTables, type PlacedTable } from './format/levels.ts';
+import { bytesOfTables, type PlacedTable, totalFileBytes } from './format/levels.ts';
 import type { FileNumbers, JobRunner, MergeControl } from './jobs/job_runner.ts';
 import type { TableStore } from './table_store.ts';
 
@@ -199,7 +200,7 @@ export class Compactor {
         this.#controlOf(control, borrowed),
       );
       this.bytesRead += inputBytes;
-      this.bytesWritten += bytesOf(outputs);
+      this.bytesWritten += totalFileBytes(outputs);
       if (control.cancelled) throw new KvError('CANCELLED', 'the compaction was given up');
       await this.#commitMerge(merge, inputs, outputs, compactRevision);
     } catch (error) {
@@ -352,10 +353,6 @@ class Borrowed {
 /** Where a value lies between two others, from 0 to 1. */
 function share(value: number, low: number, high: number): number {
   return Math.min(1, Math.max(0, (value - low) / (high - low)));
-}
-
-function bytesOf(tables: readonly TableInfo[]): number {
-  return tables.reduce((sum, info) => sum + info.fileBytes, 0);
 }
 
 /** The input that an error tells the damage of: bytes that are wrong, or that the disk does not give. */

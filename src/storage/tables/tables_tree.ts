@@ -12,6 +12,7 @@
  * - Damage (known failure 9): reads that need the damaged bytes fail with CORRUPT, all others go on; a table in which damage was met is kept as it is and is never
  *   compacted, so that bad bytes do not get a good checksum.
  */
+
 import { isDamage, KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
 import {
@@ -31,7 +32,7 @@ import { lastLevelFor } from './compaction/compaction_picker.ts';
 import { Compactor } from './compactor.ts';
 import { type DamagedTable, DamageList } from './damage_list.ts';
 import type { TableInfo, TableOptions } from './format/format.ts';
-import { LEVEL_COUNT, Levels, type PlacedTable } from './format/levels.ts';
+import { LEVEL_COUNT, Levels, type PlacedTable, totalFileBytes } from './format/levels.ts';
 import { type FileNumbers, InlineRunner, type JobRunner, numberSource } from './jobs/job_runner.ts';
 import { SharedTables } from './lookup/shared_tables.ts';
 import { RunPins } from './merge/pinned_runs.ts';
@@ -216,7 +217,7 @@ export class TablesTree implements Tree {
           applied,
           compactRevision: Math.max(compactRevision, this.#store.compactRevision),
         });
-        this.#bytesFlushed += bytesOf(added);
+        this.#bytesFlushed += totalFileBytes(added);
       });
       this.#compactor.wake();
     });
@@ -367,7 +368,7 @@ export class TablesTree implements Tree {
   /** Levels that hold a whole content. */
   #contentOf(tables: readonly TableInfo[]): Levels {
     const flushSequence = this.#store.levels.flushSequence + 1;
-    const level = lastLevelFor(bytesOf(tables), this.#picking);
+    const level = lastLevelFor(totalFileBytes(tables), this.#picking);
     const placed: PlacedTable[] = tables.map((info) => ({ info, flushSequence, cleanedRevision: 0 }));
     return Levels.of(
       Array.from({ length: LEVEL_COUNT }, (_, at) => (at === level ? placed : [])),
@@ -411,10 +412,6 @@ class StreamFailure extends Error {
   constructor(cause: unknown) {
     super('the source of an install failed', { cause });
   }
-}
-
-function bytesOf(tables: readonly TableInfo[]): number {
-  return tables.reduce((sum, info) => sum + info.fileBytes, 0);
 }
 
 const PAGE_RECORDS = 256;

@@ -8,6 +8,7 @@
  */
 
 import { KvError } from '../../errors.ts';
+import { u32At } from '../../foundation/byte_views.ts';
 import { FrameSplitter, LENGTH_BYTES } from '../bytes/frame_splitter.ts';
 import type { ByteReader, ByteWriter } from '../bytes/varint.ts';
 
@@ -114,7 +115,7 @@ export class FrameReader {
     if (!this.splitter.next()) return false;
     const { bytes, start } = this.splitter;
     this.opcode = bytes[start]!;
-    this.requestId = u32(bytes, start + 1);
+    this.requestId = u32At(bytes, start + 1);
     return true;
   }
 
@@ -138,8 +139,4 @@ export class FrameReader {
       throw new KvError('PROTOCOL', `malformed frame: ${length} bytes are too few`);
     }
   }
-}
-
-function u32(bytes: Uint8Array, at: number): number {
-  return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0;
 }

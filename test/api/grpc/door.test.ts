@@ -46,7 +46,7 @@ function openSession(address: string): ClientHttp2Session {
 
 async function serve(config: object = {}): Promise<Served> {
   const service = new FakeService();
-  const { door: doorConfig, limits } = parseConfig(config);
+  const { server: doorConfig, limits } = parseConfig(config);
   const problems: unknown[] = [];
   const door = new EtcdDoor({
     service,

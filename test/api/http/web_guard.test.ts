@@ -76,14 +76,14 @@ test('a page of somebody else is refused, and told which setting allows it', () 
   for (const headers of pages) {
     const { status, body } = ask({ host, ...headers }, {}, LOCAL);
     assert.is(status, 403, JSON.stringify(headers));
-    assert.match(JSON.parse(body).message, /web pages.* may not use this port: door\.allowedOrigins/);
+    assert.match(JSON.parse(body).message, /web pages.* may not use this port: server\.allowedOrigins/);
   }
 });
 
 test('a name that a page has pointed to the node is refused', () => {
   const host = 'evil.example:7400';
   const own = { host, origin: `http://${host}`, 'sec-fetch-site': 'same-origin' };
-  assert.match(ask(own).body, /not known as evil\.example: door\.allowedHosts/);
+  assert.match(ask(own).body, /not known as evil\.example: server\.allowedHosts/);
   assert.is(ask({ host, ...BROWSER }, {}, { method: 'GET' }).status, 403);
   assert.is(ask({ host, ...BROWSER }, { allowedHosts: 'a.example, Evil.example' }).status, 200);
 });

@@ -21,7 +21,7 @@ test('a node takes requests that any node may answer only while it is ready', as
   service.before = (name) => {
     if (name === 'get' && !led) throw new KvError('NO_LEADER', 'nobody leads');
   };
-  const { door: config, limits } = parseConfig({});
+  const { server: config, limits } = parseConfig({});
   const answers = new AnswerBudget({ limitBytes: config.maxQueuedBytes, ports });
   const door = await startNatsDoor({ bus, cluster: 'main', service, config, limits, ports, answers });
   const isAnswered = async (): Promise<boolean> => {

@@ -53,7 +53,7 @@ test('YAML', () => {
   assert.equal(read(YAML, 'kvorum.yaml'), CLEAN);
   assert.equal(read(YAML.replaceAll('\n', '\r\n'), 'kvorum.yml'), CLEAN);
   assert.equal(read('# node:\n#   logLevel: warn\n', 'comments.yaml'), {});
-  assert.equal(read('node:\n  # logLevel: warn\ndoor:\n', 'empty.yaml'), { node: {}, door: {} });
+  assert.equal(read('node:\n  # logLevel: warn\nserver:\n', 'empty.yaml'), { node: {}, server: {} });
 });
 
 const WRONG: readonly [content: string, says: RegExp, name?: string][] = [
@@ -62,10 +62,10 @@ const WRONG: readonly [content: string, says: RegExp, name?: string][] = [
   ['[1]', /holds no object/],
   ['{\n  "node": {},\n  "node": {}\n}', /line 3: has "node" twice/],
   [
-    '{\n  "door": { "clientListn": "127.0.0.1:1" }\n}',
-    /line 2: .*door.clientListn \(did you mean clientListen\?\)/,
+    '{\n  "server": { "clientListn": "127.0.0.1:1" }\n}',
+    /line 2: .*server.clientListn \(did you mean clientListen\?\)/,
   ],
-  ['{\n  "door": {\n    "historyRevisions": 5 }\n}', /line 3: .*historyRevisions \(it belongs to node\)/],
+  ['{\n  "server": {\n    "historyRevisions": 5 }\n}', /line 3: .*historyRevisions \(it belongs to node\)/],
   ['{ "strage": {} }', /unknown setting strage \(did you mean storage\?\)/],
   ['{\n\n  "storage": { "memtableSizeBytes": "much" } }', /line 3: .*memtableSizeBytes is "much", allowed/],
   ['{ "node": { "tokenTtlMs": "soon" } }', /tokenTtlMs is "soon", allowed: a time such as/],

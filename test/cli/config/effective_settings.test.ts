@@ -89,7 +89,7 @@ test('variables that were meant to be settings are told, those of others are not
   const told = unknownVariables({
     KVORUM_LOG_LEVEL: 'warn',
     KVORUM_NODE_LOGLEVEL: 'warn',
-    KVORUM_DOOR_CLIENT_LISTN: 'x',
+    KVORUM_SERVER_CLIENT_LISTN: 'x',
     KVORUM_SERVICE_HOST: '10.0.0.1',
     KVORUM_PORT: 'tcp://10.0.0.1:7400',
     KVORUM_PORT_7400_TCP_ADDR: '10.0.0.1',
@@ -101,7 +101,7 @@ test('variables that were meant to be settings are told, those of others are not
   assert.equal(told, [
     'KVORUM_LOG_LEVEL is no setting; did you mean KVORUM_NODE_LOG_LEVEL?',
     'KVORUM_NODE_LOGLEVEL is no setting; did you mean KVORUM_NODE_LOG_LEVEL?',
-    'KVORUM_DOOR_CLIENT_LISTN is no setting; did you mean KVORUM_DOOR_CLIENT_LISTEN?',
+    'KVORUM_SERVER_CLIENT_LISTN is no setting; did you mean KVORUM_SERVER_CLIENT_LISTEN?',
   ]);
 });
 
@@ -115,7 +115,7 @@ test('what is printed as YAML means the same when it is read again', async () =>
   assert.equal(again.config, settings.config);
   const given = effectiveSettings([readConfigFile(fileOf(settingsAsYaml(settings, true), 'given.yaml'))]);
   assert.equal(given.given, settings.given);
-  assert.equal(settingsAsJson(settings, true)['door.etcdListen'], { value: 'none', from: '--etcd-listen' });
+  assert.equal(settingsAsJson(settings, true)['server.etcdListen'], { value: 'none', from: '--etcd-listen' });
   const nothing = await readSettings({});
   assert.equal(
     effectiveSettings([readConfigFile(fileOf(settingsAsYaml(nothing, true)))]).config,

@@ -2,6 +2,7 @@
  * Damages the files of a closed tree, one damage at a time, and looks whether every read then gives what was written or KvError CORRUPT that names file and offset,
  * and whether the offline checker reports it.
  */
+
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import { copyRecord, type StoredRecord } from '../../../src/record.ts';
@@ -12,6 +13,7 @@ import { type RecordModel, seededRandom, show } from '../record_model.ts';
 import type { Progress, Workload } from './crash_workload.ts';
 import { HarnessPorts } from './harness_ports.ts';
 import { allVersions, assertAllowed, LAST_REVISION, scanToEnd } from './tree_checks.ts';
+import type { Section } from './tree_subject.ts';
 import { namesIn, TREE_PATH, type TreeOptions, type TreeSubject } from './tree_subject.ts';
 
 /** A read may ask for a little more than there is, but not for what a damaged length says. */
@@ -39,13 +41,6 @@ export type Damage =
     }
   | { readonly type: 'replace'; readonly file: string; readonly by: string }
   | { readonly type: 'remove'; readonly file: string };
-
-/** A part of a file: a header, a block, an index. */
-export interface Section {
-  readonly name: string;
-  readonly start: number;
-  readonly end: number;
-}
 
 /** A tree's directory at rest, and what is in it. */
 export interface Specimen {

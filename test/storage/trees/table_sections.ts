@@ -1,5 +1,5 @@
 /** Where the parts of whole tables and manifests lie (docs/formats/table.md, manifest.ts). */
-import type { Section } from './damage_harness.ts';
+import type { Section } from './tree_subject.ts';
 
 const FOOTER_BYTES = 64;
 const INDEX_HEADER_BYTES = 8;

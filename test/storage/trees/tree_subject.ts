@@ -13,7 +13,6 @@ import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import type { LevelOpen } from '../../../src/storage/rocksdb/level_binding.ts';
 import { RocksDbTree } from '../../../src/storage/rocksdb/rocksdb_tree.ts';
 import type { Tree } from '../../../src/storage/tree.ts';
-import type { Section } from './damage_harness.ts';
 import { HarnessPorts } from './harness_ports.ts';
 
 export const TREE_PATH = '/data/tree';
@@ -114,4 +113,11 @@ export function memoryPlace(subject: TreeSubject, disk: MemoryDisk): TreePlace {
     },
     dispose: async () => ports.stop(),
   };
+}
+
+/** A part of a file: a header, a block, an index. */
+export interface Section {
+  readonly name: string;
+  readonly start: number;
+  readonly end: number;
 }

@@ -94,15 +94,15 @@ spec:
               value: {{ include "kvorum.cluster" . }}
             - name: KVORUM_JOIN_FILE
               value: /etc/kvorum/join/$(POD_NAME)
-            - name: KVORUM_DOOR_CLIENT_LISTEN
+            - name: KVORUM_SERVER_CLIENT_LISTEN
               value: {{ printf "%s:7400" .Values.listenHost | quote }}
-            - name: KVORUM_DOOR_PEER_LISTEN
+            - name: KVORUM_SERVER_PEER_LISTEN
               value: {{ printf "%s:7401" .Values.listenHost | quote }}
             - name: KVORUM_PROBES_LISTEN
               value: {{ printf "%s:7402" .Values.listenHost | quote }}
-            - name: KVORUM_DOOR_CLIENT_ADVERTISE
+            - name: KVORUM_SERVER_CLIENT_ADVERTISE
               value: {{ include "kvorum.podHost" (dict "pod" "$(POD_NAME)" "fullname" $fullname) }}:7400
-            - name: KVORUM_DOOR_PEER_ADVERTISE
+            - name: KVORUM_SERVER_PEER_ADVERTISE
               value: {{ include "kvorum.podHost" (dict "pod" "$(POD_NAME)" "fullname" $fullname) }}:7401
             - name: KVORUM_PROBES_DRAIN_MS
               value: {{ mul 1000 .Values.drainSeconds | quote }}
@@ -131,7 +131,7 @@ spec:
             {{- end }}
             {{- if not (and .Values.tls.clients.secret .Values.tls.peers.secret) }}
             # A port has no TLS: the network of the cluster is trusted.
-            - name: KVORUM_DOOR_INSECURE
+            - name: KVORUM_SERVER_INSECURE
               value: "yes"
             {{- end }}
             {{- with include "kvorum.clientEnv" . }}

@@ -1,33 +1,24 @@
 /** Keys and values in JSON: text where they are text, else base64, which `keyEncoding` and `valueEncoding` tell. */
+
 import type { z } from 'zod';
+import { tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
 import type { KvEvent } from '../../../kv/model/command.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
 import type { StoredRecord } from '../../../record.ts';
 import { leaseText } from '../../../wire/commands/lease_codec.ts';
 import type { Entry, KeyName } from './components.ts';
 
-const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
-
-/** undefined: the bytes are no text. */
-function textOf(bytes: Uint8Array): string | undefined {
-  try {
-    return strict.decode(bytes);
-  } catch {
-    return undefined;
-  }
-}
-
 const base64Of = (bytes: Uint8Array): string =>
   Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('base64');
 
 /** Of a key without the prefix that it is stored with. */
 export function keyJson(key: Uint8Array): z.input<typeof KeyName> {
-  const text = textOf(key);
+  const text = tryDecodeUtf8(key);
   return text === undefined ? { key: base64Of(key), keyEncoding: 'base64' } : { key: text };
 }
 
 function valueJson(value: Uint8Array): Pick<z.input<typeof Entry>, 'value' | 'valueEncoding'> {
-  const text = textOf(value);
+  const text = tryDecodeUtf8(value);
   return text === undefined ? { value: base64Of(value), valueEncoding: 'base64' } : { value: text };
 }
 

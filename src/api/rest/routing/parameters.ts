@@ -1,6 +1,7 @@
 /** What paths and queries say, as schemas from text to what the service takes: keys, ranges, freshness, times. */
+
 import * as z from 'zod';
-import { KvError } from '../../../errors.ts';
+import { invalidArgument } from '../../../errors.ts';
 import { millisecondsOf } from '../../../foundation/durations.ts';
 import { prefixEnd, storedKey, USER_SPACE_END } from '../../../kv/model/keyspace.ts';
 import { leaseFromText } from '../../../wire/commands/lease_codec.ts';
@@ -93,7 +94,7 @@ export function rangeOf(query: Checked<typeof RANGE>): KeyRange {
       end: end === undefined || end.length === 0 ? USER_SPACE_END : storedKey(end),
     };
   if (start !== undefined || end !== undefined)
-    throw invalid('a range has either a prefix, or start and end');
+    throw invalidArgument('a range has either a prefix, or start and end');
   const stored = storedKey(prefix);
   return { start: stored, end: prefixEnd(stored) ?? USER_SPACE_END };
 }
@@ -114,8 +115,6 @@ export function readOptionsOf({
   if (at === undefined) return { level, minRevision: 0, revision };
   const atTimeMs = /^\d+$/.test(at) ? Number(at) : Date.parse(at);
   if (!Number.isSafeInteger(atTimeMs) || revision !== 0)
-    throw invalid('at is a date or milliseconds since 1970, and not together with revision');
+    throw invalidArgument('at is a date or milliseconds since 1970, and not together with revision');
   return { level, minRevision: 0, revision: 0, atTimeMs };
 }
-
-const invalid = (message: string): KvError => new KvError('INVALID_ARGUMENT', message);

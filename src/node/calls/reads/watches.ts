@@ -12,10 +12,12 @@ import { WatchHistoryCollector } from '../../../kv/watch/watch_history.ts';
 import { type LaggingWatcher, WatchHub } from '../../../kv/watch/watch_hub.ts';
 import type { TimerHandle, Timers } from '../../../ports.ts';
 import { keyAfter, type ScanPage } from '../../../record.ts';
+import type { Identity } from '../../../security/identity.ts';
 import type { WatchHandle, WatchSink } from '../../../service/service.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
 import type { WatchRequest } from '../../../wire/messages/messages.ts';
 import type { EndReason } from '../../stop_reason.ts';
+import type { OpenWatch } from '../auth/auth_watches.ts';
 
 /** Events of the history that are collected before they are handed on, and records looked through in one go. */
 const MAX_HISTORY_BYTES = 1024 * 1024;
@@ -40,7 +42,7 @@ export interface WatchesOptions {
 export class Watches {
   readonly #options: WatchesOptions;
   readonly #hub: WatchHub;
-  readonly #ids = new Set<number>();
+  readonly #open = new Map<number, OpenWatch>();
   readonly #progressTimer: TimerHandle;
   #reading = false;
   #closed = false;
@@ -63,8 +65,12 @@ export class Watches {
       onLagging: () => this.#wake(),
     });
     this.#progressTimer = timers.every(PROGRESS_MS, () => {
-      for (const id of this.#ids) this.#hub.progress(id);
+      for (const id of this.#open.keys()) this.#hub.progress(id);
     });
+  }
+
+  get open(): Iterable<OpenWatch> {
+    return this.#open.values();
   }
 
   get count(): number {
@@ -82,7 +88,7 @@ export class Watches {
   }
 
   /** @throws KvError COMPACTED, INVALID_ARGUMENT */
-  start(request: WatchRequest, sink: WatchSink): WatchHandle {
+  start(request: WatchRequest, sink: WatchSink, identity?: Identity): WatchHandle {
     if (this.#closed) throw new KvError('UNAVAILABLE', 'the node is stopping');
     const { start, end, fromRevision, prevKv, filters } = request;
     const id = this.#hub.register({
@@ -95,27 +101,35 @@ export class Watches {
       sink: {
         deliver: (revision, events) => sink.deliver({ revision, events }),
         end: (error) => {
-          this.#ids.delete(id);
+          this.#open.delete(id);
           sink.end(error);
         },
       },
     });
-    this.#ids.add(id);
-    return {
+    const handle: WatchHandle = {
       fromRevision: this.#hub.nextRevision(id) ?? fromRevision,
       resume: () => this.#hub.resume(id),
       progress: () => this.#hub.progress(id),
       cancel: () => {
-        this.#ids.delete(id);
+        this.#open.delete(id);
         this.#hub.cancel(id);
       },
     };
+    // Copies, because the request's keys may be views of a large frame.
+    this.#open.set(id, {
+      identity,
+      start: new Uint8Array(start),
+      end: end && new Uint8Array(end),
+      sink,
+      handle,
+    });
+    return handle;
   }
 
   /** The newest revision that may be compacted without ending a watcher that is being read for. */
   lowestNeeded(): number {
     let lowest = Number.POSITIVE_INFINITY;
-    if (this.#ids.size === 0) return lowest;
+    if (this.#open.size === 0) return lowest;
     for (const { fromRevision } of this.#hub.lagging()) lowest = Math.min(lowest, fromRevision - 1);
     return lowest;
   }
@@ -132,7 +146,7 @@ export class Watches {
     this.#progressTimer.cancel();
     const stopping = new KvError('UNAVAILABLE', 'the node is stopping: watch on from another one');
     this.#hub.endAll(reason?.(false) ?? stopping);
-    this.#ids.clear();
+    this.#open.clear();
   }
 
   #wake(): void {

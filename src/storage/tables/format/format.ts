@@ -14,6 +14,7 @@
  * never taken for one table; decoding believes nothing and answers with a problem in words.
  */
 
+import { viewOf } from '../../../foundation/byte_views.ts';
 import { compareKeys } from '../../../record.ts';
 import { crc32 } from '../../crc32.ts';
 import { isNewer } from '../../newer_format.ts';
@@ -97,10 +98,6 @@ export function parseTableName(name: string): { fileNumber: number; finished: bo
   return { fileNumber, finished: match[2] === SUFFIX };
 }
 
-export function viewOf(bytes: Uint8Array): DataView {
-  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-}
-
 /** Writes the crc of all that lies before the last four bytes into them. */
 export function sealSection(section: Uint8Array): Uint8Array {
   const end = section.length - CRC_BYTES;
@@ -174,7 +171,7 @@ export function encodeProperties(properties: TableProperties): Uint8Array {
   return sealSection(bytes);
 }
 
-function isCount(value: number): boolean {
+export function isCount(value: number): boolean {
   return Number.isSafeInteger(value) && value >= 0;
 }
 

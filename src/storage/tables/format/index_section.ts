@@ -10,9 +10,10 @@
  *
  * Invariants of a decoded section: blocks follow each other from offset 0 to the filter without a gap; keys lie in `keys` one behind the other and never fall.
  */
+import { viewOf } from '../../../foundation/byte_views.ts';
 import { compareKeys } from '../../../record.ts';
 import { MAX_ENTRY_KEY_BYTES, MAX_PAYLOAD_BYTES, TRAILER_BYTES } from './block_layout.ts';
-import { bad, CRC_BYTES, type Decoded, isSealed, sealSection, viewOf } from './format.ts';
+import { bad, CRC_BYTES, type Decoded, isSealed, sealSection } from './format.ts';
 
 export const INDEX_HEADER_BYTES = 8;
 export const INDEX_ENTRY_BYTES = 40;

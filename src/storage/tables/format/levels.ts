@@ -213,3 +213,8 @@ function checkNeighbours(before: PlacedTable, after: PlacedTable, level: number)
   if (compareKeys(before.info.largestKey, after.info.smallestKey) >= 0)
     throw new LevelsError(`${names} overlap`);
 }
+
+/** The size of these tables on disk. */
+export function totalFileBytes(tables: readonly TableInfo[]): number {
+  return tables.reduce((sum, info) => sum + info.fileBytes, 0);
+}

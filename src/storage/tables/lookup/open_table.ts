@@ -8,7 +8,7 @@
  * Invariants: all of it was checked when the table was opened (checksums, lengths, every entry of the index), so that look-ups may trust it; a table whose file
  * is not the one that the manifest means does not open.
  */
-import { KvError } from '../../../errors.ts';
+import { corruptFile, KvError } from '../../../errors.ts';
 import { compareKeys } from '../../../record.ts';
 import type { Disk } from '../../disk/disk.ts';
 import {
@@ -93,7 +93,7 @@ export class OpenTable {
   damage(offset: number, problem: string): KvError {
     const file = this.file.path;
     this.#onDamage({ file, fileNumber: this.info.fileNumber, offset, problem });
-    return corrupt(file, offset, problem);
+    return corruptFile(file, offset, problem);
   }
 }
 
@@ -139,10 +139,10 @@ async function loadTable(
   const properties = checked(file, footer.propertiesOffset, decodeProperties(propertiesSection));
   const difference = differenceOf(info, properties);
   if (difference !== undefined) {
-    throw corrupt(file.path, footer.propertiesOffset, `the manifest says otherwise of the ${difference}`);
+    throw corruptFile(file.path, footer.propertiesOffset, `the manifest says otherwise of the ${difference}`);
   }
   if (footer.indexLength < INDEX_HEADER_BYTES + properties.blockCount * INDEX_ENTRY_BYTES + CRC_BYTES)
-    throw corrupt(file.path, footer.indexOffset, 'the index is too short');
+    throw corruptFile(file.path, footer.indexOffset, 'the index is too short');
   const layout = layoutOf(footer, properties);
   const address = memory.mustAllocate(layout.bytes);
   try {
@@ -151,20 +151,21 @@ async function loadTable(
     await readWhole(file, filter, footer.filterOffset);
     await readWhole(file, index, footer.indexOffset);
     const { blocks } = checked(file, footer.filterOffset, decodeFilter(filter));
-    if (!isSealed(index)) throw corrupt(file.path, footer.indexOffset, 'the checksum of the index is wrong');
+    if (!isSealed(index))
+      throw corruptFile(file.path, footer.indexOffset, 'the checksum of the index is wrong');
     if (
       sectionsCrc(sectionCrc(filter), sectionCrc(index), sectionCrc(propertiesSection)) !== footer.sectionsCrc
     )
-      throw corrupt(file.path, footer.fileBytes - FOOTER_BYTES, 'the sections are not of one table');
+      throw corruptFile(file.path, footer.fileBytes - FOOTER_BYTES, 'the sections are not of one table');
     const view = new IndexView(index);
     const keysLength = indexKeysLength(index, view.count);
     if (view.count !== properties.blockCount || keysLength < 0)
-      throw corrupt(file.path, footer.indexOffset, 'the index has another length than it says');
+      throw corruptFile(file.path, footer.indexOffset, 'the index has another length than it says');
     writeTable(memory, address, layout, { ...info, ...properties }, blocks);
     const problem = memory.wasm.prepareIndex(address, keysLength, footer.filterOffset);
     if (problem !== 0) {
       const entryAt = INDEX_HEADER_BYTES + (problem >>> 3) * INDEX_ENTRY_BYTES;
-      throw corrupt(
+      throw corruptFile(
         file.path,
         footer.indexOffset + entryAt,
         INDEX_PROBLEMS[problem & 7] ?? 'the index is wrong',
@@ -182,19 +183,19 @@ async function readFooter(file: ReadableFile, info: TableInfo): Promise<TableFoo
   const fileBytes = file.sizeBytes();
   const at = Math.max(0, fileBytes - FOOTER_BYTES);
   if (fileBytes !== info.fileBytes) {
-    throw corrupt(file.path, at, `the file has ${fileBytes} B, the manifest says ${info.fileBytes} B`);
+    throw corruptFile(file.path, at, `the file has ${fileBytes} B, the manifest says ${info.fileBytes} B`);
   }
   const bytes = new Uint8Array(fileBytes - at);
   await readWhole(file, bytes, at);
   const footer = checked(file, at, decodeFooter(bytes, fileBytes));
   if (footer.fileNumber !== info.fileNumber)
-    throw corrupt(file.path, at, `the file says that it is table ${footer.fileNumber}`);
+    throw corruptFile(file.path, at, `the file says that it is table ${footer.fileNumber}`);
   return footer;
 }
 
 async function readWhole(file: ReadableFile, target: Uint8Array, offset: number): Promise<void> {
   if ((await file.read(target, offset)) !== target.length)
-    throw corrupt(file.path, offset, 'the file ends within a section');
+    throw corruptFile(file.path, offset, 'the file ends within a section');
 }
 
 function checked<T>(file: ReadableFile, offset: number, decoded: Decoded<T>): T {
@@ -258,10 +259,4 @@ function writeTable(
 
 function align8(value: number): number {
   return (value + 7) & -8;
-}
-
-function corrupt(file: string, offset: number, problem: string): KvError {
-  return new KvError('CORRUPT', `${file}: damaged at offset ${offset}: ${problem}`, {
-    details: { file, offset, problem },
-  });
 }

@@ -9,7 +9,9 @@
  * Invariants: everything between entering and leaving an epoch is synchronous; answers own their bytes; file descriptors of tables that the present version does
  * not name are closed at the first read of that version.
  */
+
 import { closeSync, openSync, readSync } from 'node:fs';
+import { u32At } from '../../../foundation/byte_views.ts';
 import type { StoredRecord } from '../../../record.ts';
 import type { EpochReader } from '../../shared/epochs.ts';
 import type { SharedTreePlace } from '../../tree.ts';
@@ -226,8 +228,4 @@ function readWhole(file: number, target: Uint8Array, offset: number): number {
     return -1;
   }
   return got;
-}
-
-function u32At(bytes: Uint8Array, at: number): number {
-  return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0;
 }

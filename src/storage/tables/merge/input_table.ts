@@ -3,10 +3,11 @@
  *
  * Invariant: the file is what its TableInfo says, or it is damaged; its index is decoded and checked before any block is read.
  */
+import { corruptFile } from '../../../errors.ts';
 import type { Disk } from '../../disk/disk.ts';
 import { type Decoded, decodeFooter, FOOTER_BYTES, type TableInfo, tablePath } from '../format/format.ts';
 import { decodeIndex } from '../format/index_section.ts';
-import { corruptTable, decodedOrThrow } from '../format/table_damage.ts';
+import { decodedOrThrow } from '../format/table_damage.ts';
 import { type ReadableFile, TableFile } from '../format/table_file.ts';
 import type { ReadableTable, TableSource } from './merge_input.ts';
 
@@ -32,13 +33,13 @@ export class InputTable implements TableSource {
     const sizeBytes = file.sizeBytes();
     const footerAt = sizeBytes - FOOTER_BYTES;
     if (sizeBytes !== fileBytes || footerAt < 0)
-      throw corruptTable(this.#path, sizeBytes, `the file has ${sizeBytes} B instead of ${fileBytes} B`);
+      throw corruptFile(this.#path, sizeBytes, `the file has ${sizeBytes} B instead of ${fileBytes} B`);
     const footer = this.#must(
       decodeFooter(await this.#read(file, footerAt, FOOTER_BYTES), sizeBytes),
       footerAt,
     );
     if (footer.fileNumber !== fileNumber)
-      throw corruptTable(this.#path, footerAt, `the file is table ${footer.fileNumber}`);
+      throw corruptFile(this.#path, footerAt, `the file is table ${footer.fileNumber}`);
     const section = await this.#read(file, footer.indexOffset, footer.indexLength);
     const index = this.#must(decodeIndex(section, footer.filterOffset), footer.indexOffset);
     return { file, index };
@@ -54,7 +55,7 @@ export class InputTable implements TableSource {
   async #read(file: ReadableFile, offset: number, length: number): Promise<Uint8Array> {
     const bytes = new Uint8Array(length);
     const count = this.#sync ? file.readSync(bytes, offset) : await file.read(bytes, offset);
-    if (count < length) throw corruptTable(this.#path, offset + count, 'the file ends too early');
+    if (count < length) throw corruptFile(this.#path, offset + count, 'the file ends too early');
     return bytes;
   }
 

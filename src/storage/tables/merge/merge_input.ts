@@ -8,10 +8,10 @@
  * consecutive blocks of one table, at least one whatever its size; it is only refilled when WebAssembly has used it up.
  */
 
+import { corruptFile } from '../../../errors.ts';
 import { compareKeys, type MaybePromise } from '../../../record.ts';
 import { MAX_PAYLOAD_BYTES, TRAILER_BYTES } from '../format/block_layout.ts';
 import { STORED_LZ4, STORED_PLAIN } from '../format/format.ts';
-import { corruptTable } from '../format/table_damage.ts';
 import type { ReadableFile } from '../format/table_file.ts';
 import type { MergeMemory } from './merge_memory.ts';
 
@@ -355,7 +355,7 @@ export class MergeInput {
   #corrupt(block: number, problem: string): Error {
     const table = this.#read!;
     const offset = table.index.offset(block);
-    return table.damage?.(offset, problem) ?? corruptTable(table.file.path, offset, problem);
+    return table.damage?.(offset, problem) ?? corruptFile(table.file.path, offset, problem);
   }
 }
 

@@ -3,11 +3,13 @@
  *
  * Invariants: records are checked before they are written (order, lengths, numbers): a wrong one is an INTERNAL error and no table stays.
  */
+
 import { KvError } from '../../../errors.ts';
 import { compareKeys, type StoredRecord } from '../../../record.ts';
 import { createWasmMemory, instantiateWasm, type WasmBuild } from '../../wasm_module.ts';
 import { ADDED, CUT, MAX_ENTRY_KEY_BYTES, MAX_ENTRY_VALUE_BYTES } from '../format/block_layout.ts';
 import type { TableInfo } from '../format/format.ts';
+import { isCount } from '../format/format.ts';
 import { BlockBuilder } from './block_builder.ts';
 import { TableOutput, type TableOutputOptions } from './table_output.ts';
 import { checkTableOptions } from './table_writer.ts';
@@ -82,10 +84,6 @@ class OrderCheck {
     }
     this.#modRevision = modRevision;
   }
-}
-
-function isCount(value: number): boolean {
-  return Number.isSafeInteger(value) && value >= 0;
 }
 
 function isPossible(record: StoredRecord): boolean {

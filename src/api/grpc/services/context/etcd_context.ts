@@ -1,7 +1,5 @@
-/** What the services of etcd share: the service behind them, headers, options of a call, and the forms of keys. */
 import type { Limits } from '../../../../config.ts';
 import { KvError } from '../../../../errors.ts';
-import type { CommandResult, FailedResult } from '../../../../kv/model/command.ts';
 import { storedKey, USER_SPACE_END, userKey } from '../../../../kv/model/keyspace.ts';
 import { compareKeys, type MaybePromise, type StoredRecord } from '../../../../record.ts';
 import type { CallOptions, Service } from '../../../../service/service.ts';
@@ -70,12 +68,6 @@ export function laterCallOptionsOf(service: Service, context: CallContext): Mayb
 
 function optionsOf({ timeoutMs, room, caller, request }: CallContext, asker: Asker): CallOptions {
   return { timeoutMs, identity: asker(), caller, room, request };
-}
-
-/** What a command gave. @throws KvError for what was refused when it was applied */
-export function succeeded(result: CommandResult): Exclude<CommandResult, FailedResult> {
-  if (result.type === 'failed') throw new KvError(result.code, result.message);
-  return result;
 }
 
 /** A key as it is stored. @throws GrpcError for an empty one */

@@ -3,10 +3,12 @@
  *
  * A single key is the common case and goes the short way. Its record may be a view for this turn of the event loop only: the answer is encoded in the turn in which it is made.
  */
+
 import { KvError } from '../../../../errors.ts';
 import type { CommandResult, DeleteResult } from '../../../../kv/model/command.ts';
 import type { Ports } from '../../../../ports.ts';
 import { compareKeys, type MaybePromise } from '../../../../record.ts';
+import { throwIfFailed } from '../../../../service/failed_result.ts';
 import type { CallOptions } from '../../../../service/service.ts';
 import { encodeCommand, encodePut } from '../../../../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../../../wire/commands/write_id.ts';
@@ -34,7 +36,6 @@ import {
   keyValueOf,
   storedEndOf,
   storedKeyOf,
-  succeeded,
 } from '../context/etcd_context.ts';
 import { deleteOf, putOf, responsesOf, selectionOf, txnBodyOf } from './kv_operations.ts';
 import { deleteLongRange } from './long_delete.ts';
@@ -110,7 +111,7 @@ class KvMethods {
 
   #write(command: Uint8Array, call: CallContext) {
     const { service } = this.#context;
-    return service.write(command, callOptionsOf(service, call)).then(succeeded);
+    return service.write(command, callOptionsOf(service, call)).then(throwIfFailed);
   }
 
   async deleteRange(request: DeleteRangeRequest, call: CallContext): Promise<DeleteRangeResponse> {

@@ -5,8 +5,8 @@
  * the oldest waiting write and the next one, so that the nodes can keep all results; a session is opened when the first write needs it, and anew
  * after it has expired.
  */
-import { KvError } from '../errors.ts';
-import type { WriteId } from '../kv/model/command.ts';
+import { KvError } from '../../errors.ts';
+import type { WriteId } from '../../kv/model/command.ts';
 
 export class WriteSession {
   private readonly openOnNode: () => Promise<number>;

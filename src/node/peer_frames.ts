@@ -1,13 +1,13 @@
 /**
  * What peers send to this node, told apart and handed to whom it is for; and how nodes introduce themselves to each other.
  */
-import type { Transport } from '../../../transports/transport.ts';
-import { KvError } from '../../errors.ts';
-import { isPeerAddress } from '../../foundation/address.ts';
-import { BoundedWarnings } from '../../observability/bounded_warnings.ts';
-import type { Logger } from '../../observability/logger.ts';
-import type { Tracer } from '../../observability/tracing/tracer.ts';
-import type { Ports } from '../../ports.ts';
+import type { Transport } from '../../transports/transport.ts';
+import { KvError } from '../errors.ts';
+import { isPeerAddress } from '../foundation/address.ts';
+import { BoundedWarnings } from '../observability/bounded_warnings.ts';
+import type { Logger } from '../observability/logger.ts';
+import type { Tracer } from '../observability/tracing/tracer.ts';
+import type { Ports } from '../ports.ts';
 import {
   decodeIntroduction,
   encodeIntroduction,
@@ -16,11 +16,11 @@ import {
   FRAME_RAFT,
   FRAME_REQUEST,
   FRAME_TIME,
-} from '../../wire/peer_codec.ts';
-import type { Applier } from '../replication/applier.ts';
-import type { ClockSync } from '../replication/clock_sync.ts';
-import type { ReadyLoop } from '../replication/ready_loop.ts';
-import type { PeerRpc } from './peer_rpc.ts';
+} from '../wire/peer_codec.ts';
+import type { PeerRpc } from './peers/peer_rpc.ts';
+import type { Applier } from './replication/applier.ts';
+import type { ClockSync } from './replication/clock_sync.ts';
+import type { ReadyLoop } from './replication/ready_loop.ts';
 
 export interface PeerFramesOptions {
   readonly transport: Transport;
