@@ -1,5 +1,6 @@
-// Import rules over the built JavaScript, made from the one layer table (test/rules/layers.ts). What is imported as a type only is gone there: test/rules/imports.test.ts
-// applies the same table to the sources. Run through `npm run rules`.
+// Import rules over the built JavaScript, made from the one layer table (test/rules/layers.ts). What is
+// imported as a type only is gone there: test/rules/imports.test.ts applies the same table to the sources.
+// Run through `npm run rules`.
 const { LAYERS } = require('./build/test/rules/layers.js');
 
 /** A pattern over built files for a path of the sources. */

@@ -1,4 +1,4 @@
-// The ABI of blocks: packing, decoding and searching them in any memory (block_builder.ts, block_reader.ts).
+// WASM exports that build, decode and search table blocks in any memory (block_builder.ts, block_reader.ts).
 
 export {
   addEntry,

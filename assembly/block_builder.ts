@@ -1,7 +1,7 @@
-// Packs records, given in record order, into the blocks of a table (docs/formats/table.md).
+// Packs sorted records into table blocks (docs/formats/table.md).
 //
 //   builder  +0  u32 target           payload bytes at which a block is closed
-//            +4  u32 out              the region that finished blocks are written to, one behind the other
+//            +4  u32 out              output region; finished blocks are contiguous
 //            +8  u32 outEnd
 //            +12 u32 list             one LIST_BYTES entry per finished block, see below
 //            +16 u32 listCapacity
@@ -14,7 +14,7 @@
 //            +44 u32 keysTop
 //            +48 u32 at               where the next entry goes
 //            +52 u32 blockStart       0: no block is open
-//            +56 u32 entries          of the open block, as are the following
+//            +56 u32 entries          this and the next fields describe the open block
 //            +60 u32 distinctKeys
 //            +64 u32 tombstones
 //            +68 u32 restarts
@@ -22,19 +22,22 @@
 //            +76 u32 lastKeyLength    of the last record added; 0 at the start of a table
 //            +80 f64 largestRevision
 //            +88 f64 smallestRevision
-//            +96 u32 firstKey         where the first key of the open block lies in `out`
+//            +96 u32 firstKey         address of the open block's first key in `out`
 //            +100 u32 firstKeyLength
-//            +104 u32 cutWanted       not 0: stop before the next other key
+//            +104 u32 cutWanted       nonzero: end the table before the next distinct key
 //            +112 f64 dataBytes       keys and values of the open block
 //            +120 f64 lastRevision    of the last record added
 //            +128 restart offsets     u32 x MAX_RESTARTS
 //            +512 last key            MAX_ENTRY_KEY bytes
 //
-//   list     +0 u32 start  +4 u32 payloadLength  +8 u32 firstKey  +12 u32 firstKeyLength  +16 u32 lastKey  +20 u32 lastKeyLength
-//            +24 f64 largestRevision  +32 f64 smallestRevision  +40 f64 dataBytes  +48 u32 entries  +52 u32 distinctKeys  +56 u32 tombstones
+//   list     +0 u32 start  +4 u32 payloadLength  +8 u32 firstKey  +12 u32 firstKeyLength
+//            +16 u32 lastKey  +20 u32 lastKeyLength  +24 f64 largestRevision  +32 f64 smallestRevision
+//            +40 f64 dataBytes  +48 u32 entries  +52 u32 distinctKeys  +56 u32 tombstones
 //
-// Invariants: a block is closed before its payload would pass the target, unless that would leave it empty; TRAILER bytes are left behind each payload;
-// whoever uses the builder drains it (takes blocks, hashes and keys, then calls drained) when it says FULL, and calls again with the same record.
+// Invariants:
+// - A non-empty block is closed before its payload would exceed the target.
+// - TRAILER bytes are reserved after each payload.
+// - On FULL, the caller takes the blocks, hashes and keys, calls `drained`, and retries the same record.
 
 import { BLOOM_SEED } from './bloom';
 import { compareBytes } from './compare';
@@ -53,11 +56,14 @@ import {
 import { hashBytes } from './hash';
 
 export const ADDED: u32 = 0;
-/** Drain what is finished, then add the same record again. */
+/** The caller must drain the finished blocks, then retry the record. */
 export const FULL: u32 = 1;
-/** The region is empty and the record does not fit: give the builder a larger one. */
+/** The record does not fit in the empty output region. The caller must supply a larger one. */
 export const TOO_LARGE: u32 = 2;
-/** A cut was wanted, and the record's key is another: finish the table, then start the next one with this record. */
+/**
+ * A table split was requested and the record has a new key. The caller must finish the table and start the
+ * next one with this record.
+ */
 export const CUT: u32 = 3;
 
 export const BUILDER_BYTES: u32 = 512 + MAX_ENTRY_KEY + 64;
@@ -65,14 +71,14 @@ export const LIST_BYTES: u32 = 64;
 export const TRAILER: u32 = 5;
 export const RESTART_INTERVAL: u32 = 16;
 export const MAX_BLOCK_ENTRIES: u32 = 1024;
-/** Full key lengths of the entries of a block: bounds what decoding needs. */
+/** Limit on the sum of the full key lengths in a block. It bounds the decoder's key buffer. */
 export const MAX_BLOCK_KEY_BYTES: u32 = 16384;
 const RESTARTS: u32 = 128;
 const LAST_KEY: u32 = 512;
 const TOMBSTONE: u32 = 1;
 const SLACK: u32 = 16;
 
-/** Makes a builder for a new table. */
+/** Initializes a builder for a new table. */
 export function initBuilder(
   builder: u32,
   target: u32,
@@ -98,7 +104,10 @@ export function initBuilder(
   drained(builder);
 }
 
-/** Everything finished was taken. REQUIRES: no block is open. */
+/**
+ * Resets the output after the caller has taken all finished blocks.
+ * REQUIRES: no block is open.
+ */
 export function drained(builder: u32): void {
   assert(load<u32>(builder, 52) == 0, 'a builder was drained with an open block');
   store<u32>(builder, load<u32>(builder, 4), 48);
@@ -107,7 +116,10 @@ export function drained(builder: u32): void {
   store<u32>(builder, load<u32>(builder, 36), 44);
 }
 
-/** The next record begins a new table. REQUIRES: drained. */
+/**
+ * Starts a new table at the next record.
+ * REQUIRES: the builder is drained.
+ */
 export function beginTable(builder: u32): void {
   store<u32>(builder, 0, 76);
   store<u32>(builder, 0, 104);
@@ -154,7 +166,7 @@ function openBlock(builder: u32): void {
   store<f64>(builder, 0, 112);
 }
 
-/** Adds the record of a descriptor. Gives ADDED, or why it could not be added yet. */
+/** Adds the record that `descriptor` describes. Returns ADDED, or a status that says why it was not added. */
 export function addEntry(builder: u32, descriptor: u32): u32 {
   const key = keyOf(descriptor);
   const keyLength = keyLengthOf(descriptor);
@@ -195,7 +207,7 @@ export function addEntry(builder: u32, descriptor: u32): u32 {
   }
   if (load<u32>(builder, 52) == 0) {
     const most = entryBytes(descriptor, 0) + 8 + TRAILER + SLACK;
-    // A block that is opened grows up to the target.
+    // A new block needs enough space to reach the target size.
     const target = load<u32>(builder) + TRAILER + SLACK;
     const free = load<u32>(builder, 8) - load<u32>(builder, 48);
     const empty = load<u32>(builder, 20) == 0;

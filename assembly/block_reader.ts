@@ -1,7 +1,9 @@
-// Reads the blocks of a table: a whole one into descriptors, or one key of it.
+// Reads table blocks: decodes a whole block into descriptors, or looks up one key.
 //
-// Invariants: nothing in a payload is believed: damage gives MALFORMED, never a read or write outside of payload, descriptors and key area. The payload's
-// memory has SLACK readable bytes behind it.
+// Invariants:
+// - The payload is untrusted. Corruption returns MALFORMED and never causes an access outside the payload,
+//   the descriptors or the key buffer.
+// - SLACK readable bytes follow the payload.
 
 import { MAX_BLOCK_ENTRIES } from './block_builder';
 import { compareBytes } from './compare';
@@ -20,10 +22,10 @@ import {
 export const MALFORMED: i32 = -1;
 export const NOT_HERE: i32 = 0;
 export const FOUND: i32 = 1;
-/** Every record of the block comes before what was looked for. */
+/** Every record in the block sorts before the search target. */
 export const BEYOND: i32 = 2;
 
-/** The end of the entries of a payload, 0 when it is malformed. */
+/** Returns the end address of a payload's entries, or 0 if the payload is malformed. */
 function entriesEnd(payload: u32, length: u32): u32 {
   if (length < 16) return 0;
   const restarts = load<u32>(payload + length - 4);
@@ -32,8 +34,8 @@ function entriesEnd(payload: u32, length: u32): u32 {
 }
 
 /**
- * Decodes a whole block. Descriptors go to `descriptors` (room for MAX_BLOCK_ENTRIES), keys to `keys`; values stay where they are.
- * Gives the number of entries, or MALFORMED.
+ * Decodes a whole block into `descriptors` (capacity MAX_BLOCK_ENTRIES) and `keys`. Values are not copied.
+ * Returns the entry count, or MALFORMED.
  */
 export function decodeBlock(payload: u32, length: u32, descriptors: u32, keys: u32, keysBytes: u32): i32 {
   const end = entriesEnd(payload, length);
@@ -65,21 +67,21 @@ export function decodeBlock(payload: u32, length: u32, descriptors: u32, keys: u
   return count == 0 ? MALFORMED : count;
 }
 
-// What skim found in front of the key suffix of an entry. Per instance.
+// Entry header fields from the last `skim` call in this instance.
 let skimShared: u32 = 0;
 let skimUnshared: u32 = 0;
 let skimRevision: u32 = 0;
 let skimSuffix: u32 = 0;
 
-/** Past one varint; beyond `end` when there is none. */
+/** Returns the address after one varint. The result exceeds `end` if the varint is truncated. */
 function skipVarint(at: u32, end: u32): u32 {
   while (at < end && load<u8>(at) >= 0x80) at++;
   return at + 1;
 }
 
 /**
- * Goes over an entry without decoding it: only what it takes to compare its key and to find the next one. Gives where the entry ends, 0 when its lengths make no
- * sense (numbers are looked at by readEntry, when the entry is the one that is wanted).
+ * Parses just enough of an entry to compare its key and find the next entry. Returns the entry's end address,
+ * or 0 if its lengths are invalid. `readEntry` validates the other fields if the entry matches.
  */
 function skim(at: u32, end: u32, previousKeyLength: u32): u32 {
   let shared: u32 = 0;
@@ -88,7 +90,7 @@ function skim(at: u32, end: u32, previousKeyLength: u32): u32 {
   if (end - at > 4) {
     const head = load<u32>(at);
     if ((head & 0x808080) == 0) {
-      // Three short lengths and the shape.
+      // Fast path: three one-byte lengths, then the shape byte.
       shared = head & 0x7f;
       unshared = (head >> 8) & 0x7f;
       valueLength = (head >> 16) & 0x7f;
@@ -102,7 +104,7 @@ function skim(at: u32, end: u32, previousKeyLength: u32): u32 {
   return skimRest(lengthEnd, end, shared, unshared, valueLength, previousKeyLength);
 }
 
-/** Where the last lengthAt stopped, 0 after damage. */
+/** Address at which the last `lengthAt` call stopped, or 0 after malformed input. */
 let lengthEnd: u32 = 0;
 
 function lengthAt(at: u32, end: u32): u32 {
@@ -147,7 +149,7 @@ function skimRest(
   return at + unshared + valueLength;
 }
 
-/** The modRevision of the entry skimmed last. */
+/** Returns the modRevision of the last skimmed entry. */
 function revisionOfSkimmed(): f64 {
   let value: u64 = 0;
   let at = skimRevision;
@@ -160,11 +162,15 @@ function revisionOfSkimmed(): f64 {
 }
 
 /**
- * Looks in one block for the newest version of a key at or below a revision: FOUND fills in the descriptor (its key lies in `keyBuffer`, which holds
- * MAX_ENTRY_KEY bytes and slack), NOT_HERE: there is none here or in later blocks, BEYOND: it may be in the next block, MALFORMED.
+ * Searches one block for the newest version of a key at or below `revision`. Returns:
+ * - FOUND: `descriptor` is filled in. Its key is in `keyBuffer`, which must hold MAX_ENTRY_KEY bytes plus
+ *   slack.
+ * - NOT_HERE: there is no such version in this or any later block.
+ * - BEYOND: the version may be in the next block.
+ * - MALFORMED: the block is corrupt.
  *
- * Entries that are passed over are not decoded, nor are their keys put together: how much of the key an entry has in common with what is looked for follows from
- * how much it shares with the entry before it.
+ * Skipped entries are not decoded and their keys are not rebuilt. An entry's common prefix with the search
+ * key follows from the prefix it shares with the previous entry.
  */
 export function seekInBlock(
   payload: u32,
@@ -179,7 +185,7 @@ export function seekInBlock(
   if (end == 0) return MALFORMED;
   let low: u32 = 0;
   let high: u32 = load<u32>(payload + length - 4);
-  // The last restart whose entry comes before what is looked for.
+  // Binary search for the last restart point before the target.
   while (low + 1 < high) {
     const middle = (low + high) >> 1;
     const place = payload + load<u32>(end + (middle << 2));
@@ -191,7 +197,7 @@ export function seekInBlock(
   let at = payload + load<u32>(end + (low << 2));
   if (at < payload || at >= end) return MALFORMED;
   let previousLength: u32 = 0;
-  /** Bytes that the entry before has in common with the key; it comes before what is looked for. */
+  /** Length of the common prefix of the search key and the previous entry, which sorts before the target. */
   let common: u32 = 0;
   while (at < end) {
     const next = skim(at, end, previousLength);

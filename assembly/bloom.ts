@@ -1,11 +1,11 @@
-// A blocked bloom filter: all bits of a key lie in one block of 64 bytes, so a test costs one cache miss.
+// A blocked bloom filter: all bits of a key are in one 64-byte block, so a probe costs one cache miss.
 //
-// Invariant: a bit is only ever set. The high half of a key's hash picks the block, seven groups of nine bits of the remixed hash pick the bits (Putze, Sanders
-// and Singler 2007, "Cache-, hash- and space-efficient bloom filters").
+// Bits are never cleared. The high half of a key's hash selects the block. Seven 9-bit groups of the remixed
+// hash select the bits (Putze, Sanders and Singler 2007, "Cache-, hash- and space-efficient bloom filters").
 
 const PROBES: u32 = 7;
 const REMIX: u64 = 0xff51afd7ed558ccd;
-/** Of the hash that filters are made from. */
+/** Seed of the key hash for bloom filters. */
 export const BLOOM_SEED: u64 = 0x6b766f72756d;
 
 function blockOf(bits: u32, hash: u64, blocks: u32): u32 {
@@ -28,7 +28,7 @@ export function addHashToBloom(bits: u32, blocks: u32, hash: u64): void {
   }
 }
 
-/** False: a key with this hash was never added to the filter at `bits`. */
+/** Returns false only if this hash was never added to the filter at `bits`. */
 export function bloomMayContainHash(bits: u32, blocks: u32, hash: u64): bool {
   const block = blockOf(bits, hash, blocks);
   let probes = probesOf(hash);

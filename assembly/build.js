@@ -1,5 +1,6 @@
-// Compiles assembly/ to build/wasm/: `kvorum.wasm` (optimised) and `kvorum.debug.wasm` (assertions on). The first is put into JavaScript as well, which is what the engine reads.
-// Both import one shared memory, so that a memtable owns its memory and worker threads can read it.
+// Compiles assembly/ to build/wasm/: `kvorum.wasm` (optimised) and `kvorum.debug.wasm` (with assertions). The
+// optimised build is also embedded in a JavaScript module, which the engine loads. Both builds import a
+// shared memory, so that a memtable owns its memory and worker threads can read it.
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';

@@ -1,4 +1,5 @@
-// Builds all there is, unless nothing has changed since the last build: npm builds a package twice when it installs it from git, and this one before many of its scripts.
+// Runs the full build unless nothing has changed since the last one. npm builds a package twice when
+// installing it from git, and many of this package's scripts also build first.
 import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
@@ -6,7 +7,7 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 const root = join(dirname(fileURLToPath(import.meta.url)), '..');
-/** One after the other; those in one row at the same time. */
+/** The groups run in sequence. Scripts within a group run in parallel. */
 const STEPS = [['build:wasm', 'build:ts'], ['build:package']];
 const SOURCES = [
   'assembly',
@@ -23,7 +24,7 @@ const BUILT = ['bench', 'commonjs', 'esm', 'src', 'test', 'transports', 'wasm'].
 );
 const LAST = join(root, 'build/last_build.txt');
 
-/** Sizes and times of files: one that was changed, removed, or built by itself since shows. */
+/** Hashes file sizes and mtimes, to detect files that were changed, removed or rebuilt separately. */
 function stateOf(names) {
   const hash = createHash('sha256');
   for (const path of names.flatMap((name) => filesOf(join(root, name))).sort()) {
@@ -41,13 +42,13 @@ function filesOf(path) {
     .map((entry) => join(entry.parentPath, entry.name));
 }
 
-/** Gives the exit code of a script of this package. */
+/** Runs an npm script of this package and resolves to its exit code. */
 function run(script) {
   const options = { cwd: root, stdio: 'inherit', shell: process.platform === 'win32' };
   return new Promise((resolve) => spawn('npm', ['run', '--silent', script], options).on('close', resolve));
 }
 
-// Before the build: what is changed while it runs is for the next one.
+// Hash the sources first, so that an edit during the build triggers the next build.
 const sources = stateOf(SOURCES);
 if (existsSync(LAST) && readFileSync(LAST, 'utf8') === `${sources} ${stateOf(BUILT)}`) process.exit();
 rmSync(LAST, { force: true });

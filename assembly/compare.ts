@@ -1,8 +1,12 @@
-// Byte strings, eight bytes at a time.
+// Compares byte strings eight bytes at a time.
 //
-// Invariant: up to seven bytes behind either string may be read (the arena and the stages keep that slack); they never matter.
+// Up to seven bytes past the end of either string may be read, without affecting the result. The arena and
+// the key stages reserve that slack.
 
-/** Negative, zero or positive: the order of two byte strings as unsigned bytes, a shorter one before its extensions. */
+/**
+ * Compares two strings lexicographically as unsigned bytes. Returns a negative number, zero or a positive
+ * number.
+ */
 export function compareBytes(a: u32, aLength: u32, b: u32, bLength: u32): i32 {
   const shared = aLength < bLength ? aLength : bLength;
   let at: u32 = 0;
@@ -21,7 +25,6 @@ export function compareBytes(a: u32, aLength: u32, b: u32, bLength: u32): i32 {
   return (aLength > bLength ? 1 : 0) - (aLength < bLength ? 1 : 0);
 }
 
-/** True when two byte strings of one length are the same. */
 export function equalBytes(a: u32, b: u32, length: u32): bool {
   let at: u32 = 0;
   for (; at + 8 <= length; at += 8) {

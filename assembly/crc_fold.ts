@@ -8,7 +8,7 @@
 const TAIL_BYTES: u32 = 304;
 const CHUNK_BYTES: u32 = 4096;
 
-/** Adds to each source byte what the removed bytes carry to it. They end at `history` + TAIL_BYTES. */
+/** XORs each source byte with the carries from the removed bytes, which end at `history` + TAIL_BYTES. */
 function addCarries(target: u32, source: u32, history: u32, length: u32): void {
   for (let i: u32 = 0; i < length; i += 16) {
     const at = history + i;
@@ -27,7 +27,7 @@ export function foldCrc(source: u32, length: u32, scratch: u32): void {
   const history = scratch + TAIL_BYTES;
   const chunk = history + TAIL_BYTES;
   zeroTail(history);
-  // Carries to the first four bytes only, and inverts them.
+  // The CRC's initial value: this carry inverts the first four message bytes and no others.
   store<u32>(chunk - 300, 0xffffffff);
   let at = source;
   let left = length - TAIL_BYTES;

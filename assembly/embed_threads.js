@@ -1,5 +1,5 @@
-// Puts the code of each thread into one text beside it (build/src/**/NAME_code.js), with all that it imports: a program that was bundled starts its threads from there.
-// Runs after TypeScript has been compiled.
+// Bundles each worker thread and its imports into a string in NAME_code.js, next to the compiled worker.
+// Bundled applications start their threads from that string. Runs after the TypeScript build.
 import { writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -17,7 +17,7 @@ for (const thread of ['storage/tables/jobs/job_worker', 'threads/reader_worker']
     write: false,
     platform: 'node',
     target: 'node20',
-    // A thread that is started from a text takes it for a script, not for a module.
+    // A worker started from a string evaluates it as a script, not as a module.
     format: 'cjs',
     define: { 'import.meta.url': 'undefined' },
     logLevel: 'warning',

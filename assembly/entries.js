@@ -1,6 +1,9 @@
-// Makes the entries of the package: build/esm/ for programs that `import` it, build/commonjs/ for those that `require` it. Each is bundled, because Node takes longer to find hundreds of
-// modules than to run them. zod is bundled as well: it alone has eighty files. So is the command `kvorum`, in build/esm/cli/: a node starts with half the work then.
-// Runs after the threads' code has been put into texts.
+// Builds the package entry points: build/esm/ for `import`, build/commonjs/ for `require`. Runs after
+// embed_threads.js.
+//
+// Each entry point is bundled, because Node takes longer to resolve hundreds of modules than to run them. The
+// bundles include zod, which has eighty files. The `kvorum` command is bundled into build/esm/cli/, which
+// halves a node's startup work.
 import { chmodSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -20,11 +23,12 @@ const common = {
   logLevel: 'warning',
 };
 
-// The parts of older builds have other names.
+// Remove stale chunks, whose names differ between builds.
 rmSync(join(root, 'build/esm'), { recursive: true, force: true });
 await build({
   ...common,
-  // A module of its own: bundlers leave it out, with pino, where nobody uses it. pino and the library of NATS can't be bundled into an ES module.
+  // The pino logger is a separate module, so bundlers can drop it and pino when unused. Neither pino nor the
+  // NATS library can be bundled into an ES module.
   entryPoints: [...common.entryPoints, { in: 'build/src/observability/pino_logger.js', out: 'pino_logger' }],
   outdir: 'build/esm',
   format: 'esm',
@@ -55,7 +59,7 @@ await build({
   ...common,
   outdir: 'build/commonjs',
   outExtension: { '.js': '.cjs' },
-  // Node compiles such a file as a whole: without comments and spaces in half the time.
+  // Node compiles the whole file at once, and minifying halves the time that takes.
   minifyWhitespace: true,
   minifySyntax: true,
   format: 'cjs',
@@ -68,7 +72,7 @@ for (const entry of ENTRIES) {
   const source = `'../src/${entry}.js' with { 'resolution-mode': 'import' }`;
   const declared = Object.entries(values).flatMap(([name, value]) => [
     `export declare const ${name}: typeof module.${name};`,
-    // A class is a type as well.
+    // A class also needs a type export.
     ...(/^class\b/.test(String(value)) ? [`export type ${name} = module.${name};`] : []),
   ]);
   const lines = [`import type * as module from ${source};`, `export type * from ${source};`, ...declared];

@@ -1,22 +1,25 @@
-// One record as it lies in a block of a table (docs/formats/table.md), and decoded as a descriptor.
+// The encoding of a record in a table block (docs/formats/table.md), and its decoded form, the descriptor.
 //
-//   entry       := shared:varint unshared:varint valueLength:varint shape:u8 modRevision:varint createRevision:varint version:varint
-//                  subRevision:varint [lease:i64] [expiresAtMs:varint] keySuffix value
-//   shape       := the record's flags (0 to 63), LEASE and EXPIRES telling which of the optional fields follow
+//   entry := shared:varint unshared:varint valueLength:varint shape:u8 modRevision:varint
+//            createRevision:varint version:varint subRevision:varint [lease:i64]
+//            [expiresAtMs:varint] keySuffix value
+//   shape := the record's flags (0 to 63), plus LEASE and EXPIRES for the optional fields present
 //
 //   descriptor  +0  u32 key         +4  u32 keyLength    +8  u32 value        +12 u32 valueLength
 //               +16 f64 modRevision +24 f64 createRevision +32 f64 version    +40 i64 lease
 //               +48 f64 expiresAtMs +56 u32 subRevision   +60 u32 flags
 //
-// Invariants: `shared` counts the bytes that the key has in common with the key of the entry before it in the block. Decoding believes nothing: every
-// length is checked against the end it was given, every number against 2^53.
+// Invariants:
+// - `shared` is the length of the key prefix shared with the previous entry in the block.
+// - The decoder treats input as untrusted. It checks every length against `end` and every number against
+//   2^53.
 
 import { compareBytes } from './compare';
 
 export const DESCRIPTOR_BYTES: u32 = 64;
 /** Varints of at most 3 + 3 + 4 + 8 + 8 + 8 + 5 + 8 bytes, the shape and the lease. */
 export const MAX_ENTRY_HEADER: u32 = 64;
-/** The longest key that a block may hold: a stored key and what the store's own rows put before it. */
+/** Maximum key length in a block: a stored key plus the prefix of the store's internal rows. */
 export const MAX_ENTRY_KEY: u32 = 65536 + 64;
 export const MAX_ENTRY_VALUE: u32 = 8 * 1024 * 1024;
 
@@ -44,7 +47,7 @@ export function flagsOf(descriptor: u32): u32 {
   return load<u32>(descriptor, 60);
 }
 
-/** Record order (key ascending, modRevision descending) of two descriptors. */
+/** Compares two descriptors in record order: key ascending, then modRevision descending. */
 export function compareDescriptors(a: u32, b: u32): i32 {
   const order = compareBytes(load<u32>(a), load<u32>(a, 4), load<u32>(b), load<u32>(b, 4));
   if (order != 0) return order;
@@ -53,7 +56,10 @@ export function compareDescriptors(a: u32, b: u32): i32 {
   return x > y ? -1 : x < y ? 1 : 0;
 }
 
-/** Copies eight bytes at a time: up to seven bytes behind `length` are read and overwritten. Faster than memory.copy for keys. */
+/**
+ * Copies eight bytes at a time, so it may read and overwrite up to seven bytes past `length`. Faster than
+ * memory.copy for keys.
+ */
 export function copyShort(to: u32, from: u32, length: u32): void {
   if (length > 64) {
     memory.copy(to, from, length);
@@ -62,7 +68,7 @@ export function copyShort(to: u32, from: u32, length: u32): void {
   for (let at: u32 = 0; at < length; at += 8) store<u64>(to + at, load<u64>(from + at));
 }
 
-/** How many bytes two strings have in common at their start. */
+/** Returns the length of the common prefix of two byte strings. */
 export function sharedPrefix(a: u32, aLength: u32, b: u32, bLength: u32): u32 {
   const most = aLength < bLength ? aLength : bLength;
   let at: u32 = 0;
@@ -87,7 +93,7 @@ export function writeVarint(at: u32, value: u64): u32 {
   return at;
 }
 
-/** The bytes that an entry takes in a block. */
+/** Returns the encoded size of an entry. */
 export function entryBytes(descriptor: u32, shared: u32): u32 {
   const unshared = keyLengthOf(descriptor) - shared;
   const valueLength = valueLengthOf(descriptor);
@@ -100,7 +106,10 @@ export function entryBytes(descriptor: u32, shared: u32): u32 {
   return bytes + unshared + valueLength;
 }
 
-/** Writes an entry, gives where it ends. REQUIRES: entryBytes and seven bytes more are free at `at`. */
+/**
+ * Writes an entry and returns its end address.
+ * REQUIRES: `entryBytes` + 7 bytes are free at `at`.
+ */
 export function writeEntry(at: u32, descriptor: u32, shared: u32): u32 {
   const unshared = keyLengthOf(descriptor) - shared;
   const valueLength = valueLengthOf(descriptor);
@@ -128,7 +137,7 @@ export function writeEntry(at: u32, descriptor: u32, shared: u32): u32 {
   return at + valueLength;
 }
 
-// Where the last readVarint stopped; 0 after damage. Per instance, so per thread.
+// Address at which the last `readVarint` call on this thread stopped, or 0 after malformed input.
 let cursor: u32 = 0;
 
 function readVarint(end: u32): u64 {
@@ -149,15 +158,16 @@ function readVarint(end: u32): u64 {
   return 0;
 }
 
-/** What readEntry found in front of the key suffix. Per instance. */
+/** Key lengths decoded by the last `readEntry` call in this instance. */
 export let entryShared: u32 = 0;
 export let entryUnshared: u32 = 0;
-/** Where the key's suffix lies. */
+/** Address of the key suffix. */
 export let entrySuffix: u32 = 0;
 
 /**
- * Reads the entry at `at` into a descriptor, all but its key, which the caller puts together from `entryShared` bytes of the key before
- * and `entryUnshared` bytes at `entrySuffix`. Gives where the entry ends, 0 when it is malformed.
+ * Decodes the entry at `at` into a descriptor, except for the key. The caller builds the key from
+ * `entryShared` bytes of the previous key and `entryUnshared` bytes at `entrySuffix`. Returns the entry's end
+ * address, or 0 if it is malformed.
  */
 export function readEntry(at: u32, end: u32, previousKeyLength: u32, descriptor: u32): u32 {
   cursor = at;

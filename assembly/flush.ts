@@ -1,12 +1,15 @@
-// Packs a frozen memtable into the blocks of a table, in the memtable's own memory, and makes the table's filter.
+// Packs a frozen memtable into table blocks within the memtable's own memory, and builds the table's bloom
+// filter.
 //
-//   cursor   +0  u32 node      the node to go on with, 0 at the end
-//            +4  u32 version   the version of it to go on with, 0: the newest
+//   cursor   +0  u32 node      the node to resume at, 0 at the end
+//            +4  u32 version   the version to resume at, 0: the newest
 //            +8  u32 records   packed so far
-//            +16 descriptor    of the record that is being added
+//            +16 descriptor    the record being added
 //
-// Invariants: the memtable is only read: nothing below its `top` and none of its scratch (stage, batch, cursor, header) is written, as other threads go
-// on reading it. The cursor and the builder lie in a region behind `top` that belongs to the flush alone.
+// Invariants:
+// - The flush never writes below the memtable's `top` or to its scratch areas (stage, batch, cursor, header),
+//   because other threads keep reading the memtable.
+// - The cursor and the builder are in a region after `top` that only the flush uses.
 
 import { HEAD } from './arena';
 import { ADDED, addEntry } from './block_builder';
@@ -14,7 +17,7 @@ import { addHashToBloom } from './bloom';
 import { describeVersion, valueLengthOf } from './memtable';
 import { nextNode, nodeKeyLength, nodeVersions } from './skiplist';
 
-/** The budget is used up: call again. The other answers are those of addEntry. */
+/** The byte budget is spent; call `flushStep` again. The lower status codes are those of `addEntry`. */
 export const PAUSED: u32 = 4;
 /** Every record was added; the last block may be open. */
 export const FLUSHED: u32 = 5;
@@ -29,8 +32,9 @@ export function flushStart(cursor: u32): void {
 }
 
 /**
- * Adds records to the builder until about `budgetBytes` of keys and values were added (PAUSED), the builder must be seen to (FULL, TOO_LARGE, CUT), or
- * there are no more (FLUSHED). Of the versions at or below `compactRevision`, only the newest one of each key is taken.
+ * Adds records to the builder until about `budgetBytes` of keys and values are added (PAUSED), the builder
+ * needs the caller to act (FULL, TOO_LARGE, CUT), or no records remain (FLUSHED). Keeps only the newest of
+ * each key's versions at or below `compactRevision`.
  */
 export function flushStep(cursor: u32, builder: u32, compactRevision: f64, budgetBytes: u32): u32 {
   const descriptor = cursor + DESCRIPTOR;

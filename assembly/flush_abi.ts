@@ -1,4 +1,4 @@
-// The ABI of writing and checking tables: packing a memtable, filters, compression.
+// WASM exports for writing and verifying tables: memtable flush, bloom filters and compression.
 
 export { addHashes, flushStart, flushStep } from './flush';
 export { lz4Compress, lz4Decompress } from './lz4';

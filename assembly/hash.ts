@@ -1,8 +1,8 @@
-// The hash of keys: a seeded multiply-and-fold over eight-byte words.
+// The key hash: a seeded multiply-and-fold over eight-byte words. It is not cryptographic.
 //
-// Not cryptographic. The seed keeps one memory's collisions from being another's; every step is a bijection of the state, so
-// keys that differ in one word never collide in the 64-bit result.
-// Up to seven bytes behind the key may be read; they never matter.
+// The seed makes collisions differ between memories. Every step is a bijection of the state, so keys that
+// differ in a single word never collide in the 64-bit result. Up to seven bytes past the end of the key may
+// be read, without affecting the result.
 
 const MULTIPLIER: u64 = 0x9e3779b97f4a7c15;
 const FINISH: u64 = 0xd6e8feb86659fd93;
@@ -22,7 +22,7 @@ export function hashBytes(key: u32, length: u32, seed: u64): u64 {
   return state ^ (state >> 32);
 }
 
-/** The 32 bits that the hash index keeps of a key's hash. */
+/** Returns the 32 bits of a key's hash that the hash index stores. */
 export function fragmentOf(key: u32, length: u32, seed: u64): u32 {
   return (hashBytes(key, length, seed) >> 32) as u32;
 }

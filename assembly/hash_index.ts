@@ -1,12 +1,16 @@
-// The hash index: open addressing with linear probing, from a key to its node.
+// The hash index from a key to its node: open addressing with linear probing.
 //
 //   table   +0 u32 shift (32 - log2 of the slots)   +4 u32 slots   +8 slot 0, slot 1, ...
 //   slot    u64: low half the hash fragment, high half the node; 0 is empty
 //
-// Invariants: a key is in the first empty-free run of slots that starts at (fragment >>> shift); nothing is ever removed; a slot is
-// published with one atomic store, a bigger table with one atomic store of its address, so a reader sees the old or the new one,
-// and both are right. A home slot is the *top* bits of the fragment: doubling moves slot i to 2i or 2i+1, so a rehash reads and
-// writes memory in order (a few milliseconds for 300,000 keys, page faults included) and is done at once.
+// Invariants:
+// - A key is in the run of occupied slots that starts at (fragment >>> shift). Keys are never removed.
+// - One atomic store publishes a slot, or the address of a larger table. A reader sees the old or the new
+//   state, and both are valid.
+//
+// The top bits of the fragment select the home slot, so doubling moves slot i to 2i or 2i+1. A rehash
+// therefore accesses memory sequentially and can run in one step: a few milliseconds for 300,000 keys,
+// including page faults.
 
 import { allocate, ensureRoom, HASH_TABLE } from './arena';
 import { equalBytes } from './compare';
@@ -29,13 +33,13 @@ export function tableBytes(log2: u32): u32 {
   return SLOTS + (((1 as u32) << log2) << 3);
 }
 
-/** REQUIRES: 1 <= log2 <= 26 and room. */
+/** REQUIRES: 1 <= log2 <= 26, and the arena has space for the table. */
 export function resetIndex(log2: u32): void {
   assert(log2 >= 1 && log2 <= MAX_LOG2, 'the hash index has an impossible size');
   store<u32>(HASH_TABLE, createTable(log2));
 }
 
-/** The node of a key, 0 when there is none. */
+/** Returns the node of a key, or 0 if there is none. */
 export function findNode(key: u32, length: u32, fragment: u32): u32 {
   const table = atomic.load<u32>(HASH_TABLE);
   const mask = load<u32>(table, 4) - 1;
@@ -58,14 +62,18 @@ function insertSlot(table: u32, fragment: u32, slot: u64): void {
   atomic.store<u64>(table + SLOTS + (at << 3), slot);
 }
 
-/** Adds a node whose key is not in the index. REQUIRES: makeIndexRoom before it. */
+/**
+ * Adds a node whose key is not yet in the index.
+ * REQUIRES: `makeIndexRoom` was called first.
+ */
 export function addToIndex(node: u32, fragment: u32): void {
   insertSlot(load<u32>(HASH_TABLE), fragment, ((node as u64) << 32) | (fragment as u64));
 }
 
 /**
- * Doubles the table when `keyCount` keys fill five eighths of it. Where memory does not allow that, probing runs just grow longer: a key takes
- * at least 68 bytes, so a memory without room for 16 more bytes per present slot ends before 14/16 of the slots are in use.
+ * Doubles the table at a load factor of 5/8. If memory is short, the table keeps its size and probe runs get
+ * longer. It cannot fill up: a key takes at least 68 bytes, so a memory that lacks 16 more bytes per slot
+ * runs out before the load factor reaches 14/16.
  */
 export function makeIndexRoom(keyCount: u32): void {
   const old = load<u32>(HASH_TABLE);

@@ -1,8 +1,8 @@
-// The whole ABI between the WebAssembly build and its JavaScript wrappers (src/storage/memtable/memtable.ts, src/storage/bloom.ts).
-//
+// The whole ABI between the WebAssembly build and its JavaScript wrappers (src/storage/memtable/memtable.ts,
+// src/storage/bloom.ts).
 
-// header words of arena.ts and the version fields of memtable.ts through views; docs/formats/memtable.md is their contract.
-// Checks on trusted addresses exist in the debug build only.
+// The wrappers also read the header words (arena.ts) and version fields (memtable.ts) through views, as
+// specified in docs/formats/memtable.md. Only the debug build checks trusted addresses.
 
 export * from './block_abi';
 export { foldCrc } from './crc_fold';
@@ -26,12 +26,18 @@ import {
 } from './memtable';
 import { findBefore, linkAll, nextNode, nodeKey, nodeKeyLength } from './skiplist';
 
-/** Makes the memory an empty memtable with 2^slotsLog2 index slots, for so many threads. 0: the memory cannot grow so far. */
+/**
+ * Initializes an empty memtable with 2^slotsLog2 index slots for `threads` threads. Returns 0 if out of
+ * memory.
+ */
 export function reset(slotsLog2: u32, seed: u64, threads: u32): u32 {
   return resetMemtable(slotsLog2, seed, threads) ? 1 : 0;
 }
 
-/** Lets this instance search with slot `index` (0 unless this is called). REQUIRES: nobody else uses it. */
+/**
+ * Selects the scratch slot for this instance's searches. The default is slot 0.
+ * REQUIRES: no other instance uses the slot.
+ */
 export function setSlot(index: u32): void {
   useSlot(index);
 }
@@ -42,12 +48,16 @@ export function copyBytes(target: u32, source: u32, length: u32): void {
   memory.copy(target, source, length);
 }
 
-/** Makes room for one put. 0: the memory cannot grow so far; nothing changed. */
+/** Reserves space for one put. Returns 0 and changes nothing if out of memory. */
 export function reserve(keyLength: u32, valueLength: u32): u32 {
   return reservePut(keyLength, valueLength) ? 1 : 0;
 }
 
-/** Commits a put whose key and value are in place; `valueWord` as in memtable.ts, without a term. 0 done; 1 not above the key's newest revision, nothing changed. */
+/**
+ * Commits a put whose key and value are already in place. `valueWord` is as in memtable.ts, without the TERM
+ * bit. Returns 0 on success. Returns 1 and changes nothing if `modRevision` is not above the key's newest
+ * revision.
+ */
 export function commit(
   keyLength: u32,
   valueWord: u32,
@@ -72,19 +82,21 @@ export function commit(
   );
 }
 
-/** The newest version of the staged key, 0 when there is none. */
+/** Returns the newest version of the staged key, or 0 if there is none. */
 export function find(keyLength: u32): u32 {
   assert(keyLength <= STAGE_BYTES - 8, 'a staged key is too long');
   return findLatest(keyLength);
 }
 
-/** The newest version at or below a revision of the staged key, 0 when there is none. */
+/** Returns the staged key's newest version at or below `revision`, or 0 if there is none. */
 export function findAt(keyLength: u32, revision: f64): u32 {
   assert(keyLength <= STAGE_BYTES - 8, 'a staged key is too long');
   return versionAt(findLatest(keyLength), revision);
 }
 
-/** The first node at or after the staged key (`after` 0) or strictly after it (`after` 1); 0: none. */
+/**
+ * Returns the first node at or after the staged key (strictly after if `after` is 1), or 0 if there is none.
+ */
 export function seek(keyLength: u32, after: u32): u32 {
   forgetFound();
   linkAll();
@@ -93,13 +105,13 @@ export function seek(keyLength: u32, after: u32): u32 {
   return compareBytes(nodeKey(node), nodeKeyLength(node), stage(), keyLength) == 0 ? nextNode(node) : node;
 }
 
-/** The node of exactly the staged key, 0 when there is none. */
+/** Returns the node of the staged key, or 0 if there is none. */
 export function nodeOf(keyLength: u32): u32 {
   linkAll();
   return findStaged(keyLength);
 }
 
-/** The last node before the staged key, 0: none. */
+/** Returns the last node before the staged key, or 0 if there is none. */
 export function seekBefore(keyLength: u32): u32 {
   forgetFound();
   linkAll();
@@ -107,13 +119,13 @@ export function seekBefore(keyLength: u32): u32 {
   return node == HEAD ? 0 : node;
 }
 
-/** The first node, 0: none. */
+/** Returns the first node, or 0 if the memtable is empty. */
 export function first(): u32 {
   linkAll();
   return nextNode(HEAD);
 }
 
-/** The last node, 0: none. */
+/** Returns the last node, or 0 if the memtable is empty. */
 export function last(): u32 {
   linkAll();
   const node = atomic.load<u32>(TAIL);
@@ -130,12 +142,12 @@ export function collectAll(node: u32, version: u32, stop: u32, smallest: f64, la
   return collectVersions(node, version, stop, smallest, largest, limit);
 }
 
-/** Where the last collect call stopped: the node, 0 at the end. */
+/** Returns the node at which the last collect call stopped, or 0 if it reached the end. */
 export function cursorNode(): u32 {
   return cursorNodeOf();
 }
 
-/** Where the last collectAll call stopped: the version within the node. */
+/** Returns the version at which the last `collectAll` call stopped. */
 export function cursorVersion(): u32 {
   return cursorVersionOf();
 }

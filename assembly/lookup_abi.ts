@@ -1,3 +1,3 @@
-// The ABI of point reads of tables (table_lookup.ts). Addresses and layouts: docs/formats/table_memory.md.
+// WASM exports for point reads of tables (table_lookup.ts). See docs/formats/table_memory.md for the layouts.
 
 export { lookup, mayHold, prepareIndex, resume, seekIndex } from './table_lookup';

@@ -1,27 +1,32 @@
-// The LZ4 block format (https://github.com/lz4/lz4/blob/dev/doc/lz4_Block_format.md), for the blocks of tables.
+// The LZ4 block format (https://github.com/lz4/lz4/blob/dev/doc/lz4_Block_format.md), used for table blocks.
 //
-//   sequence := token:u8 [literal length: 255* u8] literals [offset:u16 [match length: 255* u8]]      token = literals << 4 | (match - 4)
+//   sequence := token:u8 [literal length: 255* u8] literals [offset:u16 [match length: 255* u8]]
+//   token = literals << 4 | (match - 4)
 //
-// The last sequence has literals only. As the format asks, the last five bytes are literals and no match begins in the last twelve.
+// The last sequence has only literals. As the format requires, the last five bytes are literals and no match
+// starts in the last twelve.
 //
-// Invariants: the compressor writes nothing past its capacity; the decompressor believes nothing: it reads only [source, source + length) and writes only
-// [target, target + capacity), whatever it is given. Neither region may overlap the other.
+// Invariants:
+// - The compressor never writes past its capacity.
+// - For any input, the decompressor reads only [source, source + length) and writes only [target, target +
+//   capacity).
+// - Source and target must not overlap.
 
 const HASH_BITS: u32 = 12;
-/** Scratch of the compressor: u32 x 4096, the position at which a four-byte word was seen last. */
+/** Size of the compressor's hash table: 4096 u32 slots, each the last position of a four-byte word. */
 export const LZ4_TABLE_BYTES: u32 = 4 << HASH_BITS;
 const MIN_MATCH: u32 = 4;
 const LAST_LITERALS: u32 = 5;
 const MATCH_MARGIN: u32 = 12;
 const MAX_OFFSET: u32 = 65535;
-/** Every 64 misses the search takes a longer step: incompressible data costs little. */
+/** The search step grows every 64 misses, so incompressible data is skipped quickly. */
 const SKIP_SHIFT: u32 = 6;
 
 function slotOf(table: u32, word: u32): u32 {
   return table + (((word * 2654435761) >> (32 - HASH_BITS)) << 2);
 }
 
-/** Copies in words when eight bytes more may be written and read on both sides. */
+/** Copies word by word if both source and target have eight bytes of slack. */
 function copyLiterals(to: u32, from: u32, length: u32, toEnd: u32, fromEnd: u32): void {
   if (length > 64 || to + length + 8 > toEnd || from + length + 8 > fromEnd) {
     memory.copy(to, from, length);
@@ -30,7 +35,7 @@ function copyLiterals(to: u32, from: u32, length: u32, toEnd: u32, fromEnd: u32)
   for (let at: u32 = 0; at < length; at += 8) store<u64>(to + at, load<u64>(from + at));
 }
 
-/** Where a match that begins at `at` and `reference` ends. */
+/** Returns the address at which the bytes from `at` stop matching those from `reference`. */
 function matchEnd(at: u32, reference: u32, limit: u32): u32 {
   while (at + 8 <= limit) {
     const difference = load<u64>(at) ^ load<u64>(reference);
@@ -45,7 +50,7 @@ function matchEnd(at: u32, reference: u32, limit: u32): u32 {
   return at;
 }
 
-/** The bytes that follow a nibble of 15. */
+/** Writes the extra length bytes that follow a nibble of 15. */
 function writeLength(at: u32, length: u32): u32 {
   for (; length >= 255; length -= 255) store<u8>(at++, 255);
   store<u8>(at++, length as u8);
@@ -61,7 +66,10 @@ function writeLiterals(out: u32, from: u32, length: u32, match: u32, outEnd: u32
   return out + length;
 }
 
-/** Compresses. `table` has LZ4_TABLE_BYTES of scratch. Gives the compressed length, 0 when that would pass `capacity`. */
+/**
+ * Returns the compressed length, or 0 if it would exceed `capacity`. `table` points to LZ4_TABLE_BYTES of
+ * scratch space.
+ */
 export function lz4Compress(source: u32, length: u32, target: u32, capacity: u32, table: u32): u32 {
   memory.fill(table, 0, LZ4_TABLE_BYTES);
   const end = source + length;
@@ -89,7 +97,7 @@ export function lz4Compress(source: u32, length: u32, target: u32, capacity: u32
       const stop = matchEnd(at + MIN_MATCH, reference + MIN_MATCH, limit);
       const literals = at - anchor;
       const match = stop - at - MIN_MATCH;
-      // Token, both lengths, literals and offset, and the token of the last sequence.
+      // Check that the token, both lengths, the literals, the offset and the final sequence's token fit.
       if (((outEnd as i64) - (out as i64) < 6 + literals / 255 + literals + match / 255) as i64) return 0;
       out = writeLiterals(out, anchor, literals, match, outEnd, end);
       store<u16>(out, (at - reference) as u16);
@@ -106,7 +114,10 @@ export function lz4Compress(source: u32, length: u32, target: u32, capacity: u32
   return writeLiterals(out, anchor, literals, 0, outEnd, end) - target;
 }
 
-/** Copies a match, which may overlap what it makes. REQUIRES: out + length <= outEnd, offset bytes lie before `out`. */
+/**
+ * Copies a match, which may overlap its own output.
+ * REQUIRES: out + length <= outEnd, and at least `offset` bytes precede `out`.
+ */
 function copyMatch(out: u32, offset: u32, length: u32, outEnd: u32): void {
   const from = out - offset;
   if (offset >= 8 && out + length + 8 <= outEnd) {
@@ -116,7 +127,10 @@ function copyMatch(out: u32, offset: u32, length: u32, outEnd: u32): void {
   for (let at: u32 = 0; at < length; at++) store<u8>(out + at, load<u8>(from + at));
 }
 
-/** Decompresses untrusted bytes. Gives the length of what came out, -1 when the bytes are malformed or it would pass `capacity`. */
+/**
+ * Decompresses untrusted bytes. Returns the output length, or -1 if the input is malformed or the output
+ * would exceed `capacity`.
+ */
 export function lz4Decompress(source: u32, length: u32, target: u32, capacity: u32): i32 {
   const end = source + length;
   const outEnd = target + capacity;

@@ -1,22 +1,27 @@
-// The memtable: a node per key, and under each node the key's versions, newest first.
+// The memtable: one node per key, each with a chain of the key's versions, newest first.
 //
-//   version   +0  u32 older         the version before, 0 for the oldest
+//   version   +0  u32 older         the previous version, 0 for the oldest
 //             +4  u32 valueWord     bits 0 to 23: valueLength; 24 to 26: phase; 31: a term follows
 //             +8  f64 modRevision
 //             +16 f64 createRevision
 //             +24 f64 version
 //             +32 u32 subRevision
 //             +36 u32 flags         bit 0: tombstone
-//             +40 u32 jump          an older version some way down, 0 for the oldest
+//             +40 u32 jump          skip pointer to an older version, 0 for the oldest
 //             +44 u32 depth         1 for the oldest, one more for each newer one
 //             +48+phase value       valueLength bytes
-//             [+48+align8(phase+valueLength)  term: i64 lease, f64 expiresAtMs]   only where one of the two is not zero
+//             [+48+align8(phase+valueLength)  term: i64 lease, f64 expiresAtMs]   if either is nonzero
 //
-// `phase` is what the address of the value that was put had in its last three bits: JavaScript copies into shared memory by words only between places that agree in them.
+// Here "term" means the lease and expiry fields, not a Raft term. `phase` is the low three bits of the source
+// value's address: JavaScript copies word by word into shared memory only if source and target have the same
+// alignment.
 //
-// Invariants: modRevision falls strictly along `older`; a version never changes once it is linked, and it is linked by one atomic store
-// when it is complete. `jump` makes the chain a skew-binary list (Myers 1983, "An applicative random-access stack"): a put adds it in
-// constant time, and the version at an old revision is found in logarithmic time however often a key was overwritten.
+// Invariants:
+// - modRevision strictly decreases along `older`.
+// - One atomic store links a complete version. It is immutable from then on.
+//
+// `jump` makes the chain a skew-binary list (Myers 1983, "An applicative random-access stack"). A put sets it
+// in constant time, and finding the version at an old revision takes logarithmic time.
 
 import {
   ARENA_START,
@@ -67,17 +72,16 @@ const MAX_PHASE: u32 = 7;
 export const PUT_DONE: u32 = 0;
 export const PUT_STALE: u32 = 1;
 
-/** The bytes of a version without a term. */
+/** Returns the size of a version without its lease and expiry fields. */
 function versionBytes(word: u32): u32 {
   return align8(VERSION_VALUE + ((word >> PHASE_SHIFT) & PHASE_MASK) + (word & LENGTH_MASK));
 }
 
-/** The length of a version's value. */
 export function valueLengthOf(version: u32): u32 {
   return load<u32>(version, 4) & LENGTH_MASK;
 }
 
-/** Describes a record as a table's block has it (entry.ts). */
+/** Fills in a record descriptor (entry.ts) from a memtable version. */
 export function describeVersion(descriptor: u32, node: u32, version: u32): void {
   store<u32>(descriptor, nodeKey(node));
   store<u32>(descriptor, nodeKeyLength(node), 4);
@@ -106,7 +110,10 @@ function depth(version: u32): u32 {
   return version == 0 ? 0 : load<u32>(version, 44);
 }
 
-/** Makes the memory an empty memtable with 2^slotsLog2 index slots and scratch slots for so many threads. False: it is too small for that. */
+/**
+ * Initializes an empty memtable with 2^slotsLog2 index slots and `threads` scratch slots. Returns false if
+ * out of memory.
+ */
 export function resetMemtable(slotsLog2: u32, seed: u64, threads: u32): bool {
   resetArena(threads);
   forgetFound();
@@ -118,15 +125,16 @@ export function resetMemtable(slotsLog2: u32, seed: u64, threads: u32): bool {
   return true;
 }
 
-/** Makes room for a put with a key and a value of these lengths. False: no memory, nothing changed. */
+/** Reserves space for one put. Returns false and changes nothing if out of memory. */
 export function reservePut(keyLength: u32, valueLength: u32): bool {
   const arenaBytes = align8(VERSION_VALUE + MAX_PHASE + valueLength) + TERM_BYTES;
   return reserveRoom(nextTowerBytes(), maxNodeBytes(keyLength), arenaBytes);
 }
 
 /**
- * Commits a put. REQUIRES: reservePut, the value at TOP + VERSION_VALUE + phase and the key at NODE_TOP + NODE_KEY. `word`: length and phase of the
- * value. PUT_STALE changes nothing.
+ * Commits a put. `word` holds the value's length and phase. Changes nothing if it returns PUT_STALE.
+ * REQUIRES: `reservePut` succeeded, the value is at TOP + VERSION_VALUE + phase, and the key is at NODE_TOP +
+ * NODE_KEY.
  */
 export function commitPut(
   keyLength: u32,
@@ -198,18 +206,18 @@ function countRecord(revision: f64, bytes: u32): void {
   store<u32>(RECORD_COUNT, records + 1);
 }
 
-// What the last search of the index found: a put mostly follows a look-up of its key. It holds while the stage has that key and nothing was added; a length of 0: nothing.
-// Per instance.
+// Per-instance cache of the last index lookup, because a put usually follows a lookup of the same key. It is
+// valid until the staged key changes or a record is added. A length of 0 means empty.
 let foundLength: u32 = 0;
 let foundFragment: u32 = 0;
 let foundNode: u32 = 0;
 
-/** The stage holds another key now. */
+/** Invalidates the cached lookup. Called when the staged key changes. */
 export function forgetFound(): void {
   foundLength = 0;
 }
 
-/** The node of exactly the staged key, 0 when there is none. */
+/** Returns the node of the staged key, or 0 if there is none. */
 export function findStaged(length: u32): u32 {
   foundFragment = fragmentOf(stage(), length, load<u64>(HASH_SEED));
   foundNode = findNode(stage(), length, foundFragment);
@@ -217,13 +225,13 @@ export function findStaged(length: u32): u32 {
   return foundNode;
 }
 
-/** The newest version of the staged key, tombstones included; 0 when there is none. */
+/** Returns the newest version of the staged key, including tombstones, or 0 if there is none. */
 export function findLatest(length: u32): u32 {
   const node = findStaged(length);
   return node == 0 ? 0 : nodeVersions(node);
 }
 
-/** From a version down: the newest one at or below a revision, 0 when there is none. */
+/** Returns the newest version at or below `revision` in the chain from `newest`, or 0 if there is none. */
 export function versionAt(newest: u32, revision: f64): u32 {
   let version = newest;
   while (version != 0 && modRevision(version) > revision) {
@@ -239,7 +247,7 @@ function emit(count: u32, node: u32, version: u32): void {
   store<u32>(batch() + (count << 3), version, 4);
 }
 
-/** The node that follows in a direction, 0 at the end of the list. */
+/** Returns the next node in the given direction, or 0 at the end of the list. */
 function step(node: u32, reverse: bool): u32 {
   if (!reverse) return nextNode(node);
   const previous = previousNode(node);
@@ -247,8 +255,8 @@ function step(node: u32, reverse: bool): u32 {
 }
 
 /**
- * Collects, from `node` until `stop` (exclusive; 0: the end), the version of each key that is newest at `revision` into the batch, at
- * most `limit`. The cursor tells where to go on. Gives how many.
+ * Fills the batch with each key's version at `revision`, from `node` up to `stop` (exclusive; 0 means the
+ * end). Sets the cursor to the resume position. Returns the count, at most `limit`.
  */
 export function collectKeys(
   node: u32,
@@ -270,8 +278,8 @@ export function collectKeys(
 }
 
 /**
- * Collects versions in record order with smallest <= modRevision <= largest into the batch. `version` is where to go on within `node`;
- * 0 stands for the newest. The cursor tells where to go on. Gives how many.
+ * Fills the batch, in record order, with the versions that have smallest <= modRevision <= largest. Starts at
+ * `version` within `node` (0 means the newest). Sets the cursor to the resume position and returns the count.
  */
 export function collectVersions(
   node: u32,

@@ -1,25 +1,28 @@
-// Merges the blocks of several inputs (sorted runs of tables) into one stream of records in record order, or in reverse.
+// Merges the blocks of several inputs (sorted runs of tables) into one stream, in record order or in reverse.
 //
-//   input   +0  u32 descriptors   room for MAX_BLOCK_ENTRIES of them: the current block, decoded
-//           +4  u32 keys          room for the keys of a block
+//   input   +0  u32 descriptors   the decoded current block; capacity MAX_BLOCK_ENTRIES
+//           +4  u32 keys          buffer for the keys of a block
 //           +8  u32 keysBytes
-//           +12 u32 raw           room for a payload that was compressed
+//           +12 u32 raw           buffer for a decompressed payload
 //           +16 u32 rawBytes
-//           +20 u32 blocks        list of blocks that lie in the input's window, in the order in which they are to be read
+//           +20 u32 blocks        the blocks in the input's read window, in read order
 //           +24 u32 blockCount
-//           +28 u32 nextBlock     the next one to decode
+//           +28 u32 nextBlock     the next block to decode
 //           +32 u32 at            descriptor of the current record
-//           +36 u32 last          descriptor of the block's last record in the direction of the merge
-//           +40 u32 flags         LAST_WINDOW: no block follows the list. SEEKING: records before the seek point are still to be skipped
-//           +44 u32 rank          inputs of a lower rank are newer: of equal records theirs is taken
+//           +36 u32 last          descriptor of the block's last record in merge direction
+//           +40 u32 flags         LAST_WINDOW: no more blocks follow. SEEKING: seek point not reached
+//           +44 u32 rank          a lower rank is newer and wins between equal records
 //   block   +0 u32 payload  +4 u32 payloadLength (as stored)  +8 u32 rawLength  +12 u32 compression
 //
-// How it runs: JavaScript puts blocks into the windows, checked against their checksums, and calls a consumer (mergeInto, collectNewest,
-// collectNewestReverse, collectVersions, collectRetained), which works until it is done, full, or needs the next window of an input; then calls it again.
-// The state is that of this instance: one merge at a time in one memory.
+// JavaScript loads checksum-verified blocks into the windows and repeatedly calls a consumer (mergeInto,
+// collectNewest, collectNewestReverse, collectVersions, collectRetained). The consumer returns when it is
+// done, its output is full, or an input needs its next window. The state is global to the instance, so a
+// memory runs one merge at a time.
 //
-// Invariants: `order` holds the inputs that have a current record, the one whose record is next first; an input that used its window up stands outside of it until it
-// has blocks again, and nothing is taken from the others meanwhile. Records that come out of order are reported as damage, never passed on.
+// Invariants:
+// - `order` lists the inputs that have a current record, sorted by that record.
+// - An input that exhausts its window leaves `order`, and the merge pauses until that input is refilled.
+// - Out-of-order records are reported as corruption and never emitted.
 
 import { MAX_BLOCK_ENTRIES } from './block_builder';
 import { decodeBlock } from './block_reader';
@@ -32,48 +35,55 @@ export const BLOCK_BYTES: u32 = 16;
 const LAST_WINDOW: u32 = 1;
 const SEEKING: u32 = 2;
 
-/** What consumers answer. NEED_WINDOW, DAMAGED and DISORDERED are joined with the rank of an input: code | rank << 8. */
+/**
+ * Status codes of the consumers. NEED_WINDOW, DAMAGED and DISORDERED also carry the input's rank: code | rank
+ * << 8.
+ */
 export const DONE: u32 = 0;
 export const NEED_WINDOW: u32 = 1;
 /** The block before `nextBlock` of the input is malformed. */
 export const DAMAGED: u32 = 2;
-/** The current record of the input does not come after the one before it. */
+/** The input's current record is out of order. */
 export const DISORDERED: u32 = 3;
-/** What the consumer writes to is full: take what is there and call again. */
+/** The output is full. The caller must drain it and call again. */
 export const OUT_FULL: u32 = 4;
-/** The limit of the call is reached and a record beyond it exists. */
+/** The call reached its limit, and at least one more record exists. */
 export const MORE: u32 = 5;
-/** The record is larger than the room for it although that is empty. */
+/** The record does not fit even in the empty output region. */
 export const TOO_LARGE: u32 = 6;
-/** Compaction: the next record has another key, and a cut was wanted. */
+/** Compaction: a table split was requested, and the next record has a new key. */
 export const CUT: u32 = 7;
-/** Compaction: as many bytes were merged as were asked for. */
+/** Compaction: the call has spent its byte budget. */
 export const PAUSE: u32 = 8;
 
 let inputs: u32 = 0;
 let inputCount: u32 = 0;
 let order: u32 = 0;
 let orderCount: u32 = 0;
-/** Inputs below this one were placed in the order at least once. */
+/** Number of inputs whose first block has been loaded. */
 let placed: u32 = 0;
-/** The input that used its block up; 0: none. */
+/** The input that has exhausted its block, or 0 if none. */
 let pulled: u32 = 0;
 let reverse: bool = false;
-/** Where the merge begins (SEEKING), and where it ends: before this key, in reverse at it. No length limit: 0 address is "none". */
+/**
+ * Bounds of the merge. SEEKING inputs start at the seek key. The stop key is exclusive, or inclusive in
+ * reverse. Address 0 means no bound.
+ */
 let seekKey: u32 = 0;
 let seekLength: u32 = 0;
 let seekRevision: f64 = 0;
 let stopKey: u32 = 0;
 let stopLength: u32 = 0;
 
-/** The key that the consumer met last, MAX_ENTRY_KEY bytes and slack; `hasLast` false at the beginning. */
+/** Buffer for the last key the consumer saw: MAX_ENTRY_KEY bytes plus slack. Valid only if `hasLast`. */
 let lastKey: u32 = 0;
 let lastKeyLength: u32 = 0;
 let hasLast: bool = false;
 
 /**
- * Begins a merge. `table` holds the inputs, newest first; `orderArea` 4 bytes for each; `lastKeyArea` MAX_ENTRY_KEY and slack.
- * Inputs with SEEKING begin at the first record at or after (seek key, seek revision) in record order, in reverse at the last one before it. `stop` 0: no end.
+ * Starts a merge. `table` holds the inputs, newest first. `orderArea` needs 4 bytes per input, and
+ * `lastKeyArea` needs MAX_ENTRY_KEY bytes plus slack. SEEKING inputs start at the first record at or after
+ * (`seek`, `revision`), or in reverse at the last record before it. A `stop` of 0 means no end bound.
  */
 export function startMerge(
   table: u32,
@@ -108,7 +118,7 @@ export function currentOf(input: u32): u32 {
   return load<u32>(input, 32);
 }
 
-/** The last record, in the direction of the merge, of the input's block. */
+/** Returns the last record of the input's current block, in merge direction. */
 export function lastRecordOfBlock(input: u32): u32 {
   return load<u32>(input, 36);
 }
@@ -117,7 +127,7 @@ export function rankOf(input: u32): u32 {
   return load<u32>(input, 44);
 }
 
-/** How many records of the block come before a place in record order. */
+/** Counts the block's records that sort before (`key`, `revision`). */
 function countBefore(descriptors: u32, count: u32, key: u32, keyLength: u32, revision: f64): u32 {
   let low: u32 = 0;
   let high = count;
@@ -131,13 +141,19 @@ function countBefore(descriptors: u32, count: u32, key: u32, keyLength: u32, rev
   return low;
 }
 
-/** A compressed payload (its length, then an LZ4 block) as it was: false when it is malformed or of another length. */
+/**
+ * Decompresses a payload (u32 raw length, then an LZ4 block). Returns false if it is malformed or its length
+ * differs from `rawLength`.
+ */
 function decompress(source: u32, length: u32, target: u32, capacity: u32, rawLength: u32): bool {
   if (length < 4 || rawLength > capacity || load<u32>(source) != rawLength) return false;
   return lz4Decompress(source + 4, length - 4, target, rawLength) == (rawLength as i32);
 }
 
-/** Decodes the input's next block that has something within the bounds: DONE, or why not; `at` is 0 when the input is at its end. */
+/**
+ * Decodes the input's next block that has records within the bounds. Returns DONE, NEED_WINDOW or DAMAGED.
+ * Leaves `at` 0 if the input is exhausted.
+ */
 function loadBlock(input: u32): u32 {
   store<u32>(input, 0, 32);
   while (true) {
@@ -163,7 +179,10 @@ function loadBlock(input: u32): u32 {
   }
 }
 
-/** Sets `at` and `last` of a block that was decoded; false when nothing of it is wanted. Past the end, the input ends. */
+/**
+ * Sets `at` and `last` for a decoded block. Returns false if no record is within the bounds. Ends the input
+ * if the block reaches the stop key.
+ */
 function boundForward(input: u32, descriptors: u32, count: u32): bool {
   let from: u32 = 0;
   const flags = load<u32>(input, 40);
@@ -203,7 +222,7 @@ function boundReverse(input: u32, descriptors: u32, count: u32): bool {
   return true;
 }
 
-/** Whether the record of one input comes before another's in the merge. */
+/** Returns true if the current record of input `a` precedes that of input `b` in the merge. */
 function comesBefore(a: u32, b: u32): bool {
   const x = currentOf(a);
   const y = currentOf(b);
@@ -215,7 +234,7 @@ function comesBefore(a: u32, b: u32): bool {
   return rankOf(a) < rankOf(b);
 }
 
-/** Puts an input with a current record into the order. */
+/** Inserts an input into `order`, sorted by its current record. */
 function insert(input: u32): void {
   let at: u32 = orderCount;
   for (; at > 0; at--) {
@@ -227,7 +246,10 @@ function insert(input: u32): void {
   orderCount++;
 }
 
-/** Makes every input stand in the order or at its end: DONE, or what is in the way. */
+/**
+ * Loads blocks until every input is in `order` or exhausted. Returns DONE, or the status of the load that
+ * failed.
+ */
 export function settle(): u32 {
   if (pulled == 0 && placed == inputCount) return DONE;
   if (pulled != 0) {
@@ -246,17 +268,23 @@ export function settle(): u32 {
   return DONE;
 }
 
-/** The input whose record is next; 0 at the end. REQUIRES: settled. */
+/**
+ * Returns the input that holds the next record, or 0 at the end.
+ * REQUIRES: `settle` returned DONE.
+ */
 export function firstInput(): u32 {
   return orderCount == 0 ? 0 : load<u32>(order);
 }
 
-/** The record that is next; 0 at the end. REQUIRES: settled. */
+/**
+ * Returns the next record, or 0 at the end.
+ * REQUIRES: `settle` returned DONE.
+ */
 export function nextRecord(): u32 {
   return orderCount == 0 ? 0 : currentOf(load<u32>(order));
 }
 
-/** The first input moved on to the record at `next`: where does it stand now? */
+/** Advances the first input to the record `next` and re-sorts it within `order`. */
 function reorder(input: u32, next: u32): void {
   store<u32>(input, next, 32);
   const count = orderCount;
@@ -269,7 +297,7 @@ function reorder(input: u32, next: u32): void {
   store<u32>(order + ((at - 1) << 2), input);
 }
 
-/** Takes the first input, whose block is used up, out of the order. */
+/** Removes the first input from `order` after it has exhausted its block. */
 function pull(input: u32): void {
   orderCount--;
   for (let at: u32 = 0; at < orderCount; at++)
@@ -284,12 +312,12 @@ export function advance(input: u32): void {
   else reorder(input, reverse ? at - DESCRIPTOR_BYTES : at + DESCRIPTOR_BYTES);
 }
 
-/** Moves the first input over the records of its current key, as far as they are in its block. */
+/** Advances the first input past the versions of its current key within the current block. */
 export function advanceKey(input: u32): void {
   let at = currentOf(input);
   const last = load<u32>(input, 36);
   const key = keyOf(at);
-  // Equal keys share one address but for those at restart points.
+  // Equal keys share one address, except across restart points.
   while (at != last) {
     at = reverse ? at - DESCRIPTOR_BYTES : at + DESCRIPTOR_BYTES;
     if (keyOf(at) != key) {
@@ -300,7 +328,10 @@ export function advanceKey(input: u32): void {
   pull(input);
 }
 
-/** How the record's key stands to the last key: below 0 is out of order for a merge forward. The first key is above. */
+/**
+ * Compares the record's key with the last key seen. A negative result means out of order in a forward merge.
+ * Returns 1 for the first key.
+ */
 export function orderToLast(descriptor: u32): i32 {
   return hasLast ? compareBytes(keyOf(descriptor), keyLengthOf(descriptor), lastKey, lastKeyLength) : 1;
 }

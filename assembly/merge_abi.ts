@@ -1,4 +1,4 @@
-// The ABI of merges (merge.ts, merge_collect.ts, merge_compact.ts).
+// WASM exports for merges (merge.ts, merge_collect.ts, merge_compact.ts).
 
 import { startMerge } from './merge';
 import { resetCollect } from './merge_collect';

@@ -1,10 +1,15 @@
-// Consumers of a merge (merge.ts) that gather records for JavaScript: pages of scans, of versions, and of snapshots.
+// Merge consumers (merge.ts) that collect pages of records for JavaScript: for scans, version history and
+// snapshots.
 //
-// What is gathered is packed: descriptors (entry.ts) in a list, key and value of each record one behind the other in a region.
+// The output is a list of descriptors (entry.ts) and a region that holds each record's key followed by its
+// value.
 //
-// Invariants: calls add to what was gathered until it is taken (collectedTaken); limits count what was gathered since; a record is gathered whole or not at all; MORE is answered only
-// when a record that would be shown does follow. In reverse, the versions of a key come oldest first: the best so far waits behind what is gathered (the
-// candidate) until the key is over, and survives calls.
+// Invariants:
+// - Calls append to the current page until `collectedTaken` is called. Limits apply per page.
+// - A record is collected whole or not at all.
+// - A consumer returns MORE only if another visible record follows.
+// - In reverse, a key's versions arrive oldest first. The best version so far (the candidate) is held after
+//   the collected records, across calls, until the key changes.
 
 import {
   copyShort,
@@ -46,19 +51,19 @@ let top: u32 = 0;
 let bytes: f64 = 0;
 let needed: u32 = 0;
 
-/** What was gathered has been taken: the next call starts anew. */
+/** True once the caller has consumed the page. The next call starts a new one. */
 let taken: bool = true;
 
-/** The newest visible version of the last key is known. */
+/** True once the newest visible version of the last key has been found. */
 let decided: bool = false;
-/** Revision of the last key's record that was dealt with. */
+/** Revision of the most recently processed record of the last key. */
 let lastRevision: f64 = Infinity;
-/** A version of the last key at or below the compact revision was met: older ones go. */
+/** True once the last key had a version at or below the compact revision. Older versions are dropped. */
 let superseded: bool = false;
-/** Reverse: a version of the last key waits in the list at `count`, its bytes at `top`. */
+/** Reverse only: a candidate version of the last key is at list index `count`, with its bytes at `top`. */
 let hasCandidate: bool = false;
 
-/** A merge begins. */
+/** Resets the collector for a new merge. */
 export function resetCollect(): void {
   decided = false;
   lastRevision = Infinity;
@@ -68,7 +73,10 @@ export function resetCollect(): void {
   taken = true;
 }
 
-/** Where records are gathered from now on. REQUIRES: what was gathered was taken, and its place stays as it is until the next call. */
+/**
+ * Switches to new output buffers.
+ * REQUIRES: the caller has consumed the page and leaves the old buffers unchanged until the next call.
+ */
 export function collectInto(regionStart: u32, regionBytes: u32, descriptors: u32, capacity: u32): void {
   if (hasCandidate && count != 0) copyDescriptor(list, list + count * DESCRIPTOR_BYTES);
   if (hasCandidate && list != descriptors) copyDescriptor(descriptors, list);
@@ -80,22 +88,22 @@ export function collectInto(regionStart: u32, regionBytes: u32, descriptors: u32
   taken = true;
 }
 
-/** What was gathered was taken. */
+/** Marks the current page as consumed. */
 export function collectedTaken(): void {
   taken = true;
 }
 
-/** How many records the last call gathered. */
+/** Returns the number of records in the current page. */
 export function collectedCount(): u32 {
   return count;
 }
 
-/** Where the bytes of the records that the last call gathered end. */
+/** Returns the end address of the current page's keys and values. */
 export function collectedEnd(): u32 {
   return top;
 }
 
-/** After TOO_LARGE: the bytes that the region must have. */
+/** Returns the required region size after TOO_LARGE. */
 export function neededBytes(): u32 {
   return needed;
 }
@@ -120,7 +128,7 @@ function begin(): void {
   bytes = 0;
 }
 
-/** Puts a record behind what is gathered, without counting it: DONE, or why there is no room. */
+/** Copies a record to the end of the page without counting it yet. Returns DONE, OUT_FULL or TOO_LARGE. */
 function place(descriptor: u32, keysOnly: bool): u32 {
   const keyLength = keyLengthOf(descriptor);
   const valueLength = keysOnly ? 0 : valueLengthOf(descriptor);
@@ -140,7 +148,7 @@ function place(descriptor: u32, keysOnly: bool): u32 {
   return DONE;
 }
 
-/** The record that was placed last counts. */
+/** Adds the record that `place` last copied to the page. */
 function take(): void {
   const placed = list + count * DESCRIPTOR_BYTES;
   const length = keyLengthOf(placed) + valueLengthOf(placed);
@@ -149,7 +157,7 @@ function take(): void {
   count++;
 }
 
-/** Of every key its newest version at or below the revision. `tombstones` 0: not those keys of which that is a tombstone. */
+/** Collects each key's newest version at or below `revision`. Skips deleted keys if `tombstones` is 0. */
 export function collectNewest(revision: f64, tombstones: u32, keysOnly: u32, limit: u32, maxBytes: f64): u32 {
   begin();
   while (true) {
@@ -181,7 +189,10 @@ export function collectNewest(revision: f64, tombstones: u32, keysOnly: u32, lim
   }
 }
 
-/** The same with keys descending. REQUIRES: the merge runs in reverse. */
+/**
+ * Like `collectNewest`, in descending key order.
+ * REQUIRES: the merge runs in reverse.
+ */
 export function collectNewestReverse(
   revision: f64,
   tombstones: u32,
@@ -221,7 +232,10 @@ export function collectNewestReverse(
   }
 }
 
-/** Walking back from a record over those that share its key's address: the newest at or below the revision, 0: none. */
+/**
+ * Walks backwards over the records that share this record's key address. Returns the newest at or below
+ * `revision`, or 0 if there is none.
+ */
 function newestOfGroup(descriptor: u32, last: u32, revision: f64): u32 {
   const key = keyOf(descriptor);
   let best: u32 = 0;
@@ -232,7 +246,10 @@ function newestOfGroup(descriptor: u32, last: u32, revision: f64): u32 {
   return best;
 }
 
-/** Looks at the next record: whether its key is new, and whether it was seen before. Gives 0 new to us, 1 seen, or DISORDERED. */
+/**
+ * Checks the next record against the previous one and resets the per-key state on a new key. Returns 0 for a
+ * new record, 1 for a duplicate, or DISORDERED.
+ */
 function meet(descriptor: u32): u32 {
   const side = orderToLast(descriptor);
   if (side < 0) return DISORDERED;
@@ -246,7 +263,7 @@ function meet(descriptor: u32): u32 {
   return revision > lastRevision ? DISORDERED : revision == lastRevision ? 1 : 0;
 }
 
-/** Every version with smallest <= modRevision <= largest. */
+/** Collects every version with smallest <= modRevision <= largest. */
 export function collectVersions(smallest: f64, largest: f64, limit: u32, maxBytes: f64): u32 {
   begin();
   while (true) {
@@ -269,7 +286,7 @@ export function collectVersions(smallest: f64, largest: f64, limit: u32, maxByte
   }
 }
 
-/** Every version but those that compaction at a revision may drop when nothing lies below. */
+/** Collects the versions that a bottom-level compaction at `compactRevision` would keep. */
 export function collectRetained(compactRevision: f64, limit: u32, maxBytes: f64): u32 {
   begin();
   while (true) {
@@ -291,13 +308,19 @@ export function collectRetained(compactRevision: f64, limit: u32, maxBytes: f64)
   }
 }
 
-/** What compaction does with a record. DISORDERED is an answer too. */
+/** Results of `judge`, which may also return DISORDERED. */
 export const KEPT: u32 = 16;
 export const DROPPED: u32 = 17;
-/** The newest at or below the compact revision: kept unless it is a tombstone with nothing below it. */
+/**
+ * The newest version at or below the compact revision. It is kept unless it is a tombstone that shadows
+ * nothing in lower levels.
+ */
 export const KEPT_LAST: u32 = 18;
 
-/** What compaction at a revision does with the next record of the merge; call dealtWith when that is done. */
+/**
+ * Decides whether compaction keeps or drops the next record. The caller processes the record, then calls
+ * `dealtWith`.
+ */
 export function judge(descriptor: u32, compactRevision: f64): u32 {
   const met = meet(descriptor);
   if (met == DISORDERED) return DISORDERED;

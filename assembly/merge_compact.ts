@@ -1,9 +1,12 @@
-// The consumer of a merge (merge.ts) that compaction runs: what is kept goes into the blocks of a table (block_builder.ts).
+// The merge consumer (merge.ts) for compaction: writes the retained records into table blocks
+// (block_builder.ts).
 //
-//   range    +0 u32 smallestKey  +4 u32 smallestKeyLength  +8 u32 largestKey  +12 u32 largestKeyLength      both ends belong to it
+//   range    +0 u32 smallestKey  +4 u32 smallestKeyLength  +8 u32 largestKey  +12 u32 largestKeyLength
 //
-// Invariant: a tombstone at or below the compact revision goes only when its key lies in none of the ranges, which are what lies below the output: sorted, and
-// disjoint.
+// The ranges are the key ranges in the levels below the output. They are inclusive, sorted and disjoint.
+//
+// Invariant: a tombstone at or below the compact revision is dropped only if its key is in none of the
+// ranges.
 
 import { ADDED, addEntry, CUT as BUILDER_CUT, TOO_LARGE as BUILDER_TOO_LARGE } from './block_builder';
 import { compareBytes } from './compare';
@@ -24,25 +27,28 @@ import {
 import { DROPPED, dealtWith, judge, KEPT_LAST, TOMBSTONE } from './merge_collect';
 
 const RANGE_BYTES: u32 = 16;
-/** What a record counts for besides key and value. */
+/** Bytes charged to the budget per record, in addition to its key and value. */
 const RECORD_COST: u32 = 32;
 
 let ranges: u32 = 0;
 let rangesEnd: u32 = 0;
 let merged: u32 = 0;
 
-/** What lies below the output: tombstones of keys in these ranges stay. */
+/** Sets the key ranges of the levels below the output. Tombstones in these ranges are kept. */
 export function setRangesBelow(list: u32, count: u32): void {
   ranges = list;
   rangesEnd = list + count * RANGE_BYTES;
 }
 
-/** Bytes that the last mergeInto call went through. */
+/** Returns the bytes that the last `mergeInto` call processed. */
 export function mergedBytes(): u32 {
   return merged;
 }
 
-/** Whether something may lie below a key. REQUIRES: asked with ascending keys. */
+/**
+ * Returns true if a lower level may contain the key.
+ * REQUIRES: calls come in ascending key order.
+ */
 function somethingBelow(descriptor: u32): bool {
   const key = keyOf(descriptor);
   const length = keyLengthOf(descriptor);
@@ -51,7 +57,10 @@ function somethingBelow(descriptor: u32): bool {
   return ranges < rangesEnd && compareBytes(load<u32>(ranges), load<u32>(ranges, 4), key, length) <= 0;
 }
 
-/** Merges into a builder until it is full (OUT_FULL, TOO_LARGE, CUT), `bytesLimit` bytes were gone through (PAUSE), or a window is needed. */
+/**
+ * Merges into a builder until it stops accepting records (OUT_FULL, TOO_LARGE, CUT), `bytesLimit` bytes are
+ * processed (PAUSE), or an input needs its next window.
+ */
 export function mergeInto(builder: u32, compactRevision: f64, bytesLimit: u32): u32 {
   merged = 0;
   while (merged < bytesLimit) {

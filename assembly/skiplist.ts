@@ -1,21 +1,23 @@
-// The skiplist: every key's node in key order, forwards by towers, backwards by one pointer.
+// The skiplist: one node per key, in key order. Each node has a tower of forward links and one backward link.
 //
-//   tower  -4  u32 next        the next node of level 0 (atomic), 0 at the end; of level 1 at -8, and so on, as high as was drawn
+//   tower  -4  u32 next        next node on level 0 (atomic), 0 at the end; level 1 at -8, and so on
 //   node   +0  u32 versions    newest version of the key (atomic)
-//          +4  u32 previous    the node before on level 0, HEAD for the first (atomic)
+//          +4  u32 previous    previous node on level 0, HEAD for the first (atomic)
 //          +8  u32 keyLength
 //          +12 key             keyLength bytes
 //
-// The height of the node to come is drawn ahead, so that the writer can put a key into its final place behind the tower. A node lies four bytes beyond
-// a multiple of eight: its key is 8-aligned, which copies and hashes are quicker for.
+// The next node's height is chosen in advance, so the writer can copy a key directly to its final address
+// after the tower. Node addresses are 4 modulo 8, which makes keys 8-aligned for faster copying and hashing.
+// Each level holds about a quarter of the nodes of the level below.
 //
-// Invariants: a node is complete before it is linked, level 0 first; a reader that runs beside the writer sees a node or not, never half
-// of one. SPLICE holds, for each level, the last node at or before the latest insert: keys that arrive in order need two
-// comparisons and no search. One node in four has a tower higher by one.
+// Invariants:
+// - A node is complete before it is linked, level 0 first. A concurrent reader never sees a partial node.
+// - For each level, SPLICE holds the last node at or before the latest insert. Keys that arrive in order need
+//   two comparisons and no search.
 //
 // Point reads use the hash index, so only scans and flushes need the order. After `deferLinks` the writer
 // collects new nodes in an unsorted list, and later sorts and links them together, which saves most cache
-// misses. In that list `next` is the next unlinked node and `previous` holds the height of the tower.
+// misses. In that list `next` is the next unlinked node and `previous` holds the tower height.
 
 import { alignNode, HEAD, HEIGHT, NEXT_HEIGHT, RANDOM_STATE, SPLICE, TAIL } from './arena';
 import { compareBytes } from './compare';
@@ -53,12 +55,11 @@ function spliceAt(level: u32): u32 {
   return load<u32>(SPLICE + (level << 2));
 }
 
-/** The most bytes that a node for a key of this length takes, with the tower of the node after it. */
+/** Returns an upper bound on the size of a node plus the following node's tower. */
 export function maxNodeBytes(keyLength: u32): u32 {
   return NODE_KEY + keyLength + (MAX_HEIGHT << 2) + 8;
 }
 
-/** The bytes in front of the next node. */
 export function nextTowerBytes(): u32 {
   return load<u32>(NEXT_HEIGHT) << 2;
 }
@@ -78,7 +79,7 @@ function compareNode(node: u32, key: u32, length: u32): i32 {
   return compareBytes(nodeKey(node), nodeKeyLength(node), key, length);
 }
 
-/** The last node before a key, HEAD when there is none. */
+/** Returns the last node before the key, or HEAD if there is none. */
 export function findBefore(key: u32, length: u32): u32 {
   let node: u32 = HEAD;
   let known: u32 = 0;
@@ -94,7 +95,7 @@ export function findBefore(key: u32, length: u32): u32 {
   return node;
 }
 
-/** True if the key belongs directly behind the splice on this level. */
+/** Returns true if the key belongs directly after the splice on this level. */
 function fitsSplice(level: u32, key: u32, length: u32): bool {
   const before = spliceAt(level);
   const next = load<u32>(linkPlace(before, level));
@@ -102,7 +103,9 @@ function fitsSplice(level: u32, key: u32, length: u32): bool {
   return before == HEAD || compareNode(before, key, length) < 0;
 }
 
-/** Moves SPLICE to a key: climbs to the first level that fits, then descends. REQUIRES: the key is not linked. */
+/**
+ * Moves SPLICE to a key: climbs to the first level that fits, then descends. REQUIRES: the key is not linked.
+ */
 function seekSplice(key: u32, length: u32): void {
   const height = load<u32>(HEIGHT);
   let level: u32 = 0;
@@ -110,7 +113,7 @@ function seekSplice(key: u32, length: u32): void {
   let node: u32 = level < height ? spliceAt(level) : HEAD;
   let known: u32 = 0;
   while (level > 0) {
-    // Only this thread writes.
+    // A non-atomic load is enough, because this thread is the only writer.
     const next = load<u32>(linkPlace(node, level - 1));
     if (next != known && next != 0 && compareNode(next, key, length) < 0) {
       node = next;
@@ -122,7 +125,7 @@ function seekSplice(key: u32, length: u32): void {
   }
 }
 
-/** Draws the height of the node to come. */
+/** Picks a random tower height for the next node. */
 function drawHeight(): void {
   let x = load<u32>(RANDOM_STATE);
   x ^= x << 13;
@@ -134,8 +137,9 @@ function drawHeight(): void {
 }
 
 /**
- * Adds a node whose key is in place behind the header, and gives where the next node may stand.
- * REQUIRES: the key is not in the list; nextTowerBytes are free before `node`, maxNodeBytes(length) from it on.
+ * Adds a node whose key is already in place after its header. Returns the address for the next node.
+ * REQUIRES: the key is not in the list; `nextTowerBytes` are free before `node`, and `maxNodeBytes(length)`
+ * from `node` on.
  */
 export function insertNode(node: u32, length: u32, version: u32): u32 {
   assert(node > HEAD && (node & 7) == 4, 'a node lies where none can be');
@@ -170,7 +174,9 @@ export function linkAll(): void {
   unlinkedCount = 0;
 }
 
-/** Merge sort: removes `count` nodes (at least one) from the unlinked list and returns them as a sorted list. */
+/**
+ * Merge sort: removes `count` nodes (at least one) from the unlinked list and returns them as a sorted list.
+ */
 function takeSorted(count: u32): u32 {
   if (count == 1) {
     const node = unlinked;

@@ -1,23 +1,29 @@
-// Point reads of immutable tables: down the levels, through bounds, revisions, bloom filters and block indexes, into blocks that lie in the cache.
+// Point reads of immutable tables. A lookup descends the levels, checks key bounds, revisions, bloom filters
+// and block indexes, and searches cached blocks.
 //
-//   version  +0 u32 levelCount  +4 u32 0  +8 {u32 first, u32 count} x levelCount     `first`: the level's table slots
+//   version  +0 u32 levelCount  +4 u32 0  +8 {u32 first, u32 count} x levelCount
+//            `first` points to the level's table slots
 //   slot     16 B: +0 u32 table  +4 u32 largestKey  +8 u32 largestKeyLength  +12 u32 0
 //   table    +0 u32 filter (its first block)  +4 u32 filterBlocks
 //            +8 u32 smallestKey  +12 u32 smallestKeyLength  +16 u32 largestKey  +20 u32 largestKeyLength
 //            +24 u32 entries  +28 u32 entryCount  +32 u32 keys  +36 u32 prefixes  +40 u32 skip
 //            +48 f64 fileNumber  +56 f64 smallestRevision  +64 f64 largestRevision
-//   entry    40 B, as in the file (docs/formats/table.md): +0 u32 keyOffset  +4 u32 keyLength  +8 u32 offset  +12 u32 length
+//   entry    40 B, as in the file (docs/formats/table.md):
+//            +0 u32 keyOffset  +4 u32 keyLength  +8 u32 offset  +12 u32 length
 //            +16 f64 largestRevision  +24 u32 blockCrc  +28 u32 rawLength  +32 u32 frame  +36 u32 recency
-//   prefixes u64 x entryCount: the eight bytes of each separator behind the first `skip`, which all keys within the bounds share
+//   prefixes u64 x entryCount: eight bytes of each separator, after the `skip` bytes that all keys share
 //
 //   scratch  +0 descriptor of the record found (entry.ts)
-//            +64 u32 version  +68 u32 level  +72 u32 position  +76 u32 table  +80 u32 entry  +84 u32 keyLength
-//            +88 f64 revision  +96 u64 hash  +104 f64 cacheHits
-//            +4096 the key looked for  +73728 key buffer
+//            +64 u32 version  +68 u32 level  +72 u32 position  +76 u32 table  +80 u32 entry
+//            +84 u32 keyLength  +88 f64 revision  +96 u64 hash  +104 f64 cacheHits
+//            +4096 search key  +73728 key buffer
 //
-// Invariants: versions, tables and entries never change once published, but for an entry's last two words: `frame` (the payload of the block in the cache,
-// 0: it is not there) is written by the one writer alone, `recency` by any reader; what a reader may still look at is not reused before it has left its
-// epoch. Nothing but a thread's own scratch is written here besides. An index is trusted because prepareIndex has gone over all of it.
+// Invariants:
+// - Published versions, tables and entries are immutable, except for two entry fields. Only the writer sets
+//   `frame` (the cached block's payload, 0 if not cached). Any reader may set `recency`.
+// - Memory that a reader may still access is not reused until the reader has left its epoch.
+// - Apart from `recency`, a lookup writes only to its thread's scratch area.
+// - Lookups trust the index, because `prepareIndex` has validated all of it.
 
 import { BEYOND, FOUND, MALFORMED, NOT_HERE, seekInBlock } from './block_reader';
 import { BLOOM_SEED, bloomMayContainHash } from './bloom';
@@ -25,7 +31,10 @@ import { compareBytes } from './compare';
 import { MAX_ENTRY_HEADER, MAX_ENTRY_KEY, MAX_ENTRY_VALUE, sharedPrefix } from './entry';
 import { hashBytes } from './hash';
 
-/** What a look-up gives: nothing at or below the revision; the descriptor is filled in; a block is missing; a block makes no sense. */
+/**
+ * Lookup results, in order: no record at or below the revision; found, with the descriptor filled in; a block
+ * is not cached; a block is corrupt.
+ */
 const MISSING: u32 = 0;
 const HAVE: u32 = 1;
 const NEED_BLOCK: u32 = 2;
@@ -35,14 +44,15 @@ const KEY: u32 = 4096;
 const KEY_BUFFER: u32 = 73728;
 const TABLE_SLOT_BYTES: u32 = 16;
 const ENTRY_BYTES: u32 = 40;
-/** Trailer, and the least that a payload can be. */
 const TRAILER_BYTES: u32 = 5;
 const MIN_PAYLOAD: u32 = 16;
 const MAX_PAYLOAD: u32 = MAX_ENTRY_HEADER + MAX_ENTRY_KEY + MAX_ENTRY_VALUE + 64;
-/** Reads count up to here; see block_cache.ts. */
+/** The per-block read counter saturates at this value; see block_cache.ts. */
 const MAX_RECENCY: u32 = 3;
 
-/** The eight bytes of a key behind `skip`, as a number that orders like they do; zeros stand for what is missing. */
+/**
+ * Returns the eight key bytes after `skip` as a zero-padded big-endian number, which preserves their order.
+ */
 function prefixOf(key: u32, length: u32, skip: u32): u64 {
   if (length <= skip) return 0;
   const rest = length - skip;
@@ -50,7 +60,10 @@ function prefixOf(key: u32, length: u32, skip: u32): u64 {
   return rest >= 8 ? word : word & ~(u64.MAX_VALUE >> ((rest << 3) as u64));
 }
 
-/** The first entry whose separator is at or after the key, 0: the key is behind them all. REQUIRES: the key is within the table's bounds. */
+/**
+ * Returns the first index entry whose separator is at or after the key, or 0 if there is none.
+ * REQUIRES: the key is within the table's bounds.
+ */
 function findEntry(table: u32, key: u32, keyLength: u32): u32 {
   const count = load<u32>(table, 28);
   const prefixes = load<u32>(table, 36);
@@ -67,7 +80,7 @@ function findEntry(table: u32, key: u32, keyLength: u32): u32 {
   const entries = load<u32>(table, 24);
   if (low == count) return 0;
   if (load<u64>(prefixes + (low << 3)) == prefix) {
-    // Separators that the eight bytes do not tell from the key, or from each other.
+    // The eight-byte prefixes tie, so compare the full separators.
     const keys = load<u32>(table, 32);
     let high = low + 1;
     let step: u32 = 1;
@@ -94,10 +107,11 @@ function isSeparator(table: u32, entry: u32, key: u32, keyLength: u32): bool {
   );
 }
 
-/** Past blocks that hold nothing of the key but versions above the revision. */
+/** Skips blocks whose versions of the key are all above `revision`. */
 function skipNewer(table: u32, entry: u32, end: u32, key: u32, keyLength: u32, revision: f64): u32 {
   if (!isSeparator(table, entry, key, keyLength)) return entry;
-  // A block whose separator is the key, behind one of which the same is true, holds this key alone, and only older versions than that one.
+  // If two consecutive blocks have the key as their separator, the second holds only older versions of that
+  // key.
   for (let next = entry + ENTRY_BYTES; next < end; next += ENTRY_BYTES) {
     if (load<f64>(next, 16) <= revision || !isSeparator(table, next, key, keyLength)) break;
     entry = next;
@@ -105,7 +119,10 @@ function skipNewer(table: u32, entry: u32, end: u32, key: u32, keyLength: u32, r
   return entry;
 }
 
-/** Looks in the block of an entry, and in those behind it while the key goes on there. `frame`: of the first, 0 for what the cache has. */
+/**
+ * Searches the block of `entry`, then the following blocks while the key's versions continue. `frame` is the
+ * first block's payload, or 0 to take it from the cache.
+ */
 function searchFrom(scratch: u32, table: u32, entry: u32, frame: u32): u32 {
   const key = scratch + KEY;
   const keyLength = load<u32>(scratch, 84);
@@ -159,7 +176,10 @@ function atOrBeforeLargest(slot: u32, key: u32, keyLength: u32): bool {
   return compareBytes(key, keyLength, load<u32>(slot, 4), load<u32>(slot, 8)) <= 0;
 }
 
-/** Of a level of disjoint tables in key order, the slot of the only one that may hold the key; 0: none does. */
+/**
+ * Returns the slot of the only table in a sorted, disjoint level that may contain the key, or 0 if there is
+ * none.
+ */
 function slotFor(first: u32, count: u32, key: u32, keyLength: u32): u32 {
   let low: u32 = 0;
   let high = count;
@@ -181,7 +201,7 @@ function searchTable(scratch: u32, table: u32, key: u32, keyLength: u32, revisio
   return searchFrom(scratch, table, entry, 0);
 }
 
-/** Goes down from a table of level 0 or a level below it. */
+/** Searches the levels from `level` downwards. On level 0 it starts at the table at `position`. */
 function walk(scratch: u32, version: u32, level: u32, position: u32): u32 {
   const key = scratch + KEY;
   const keyLength = load<u32>(scratch, 84);
@@ -221,8 +241,11 @@ function walk(scratch: u32, version: u32, level: u32, position: u32): u32 {
 }
 
 /**
- * The newest record of the key in the scratch at or below a revision. Gives HAVE with the descriptor filled in, MISSING, DAMAGED for a block that makes no
- * sense, or NEED_BLOCK: the scratch says which entry's block, and `resume` goes on. The state (64 to 104) may be put aside meanwhile.
+ * Finds the newest record at or below `revision` for the key in the scratch area. Returns HAVE (the
+ * descriptor is filled in), MISSING, DAMAGED (corrupt block) or NEED_BLOCK.
+ *
+ * On NEED_BLOCK, the caller loads the block of the entry named in the scratch area and calls `resume`. It may
+ * save and restore the lookup state (offsets 64 to 104) in between.
  */
 export function lookup(scratch: u32, version: u32, keyLength: u32, revision: f64): u32 {
   assert(keyLength <= MAX_ENTRY_KEY, 'a key to look for is too long');
@@ -233,7 +256,10 @@ export function lookup(scratch: u32, version: u32, keyLength: u32, revision: f64
   return walk(scratch, version, 0, 0);
 }
 
-/** Goes on with a look-up that gave NEED_BLOCK. `frame`: the payload of the block. REQUIRES: state and key are in the scratch. */
+/**
+ * Resumes a lookup that returned NEED_BLOCK. `frame` is the loaded block's payload.
+ * REQUIRES: the lookup state and the key are in the scratch area.
+ */
 export function resume(scratch: u32, frame: u32): u32 {
   const status = searchFrom(scratch, load<u32>(scratch, 76), load<u32>(scratch, 80), frame);
   if (status != MISSING) return status;
@@ -244,7 +270,7 @@ export function resume(scratch: u32, frame: u32): u32 {
     : walk(scratch, version, level + 1, 0);
 }
 
-/** 0 only when no table of the version has a record of the key in the scratch. Reads no blocks. */
+/** Returns 0 only if no table of the version contains the key in the scratch area. Reads no blocks. */
 export function mayHold(scratch: u32, version: u32, keyLength: u32): u32 {
   assert(keyLength <= MAX_ENTRY_KEY, 'a key to look for is too long');
   const key = scratch + KEY;
@@ -269,7 +295,10 @@ export function mayHold(scratch: u32, version: u32, keyLength: u32): u32 {
   return 0;
 }
 
-/** The number of the first entry of a table whose separator is at or after the key in the scratch; the count of entries: none is. */
+/**
+ * Returns the position of the first index entry whose separator is at or after the key in the scratch area,
+ * or the entry count if there is none.
+ */
 export function seekIndex(scratch: u32, table: u32, keyLength: u32): u32 {
   const key = scratch + KEY;
   const count = load<u32>(table, 28);
@@ -280,9 +309,18 @@ export function seekIndex(scratch: u32, table: u32, keyLength: u32): u32 {
 }
 
 /**
- * Goes over the whole index of a table, whose words but `skip` are set, and fills in the prefixes. `keysLength`: bytes of the separators; `dataEnd`: where the
- * last block must end in the file. Gives 0 when everything holds, else (entry << 3) + problem: 1 separators that do not fill the keys one behind the other, 2 separators out of order,
- * 3 blocks that do not follow each other, 4 a length, 5 a revision, 6 words that are not zero, 7 bounds that are not those of the table.
+ * Validates a table's whole index and fills in the prefixes. All table fields except `skip` must be set.
+ * `keysLength` is the total size of the separators. `dataEnd` is the file offset at which the last block must
+ * end.
+ *
+ * Returns 0 if the index is valid, otherwise (entry << 3) + problem:
+ * - 1: the separators do not fill the key area contiguously
+ * - 2: the separators are out of order
+ * - 3: the blocks are not contiguous
+ * - 4: invalid length
+ * - 5: invalid revision
+ * - 6: `frame` or `recency` is not zero
+ * - 7: the bounds do not match the table's
  */
 export function prepareIndex(table: u32, keysLength: u32, dataEnd: u32): u32 {
   const keys = load<u32>(table, 32);

@@ -1,8 +1,8 @@
-// Checks a decoded block the way a verifier wants it: every entry, not only the one that was asked for.
+// Verifies every entry of a decoded block.
 //
-//   summary  +0  u32 problem       0, OUT_OF_ORDER, NOT_FOUND or NOT_IN_FILTER: of the first entry that has one
-//            +4  u32 entry         which one
-//            +8  u32 distinctKeys  of the block alone
+//   summary  +0  u32 problem       0, OUT_OF_ORDER, NOT_FOUND or NOT_IN_FILTER, for the first bad entry
+//            +4  u32 entry         index of that entry
+//            +8  u32 distinctKeys  within this block
 //            +12 u32 tombstones
 //            +16 f64 dataBytes     keys and values
 //            +24 f64 largestRevision
@@ -30,7 +30,7 @@ const NOT_FOUND: u32 = 2;
 const NOT_IN_FILTER: u32 = 3;
 const TOMBSTONE: u32 = 1;
 
-/** Whether a search of the block (payload and restarts) leads to this very entry. */
+/** Returns true if a search through the block's restart points finds exactly this entry. */
 function leadsTo(payload: u32, length: u32, descriptor: u32, scratch: u32, keyBuffer: u32): bool {
   const key = keyOf(descriptor);
   const keyLength = keyLengthOf(descriptor);
@@ -40,8 +40,9 @@ function leadsTo(payload: u32, length: u32, descriptor: u32, scratch: u32, keyBu
 }
 
 /**
- * Checks the `count` entries that decodeBlock found in a payload, and sums them up. `blocks` 0: there is no filter to check. `scratch` is a descriptor,
- * `keyBuffer` holds MAX_ENTRY_KEY bytes and slack.
+ * Verifies the `count` entries that `decodeBlock` decoded and writes their totals to `summary`. Skips the
+ * filter check if `blocks` is 0. `scratch` holds one descriptor; `keyBuffer` holds MAX_ENTRY_KEY bytes plus
+ * slack.
  */
 export function checkEntries(
   payload: u32,

@@ -1,8 +1,9 @@
 /**
- * What the numbers must reach: a table of bars, and the verdict on each from the results of one run.
+ * Performance targets (bars), and their evaluation against the results of one run.
  *
- * A bar compares one result with a fixed number, or with another result of the same run (a ratio: machines differ, runs do not), or with the best of several peers
- * (the greatest; those that were not measured do not count). A bar whose results were not measured has no verdict.
+ * A target compares one result with a fixed number, with another result of the same run, or with the best of
+ * the measured peers. Ratios within a run cancel out differences between machines. A target whose results
+ * were not measured has no verdict.
  */
 import type { BenchResult } from './result.ts';
 
@@ -23,7 +24,7 @@ interface Which {
 }
 export interface Bar {
   readonly of: Which;
-  /** What `of` is divided by; nothing: the number itself counts. */
+  /** The baseline that `of` is divided by. If absent, the target is an absolute value. */
   readonly over?: Which | readonly Which[];
   readonly metric: Metric;
   readonly is: 'at least' | 'at most';
@@ -65,7 +66,7 @@ function megabytes(name: string, required: number): Bar {
 export const BARS: readonly Bar[] = [
   over('memtable put', 'js-map', 0.5),
   over('memtable get', 'js-map', 0.9),
-  // LMDB's copying read (getBinary) is the measure for ours without a copy.
+  // The baseline for Kvorum's zero-copy read is LMDB's copying read (getBinary).
   {
     of: kvorum('memtable get no copy'),
     over: { peer: 'lmdb', case: 'memtable get' },
@@ -88,7 +89,7 @@ export const BARS: readonly Bar[] = [
   rate('embedded put fsync 256', 60_000),
   overBest('embedded get 1m', 1.5),
   noMoreThan('embedded get 1m', 'lmdb', 'rssMb'),
-  // What the public interface gives is a promise for each key; the engine's own rate is what the filters are held to.
+  // The public API costs one promise per key, so the bloom filter target uses the engine's own rate.
   rate('engine get absent', 3_000_000),
   megabytes('embedded scan', 1_000),
   megabytes('embedded load sorted', 400),
@@ -113,7 +114,7 @@ export const BARS: readonly Bar[] = [
   overEtcd('cluster get linearizable 1', 1),
   overEtcd('cluster get linearizable 256', 14.6),
   noMoreThan('cluster get linearizable 256', 'etcd', 'rssMb'),
-  // A transaction of 100 puts within ten times a single put.
+  // A transaction of 100 puts may take at most ten times as long as a single put.
   {
     of: kvorum('cluster txn of 100 puts 1'),
     over: kvorum('cluster put 1'),
@@ -178,7 +179,7 @@ function show(value: number): string {
   return value.toFixed(2);
 }
 
-/** What a bar divides by: the measured one of its rows with the greatest value; 1 when it divides by nothing. */
+/** Returns the largest measured baseline of a target, or 1 for an absolute target. */
 function divisor(
   bar: Bar,
   results: readonly BenchResult[],
@@ -197,7 +198,7 @@ function divisor(
   return { value, name: ` / ${which.peer}${otherCase}${best}` };
 }
 
-/** The verdict on a bar; undefined when this run did not measure what it compares. */
+/** Evaluates a target. Returns undefined if this run did not measure the results it needs. */
 export function judge(bar: Bar, results: readonly BenchResult[]): Verdict | undefined {
   const numerator = find(results, bar.of, bar.metric);
   const over = divisor(bar, results);

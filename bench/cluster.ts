@@ -1,8 +1,10 @@
 /**
- * Three real node processes, fsync, one client process: Kvorum, and with `--etcd` a three-node etcd in the same run.
+ * Cluster benchmark: three Kvorum node processes with fsync, and one client process. `--etcd` adds a
+ * three-node etcd to the same run.
  *
- * Fairness: the same keys and values, the same loop of callers, data on the same disk; the peers take turns round by round, so that a slow spell of the machine
- * hits both, and the cluster that is not measured idles. The client shares the machine's cores with the servers, for both.
+ * For fairness, both use the same keys, values, caller loop and disk. They alternate round by round, so
+ * machine noise affects both, and one idles while the other is measured. In both cases the client shares the
+ * cores with the servers.
  */
 
 import { randomBytes } from 'node:crypto';
@@ -55,7 +57,10 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
   await comparePeers(peers, 'cluster', [1, MANY_CALLERS], emit, options);
 }
 
-/** Puts and linearizable gets by so many callers, on every peer; stops them at the end. */
+/**
+ * Measures puts and linearizable gets on every peer at each concurrency in `allCallers`, then stops the
+ * peers.
+ */
 export async function comparePeers(
   peers: readonly Peer[],
   prefix: string,
@@ -111,7 +116,7 @@ export async function comparePeers(
   }
 }
 
-/** Every key once, so that reads find something. */
+/** Writes every key once, so that all reads hit. */
 async function fill(peer: Peer, keys: readonly Buffer[], values: readonly Uint8Array[]): Promise<void> {
   let next = 0;
   const caller = async (): Promise<void> => {

@@ -71,7 +71,7 @@ async function measureRound(root: string, args: readonly string[]): Promise<Benc
     '--rounds',
     '1',
   );
-  // The other lines are verdicts on bars.
+  // Skip the lines that hold verdicts on performance targets.
   return printed.split('\n').flatMap((line) => resultSchema.safeParse(JSON.parse(line)).data ?? []);
 }
 
@@ -95,7 +95,7 @@ function beats(a: readonly number[], b: readonly number[]): boolean {
   );
 }
 
-/** `args`: the groups and options that both versions run with. */
+/** `args` holds the benchmark groups and options that both versions run with. */
 export async function compareWith(
   revision: string,
   args: readonly string[],

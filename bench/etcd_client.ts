@@ -1,12 +1,11 @@
 /**
- * The leanest client of etcd's v3 API that is still correct: unary Put and Range encoded by hand.
+ * A minimal client for etcd's v3 API: hand-encoded unary Put and Range. A plain Range is linearizable.
  *
- * gRPC over HTTP/2: a message is `0 length:u32be bytes`, and the outcome stands in the trailers (`grpc-status`; in the headers when there is no message).
- * Protobuf as used here, all fields length-delimited but the numbers of KeyValue:
+ * A gRPC message is `0 length:u32be bytes`. `grpc-status` is in the trailers, or in the headers if there is
+ * no message. All protobuf fields used here are length-delimited, except the integers of KeyValue:
  *     PutRequest   { key = 1, value = 2 }             PutResponse   { header = 1 }
  *     RangeRequest { key = 1 }                        RangeResponse { header = 1, kvs = 2 }
  *     KeyValue     { key = 1, create_revision = 2, mod_revision = 3, version = 4, value = 5, lease = 6 }
- * A plain Range is linearizable.
  */
 import { GrpcConnection } from './grpc_connection.ts';
 
@@ -26,7 +25,7 @@ function writeVarint(target: Uint8Array, value: number, at: number): number {
   return offset;
 }
 
-/** A gRPC message with length-delimited fields 1, 2, ... */
+/** Encodes a gRPC message whose length-delimited fields are numbered from 1. */
 export function encodeMessage(fields: readonly Uint8Array[]): Buffer {
   let length = 0;
   for (const field of fields) length += 1 + varintLength(field.length) + field.length;
@@ -44,7 +43,7 @@ export function encodeMessage(fields: readonly Uint8Array[]): Buffer {
   return message;
 }
 
-/** The bytes of the first length-delimited field with that number; undefined when there is none. */
+/** Returns the first length-delimited field with this field number, or undefined if there is none. */
 export function findField(message: Buffer, number: number): Buffer | undefined {
   let at = 0;
   const varint = (): number => {
@@ -78,7 +77,7 @@ export class EtcdClient {
     this.#connections = connections;
   }
 
-  /** Connects to each of the given `http://host:port` once; requests take turns. */
+  /** Opens one connection per `http://host:port` URL. Requests use the connections round-robin. */
   static async connect(urls: readonly string[]): Promise<EtcdClient> {
     return new EtcdClient(await Promise.all(urls.map((url) => GrpcConnection.open(url))));
   }
@@ -88,7 +87,7 @@ export class EtcdClient {
     if (findField(answer, 1) === undefined) throw new Error('etcd: the answer to a put has no header');
   }
 
-  /** A linearizable read; undefined when there is no such key. */
+  /** Performs a linearizable read. Resolves to undefined if the key does not exist. */
   async get(key: Uint8Array): Promise<Buffer | undefined> {
     const found = findField(messageIn(await this.#call('/etcdserverpb.KV/Range', [key])), 2);
     return found === undefined ? undefined : (findField(found, 5) ?? Buffer.alloc(0));

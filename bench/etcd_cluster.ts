@@ -1,4 +1,7 @@
-/** Three etcd processes on loopback with data on the benchmark's disk, as etcd comes: fsync before every acknowledgement. */
+/**
+ * Runs three etcd processes on loopback, with data on the benchmark's disk. etcd keeps its default of an
+ * fsync before every acknowledgement.
+ */
 import type { ChildProcess } from 'node:child_process';
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
@@ -9,7 +12,10 @@ import type { BenchOptions } from './result.ts';
 
 const NODES = 3;
 const START_LIMIT_MS = 30_000;
-/** Two per node gave the most puts and gets; one session is a single connection and one of etcd's reading loops. */
+/**
+ * Two sessions per node measured fastest for puts and gets. Each session is one connection with one read loop
+ * in etcd.
+ */
 export const SESSIONS_PER_NODE = 2;
 
 export interface EtcdCluster {
@@ -18,7 +24,7 @@ export interface EtcdCluster {
   stop(): Promise<void>;
 }
 
-/** Starts it; undefined, after a line that says why, where etcd is not installed. */
+/** Starts the cluster. If etcd is not installed, logs that and returns undefined. */
 export async function startEtcd(options: BenchOptions): Promise<EtcdCluster | undefined> {
   const binary = findBinary('etcd');
   if (binary === undefined) {

@@ -1,12 +1,14 @@
 /**
- * The gap at a leader's death: three processes, a client that puts without a break, and the leader killed (SIGKILL) again and again.
+ * Measures write downtime on leader failure. One client writes continuously to three node processes while the
+ * leader is repeatedly killed with SIGKILL.
  *
- *   failover gap        from the kill to the first put that is acknowledged afterwards: the longest pause of the client
- *   failover noticed    of that: until a follower has given the leader up
- *   failover elected    until another node leads
- *   failover answered   until the client, which was connected to the dead node, has its answer
+ *   failover gap        the client's longest pause after the kill, which has three phases:
+ *   failover noticed    until a follower detects the loss of the leader
+ *   failover elected    until another node is leader
+ *   failover answered   until the client, which was connected to the dead node, gets its response
  *
- * The parts are read from the nodes' logs, whose clock is the machine's. A killed node is started again and has caught up before the next kill.
+ * The phases come from the nodes' log timestamps, which use the machine's clock. A killed node is restarted
+ * and rejoins before the next kill.
  */
 import type { ChildProcess } from 'node:child_process';
 import { mkdirSync, readFileSync } from 'node:fs';
@@ -23,11 +25,11 @@ import type { BenchOptions, Emit } from './result.ts';
 
 const NODES = 3;
 const LIMIT_MS = 30_000;
-/** The client is over the gap when it has had so many answers. */
+/** The failover counts as complete after this many acknowledged puts. */
 const ANSWERS_AFTER = 20;
 const COMMAND = fileURLToPath(new URL('../src/cli/main.js', import.meta.url));
 
-/** Milliseconds. */
+/** Durations of one failover and its phases, in milliseconds. */
 interface Failover {
   readonly gap: number;
   readonly noticed: number;
@@ -106,7 +108,7 @@ class Trio {
 
   async killLeader(): Promise<Failover> {
     const leader = await this.#settled();
-    // At any moment between two heartbeats.
+    // Kill at a random point between two heartbeats.
     await sleep(Math.random() * 200);
     this.#answeredMs = [];
     const killedMs = Date.now();
@@ -137,7 +139,7 @@ class Trio {
     await Promise.all([...this.#children.values()].map(stopChild));
   }
 
-  /** One put after another. */
+  /** Issues sequential puts until stopped, and records when each is acknowledged. */
   async #write(): Promise<void> {
     for (let i = 0; !this.#stopped; i++) {
       await this.#store.put('key', String(i));
@@ -154,7 +156,7 @@ class Trio {
     this.#children.set(id, startChild(process.execPath, args, this.#logOf(id)));
   }
 
-  /** Resolves when all nodes are up and one leads; gives its id. */
+  /** Waits until all nodes are up and agree on a leader. Resolves to the leader's id. */
   #settled(): Promise<number> {
     return eventually(LIMIT_MS, async () => {
       const nodes: NodeStatus[] = await this.#admin.clusterStatus({ timeoutMs: 2_000 });
@@ -175,7 +177,7 @@ class Trio {
     return join(this.#directory, `node-${id}.log`);
   }
 
-  /** What a node has logged about who leads since then. */
+  /** Returns the role changes that a node has logged since `sinceMs`. */
   #roles(id: number, sinceMs: number): RoleLine[] {
     const lines = readFileSync(this.#logOf(id), 'utf8').split('\n');
     return lines
@@ -185,7 +187,7 @@ class Trio {
   }
 }
 
-/** The longest time without an answer, and its end. */
+/** Returns the length and end time of the longest interval without an acknowledgement. */
 function longestPause(fromMs: number, answeredMs: readonly number[]): { gap: number; endMs: number } {
   let longest = { gap: 0, endMs: fromMs };
   let lastMs = fromMs;

@@ -1,6 +1,7 @@
 /**
- * etcd's protocol: three nodes of Kvorum behind their gRPC doors, and with `--etcd` a three-node etcd in the same run, both asked by the same client (etcd_client.ts: bare
- * HTTP/2, since the usual client library would be the slowest part) over as many connections.
+ * Benchmarks the etcd protocol on three Kvorum nodes and, with `--etcd`, on a three-node etcd. Both use the
+ * same client and number of connections. The client (etcd_client.ts) speaks raw HTTP/2, because the usual
+ * library would be the bottleneck.
  */
 import { comparePeers, MANY_CALLERS } from './cluster.ts';
 import type { Peer } from './cluster_peer.ts';

@@ -1,8 +1,8 @@
 /**
  * Unary gRPC calls over one HTTP/2 connection, for the load generator.
  *
- * `node:http2` spends more processor time on a call than a Kvorum node does, and the load generator shares its
- * cores with the servers. This client writes frames directly and sends all calls of a turn in one write.
+ * `node:http2` spends more processor time on a call than a Kvorum node does, and the load generator shares
+ * its cores with the servers. This client writes frames directly and sends all calls of a turn in one write.
  *
  * Limits: a request fits into one frame; responses use neither padding nor CONTINUATION frames.
  */

@@ -1,4 +1,7 @@
-/** The least that an HTTP/1.1 client can do, so that servers are measured and not their client: one request at a time on each of its connections. */
+/**
+ * A minimal HTTP/1.1 client, so that client overhead does not dominate the measurement. Each connection
+ * carries one request at a time.
+ */
 import { connect, type Socket } from 'node:net';
 
 const HEAD_END = Buffer.from('\r\n\r\n');
@@ -45,14 +48,14 @@ export class HttpClient {
   readonly #idle: Connection[];
   readonly #port: number;
 
-  /** Never asked for more than `connections` answers at a time. */
+  /** REQUIRES: at most `connections` requests are in flight at a time. */
   constructor(port: number, connections: number) {
     this.#port = port;
     this.#all = Array.from({ length: connections }, () => new Connection(port));
     this.#idle = [...this.#all];
   }
 
-  /** @throws Error for any answer but 200 */
+  /** @throws Error if the response status is not 200 */
   async request(method: string, path: string, body?: Uint8Array): Promise<Buffer> {
     const connection = this.#idle.pop()!;
     const length = body === undefined ? '' : `content-length: ${body.length}\r\n`;

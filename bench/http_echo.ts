@@ -1,4 +1,7 @@
-/** What `node:http` does by itself: answers GET with 1 KiB, and PUT, once the body is there, with a few bytes. `node http_echo.js PORT` */
+/**
+ * A bare `node:http` baseline: `node http_echo.js PORT`. It responds to GET with 1 KiB, and to PUT with a few
+ * bytes after reading the body.
+ */
 import { createServer } from 'node:http';
 import { VALUE_BYTES } from './load.ts';
 

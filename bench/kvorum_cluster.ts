@@ -1,4 +1,7 @@
-/** `kvorum serve` processes, three unless told otherwise, on loopback with data on the benchmark's disk, as Kvorum comes: fsync before every acknowledgement. */
+/**
+ * Runs `kvorum serve` processes (three by default) on loopback, with data on the benchmark's disk. Kvorum
+ * keeps its default of an fsync before every acknowledgement.
+ */
 import type { ChildProcess } from 'node:child_process';
 import { mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -15,9 +18,9 @@ const COMMAND = fileURLToPath(new URL('../esm/cli/main.js', import.meta.url));
 
 export interface KvorumCluster {
   readonly store: Store;
-  /** To connect to it once more. */
+  /** Options for opening more connections to the cluster. */
   readonly options: ConnectOptions & { readonly endpoints: readonly string[] };
-  /** Where its nodes serve clients of etcd. */
+  /** URLs of the nodes' etcd-compatible API. */
   readonly etcdUrls: readonly string[];
   readonly pids: readonly number[];
   residentMb(): number | undefined;
@@ -25,19 +28,22 @@ export interface KvorumCluster {
 }
 
 export interface ClusterForm {
-  /** Default: 3. */
+  /** Number of nodes. Default: 3. */
   readonly count?: number;
-  /** A NATS server: its clients are served there, and with several nodes these reach each other there and nowhere else. */
+  /** Address of a NATS server. The nodes serve clients through it and use it as their only peer transport. */
   readonly nats?: string;
-  /** Of its data directory, where there are several clusters. */
+  /** Name of the data directory, to keep several clusters apart. */
   readonly name?: string;
-  /** More options of `kvorum serve`, for the node of an id. */
+  /** Returns extra `kvorum serve` flags for a node. */
   flagsOf?(id: number): readonly string[];
-  /** More options for its clients. */
+  /** Extra client options. */
   readonly client?: Omit<ConnectOptions, 'endpoints'>;
 }
 
-/** Starts it and waits until a write has been acknowledged. @throws Error with the nodes' last words when that takes too long. */
+/**
+ * Starts the cluster and waits until it acknowledges a write.
+ * @throws Error with the tail of each node's log if startup fails or times out.
+ */
 export async function startKvorum(
   options: BenchOptions,
   {

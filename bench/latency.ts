@@ -1,8 +1,8 @@
 /**
- * A histogram of latencies with logarithmic buckets, after HdrHistogram: 64 buckets per power of two, so a percentile is at most 1.6 % off, in a
- * fixed 14 KB whatever the number of samples.
+ * A latency histogram with logarithmic buckets, modelled on HdrHistogram. With 64 buckets per power of two,
+ * percentiles are accurate to 1.6 % and the size is a fixed 14 KB.
  *
- * Unit inside: tenths of a microsecond, 1 to 2^32 - 1 (about 430 s); what lies outside is counted at the edge.
+ * The internal unit is 0.1 microseconds, up to 2^32 - 1 (about 430 s). Samples outside the range are clamped.
  */
 const SUB_BITS = 6;
 const SUB_BUCKETS = 1 << SUB_BITS;
@@ -16,7 +16,7 @@ function bucketOf(tenths: number): number {
   return (shift + 1) * SUB_BUCKETS + ((tenths >>> shift) - SUB_BUCKETS);
 }
 
-/** The middle of a bucket, in tenths of a microsecond. */
+/** Returns the midpoint of a bucket, in tenths of a microsecond. */
 function middleOf(bucket: number): number {
   if (bucket < SUB_BUCKETS) return bucket;
   const shift = Math.floor(bucket / SUB_BUCKETS) - 1;
@@ -32,7 +32,7 @@ export class LatencyHistogram {
     return this.#count;
   }
 
-  /** Adds one sample, in milliseconds as `performance.now()` counts them. */
+  /** Records one sample, in fractional milliseconds. */
   recordMs(milliseconds: number): void {
     const tenths = milliseconds * TENTHS_PER_MS;
     const bucket = bucketOf(tenths >= LARGEST ? LARGEST : tenths <= 0 ? 0 : Math.round(tenths));
@@ -45,7 +45,7 @@ export class LatencyHistogram {
     this.#count += other.#count;
   }
 
-  /** What another thread may be sent; `fromCounts` makes a histogram of it again. */
+  /** Returns a copy of the bucket counts for sending to another thread. `fromCounts` is the inverse. */
   toCounts(): Float64Array {
     return new Float64Array(this.#counts);
   }
@@ -58,7 +58,7 @@ export class LatencyHistogram {
     return histogram;
   }
 
-  /** The latency that `fraction` (0 to 1) of the samples did not exceed, in microseconds; NaN without samples. */
+  /** Returns the latency at quantile `fraction` (0 to 1) in microseconds, or NaN if there are no samples. */
   percentileUs(fraction: number): number {
     if (this.#count === 0) return Number.NaN;
     const wanted = Math.max(1, Math.ceil(this.#count * fraction));
@@ -71,7 +71,7 @@ export class LatencyHistogram {
   }
 }
 
-/** The middle value of a few rounds; of an even number the lower of the two. */
+/** Returns the median. For an even count, returns the lower of the two middle values. */
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b);
   return sorted[Math.floor((sorted.length - 1) / 2)] ?? Number.NaN;

@@ -1,7 +1,9 @@
 /**
- * A closed loop of load: a number of callers, each of which asks again as soon as it is answered; and the median of a few such rounds.
+ * A closed-loop load generator: each caller sends its next request as soon as the previous one completes.
+ * Results are medians over several rounds.
  *
- * Latency is what one caller waits for one answer. The first tenth of a round warms up and is not counted.
+ * Latency is measured per request. Each timed round starts with an uncounted warm-up of a tenth of its
+ * duration.
  */
 import { LatencyHistogram, median } from './latency.ts';
 import type { BenchResult } from './result.ts';
@@ -11,10 +13,13 @@ export interface Round {
   readonly latency: LatencyHistogram;
 }
 
-/** Does one operation; `n` counts up over all callers of all rounds of a run. */
+/** Performs one operation. `n` is a sequence number shared by all callers of a round. */
 export type Operation = (n: number) => Promise<unknown>;
 
-/** Runs `callers` loops over `operation` for about `seconds`. An operation that fails ends the round with its error. */
+/**
+ * Runs `callers` loops over `operation` for about `seconds`. An operation that fails ends the round with its
+ * error.
+ */
 export async function loadRound(callers: number, seconds: number, operation: Operation): Promise<Round> {
   const latency = new LatencyHistogram();
   const started = performance.now();
@@ -35,7 +40,7 @@ export async function loadRound(callers: number, seconds: number, operation: Ope
   return { opsPerSecond: latency.count / elapsedSeconds, latency };
 }
 
-/** Runs `callers` loops until `count` operations are done; all of them count. */
+/** Runs `callers` concurrent loops until `count` operations complete. There is no warm-up. */
 export async function loadCount(callers: number, count: number, operation: Operation): Promise<Round> {
   const latency = new LatencyHistogram();
   const started = performance.now();
@@ -53,7 +58,7 @@ export async function loadCount(callers: number, count: number, operation: Opera
   return { opsPerSecond: count / ((performance.now() - started) / 1_000), latency };
 }
 
-/** The result of some rounds: median throughput, percentiles over all their samples. */
+/** Summarizes rounds: median throughput, and latency percentiles over all samples. */
 export function summarize(
   peer: string,
   name: string,
@@ -75,12 +80,12 @@ export function summarize(
 
 export const VALUE_BYTES = 1024;
 
-/** Values that no compression makes smaller; a few of them, so that making them costs nothing while measuring. */
+/** Generates a small pool of incompressible values in advance, to keep generation out of the measurement. */
 export function makeValues(random: (count: number) => Uint8Array, sizeBytes = VALUE_BYTES): Uint8Array[] {
   return Array.from({ length: 64 }, () => random(sizeBytes));
 }
 
-/** Keys of 16 bytes, in an order that has nothing to do with their sorting, the same in every run. */
+/** Returns 16-byte keys in a deterministic shuffled order. */
 export function makeKeys(count: number): Buffer[] {
   const keys = Array.from({ length: count }, (_, i) =>
     Buffer.from(`key-${String(i).padStart(12, '0')}`, 'latin1'),

@@ -1,8 +1,8 @@
 /**
- * `npm run bench`: USAGE says how.
+ * The entry point of `npm run bench`. See USAGE for the options.
  *
- * Prints a table, or with `--json` one JSON object a line; at the end the bars that this run can judge (bars.ts). The exit code is 1 only when something could not be
- * measured: a bar that is not met is a finding, not a failure.
+ * Prints a table, or JSON lines with `--json`, then the verdicts on the performance targets (bars.ts). Exits
+ * with 1 only if a measurement fails. A missed target does not fail the run.
  */
 
 import { cpus } from 'node:os';
@@ -139,7 +139,7 @@ function row(cells: readonly string[]): string {
   return `${peer.padEnd(14)} ${name!.padEnd(34)} ${numbers.join(' ')}  ${note}`.trimEnd();
 }
 
-/** What was measured beside operations, for the reader of the table. */
+/** Formats a result's extra metric (CPU, bandwidth or bytes per key) for the note column. */
 function measures({ mbPerSecond, bytesPerKey, cpuPercent, cpuMs }: BenchResult): string {
   if (cpuMs !== undefined) return `${number(cpuMs, 1)} ms of processor time; `;
   if (cpuPercent !== undefined) return `${number(cpuPercent, 0)} % of a core; `;
@@ -199,7 +199,7 @@ async function main(): Promise<void> {
     results.push(result);
     console.log(json ? JSON.stringify(result) : resultRow(result));
   };
-  // With --json, standard output is JSON alone.
+  // With --json, keep standard output pure JSON.
   const log = (line: string): void => (json ? console.error(line) : console.log(line));
   log(`Node ${process.version}, ${cpus().length} cores, ${cpus()[0]?.model ?? 'unknown processor'}`);
   if (!json) console.log(row(['peer', 'case', 'ops/s', 'p50 us', 'p95 us', 'p99 us', 'RSS MiB', '']));

@@ -1,8 +1,9 @@
 /**
- * How much memory the embedded store takes, in a process of its own so that nothing else counts.
+ * Measures the embedded store's memory use in a dedicated process.
  *
- * `memory 1M x 10`: a million keys with values of 100 B, written and then overwritten until each was written ten times; the largest RSS seen.
- * `memory sustained minute`: a bounded set of keys overwritten at full speed; RSS at 20 s and at 60 s must be about the same.
+ * - `memory 1M x 10`: peak RSS while a million keys with 100 B values are each written ten times.
+ * - `memory sustained minute`: a fixed key set is overwritten at full speed. RSS at 20 s and at 60 s must be
+ *   about the same.
  */
 import { mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -23,7 +24,7 @@ const sampleSchema = z.object({
 });
 type Sample = z.infer<typeof sampleSchema>;
 
-/** Runs the watched process to its end and gives the samples it printed, the last one being its summary. */
+/** Runs the measured process to completion and returns its samples. The last sample is the summary. */
 async function watch(options: BenchOptions, name: string, args: readonly string[]): Promise<Sample[]> {
   const directory = join(options.directory, name);
   mkdirSync(directory, { recursive: true });

@@ -1,10 +1,12 @@
 /**
- * The process whose memory bench/memory.ts watches: it opens a store and overwrites keys through the public API.
+ * The process whose memory bench/memory.ts measures. It opens a store and overwrites keys through the public
+ * API.
  *
  *     node build/bench/memory_process.js DIRECTORY overwrite KEYS VALUE_BYTES PASSES
  *     node build/bench/memory_process.js DIRECTORY sustain   KEYS VALUE_BYTES SECONDS
  *
- * Prints JSON lines: {"atSeconds", "operations", "rssMb"} every second, and once more at the end with "done": true and the largest RSS seen.
+ * Prints a JSON line {"atSeconds", "operations", "rssMb"} every second. The final line adds "done": true and
+ * the peak RSS.
  */
 import { randomBytes } from 'node:crypto';
 import { open } from '../src/index.ts';
@@ -41,7 +43,7 @@ const timer = setInterval(() => report(false), 1_000);
 async function caller(): Promise<void> {
   while (next < limit && performance.now() < endMs) {
     const n = next++;
-    // 7919 is prime: every pass touches every key, in no sorted order.
+    // 7919 is prime, so each pass visits every key, in unsorted order.
     const key = `key-${String((n * 7919) % keyCount).padStart(12, '0')}`;
     await store.put(key, values[n % values.length]!);
   }

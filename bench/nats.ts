@@ -1,9 +1,11 @@
 /**
- * Kvorum over NATS, beside what NATS does itself: a linearizable get by request and reply against a bare echo, and durable puts of three nodes that reach each other over a NATS server, against the
- * same over TCP and against a key-value bucket of JetStream with three replicas.
+ * Benchmarks Kvorum over NATS:
+ * - Linearizable gets by request-reply, against a bare NATS echo.
+ * - Durable puts on three nodes that replicate over NATS, against the same over TCP and against a JetStream
+ *   key-value bucket with three replicas.
  *
- * Fairness: one client process, the same keys, values and callers; the peers take turns round by round. JetStream leaves it to the operating system when a write reaches the disk, Kvorum
- * acknowledges after fsync.
+ * All peers share the client process, keys, values and concurrency, and alternate round by round. Kvorum
+ * acknowledges after fsync, while JetStream leaves flushing to the operating system.
  */
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';

@@ -1,4 +1,4 @@
-/** A process that answers each NATS request with the request: `node nats_echo.js HOST:PORT SUBJECT`. */
+/** A process that echoes NATS requests: `node nats_echo.js HOST:PORT SUBJECT`. */
 import { connect } from '@nats-io/transport-node';
 
 const [servers, subject] = process.argv.slice(2) as [string, string];

@@ -1,4 +1,7 @@
-/** Real `nats-server` processes: one, or a cluster of three that keeps a JetStream key-value bucket with three replicas. */
+/**
+ * Runs real `nats-server` processes: a single server, or a three-node cluster for a JetStream key-value
+ * bucket with three replicas.
+ */
 import type { ChildProcess } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,13 +14,13 @@ const START_LIMIT_MS = 30_000;
 export const BUCKET = 'bench';
 
 export interface NatsServers {
-  /** HOST:PORT of each. */
+  /** HOST:PORT of each server. */
   readonly addresses: readonly string[];
   residentMb(): number | undefined;
   stop(): Promise<void>;
 }
 
-/** undefined, after a line that says so: no such server is installed. */
+/** Starts the servers. If `nats-server` is not installed, logs that and returns undefined. */
 export async function startNats(options: BenchOptions, count: 1 | 3): Promise<NatsServers | undefined> {
   const binary = findBinary('nats-server');
   if (binary === undefined) {
@@ -51,7 +54,7 @@ export async function startNats(options: BenchOptions, count: 1 | 3): Promise<Na
   }
 }
 
-/** A key-value bucket as `nats kv add --replicas 3` makes it. */
+/** Creates a key-value bucket with the same settings as `nats kv add --replicas 3`. */
 export async function makeBucket(connection: NatsConnection): Promise<void> {
   const config = {
     name: `KV_${BUCKET}`,

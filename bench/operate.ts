@@ -1,7 +1,8 @@
 /**
- * What it costs to be looked after: three nodes that write an audit log, are scraped and answer probes every second, beside three that nobody asks.
+ * Measures monitoring overhead. One three-node cluster writes an audit log and serves metric scrapes and
+ * health probes every second. The baseline cluster does neither.
  *
- * Fairness: one client process, the same keys, values and callers; the clusters take turns.
+ * Both share the client process, keys, values and concurrency, and are measured alternately.
  */
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';

@@ -1,7 +1,8 @@
 /**
- * What a benchmark starts and leaves on disk, and its end.
+ * Tracks and cleans up a benchmark's child processes and temporary directories.
  *
- * Invariant: every child process is ended by its own id, and every temporary directory removed, whether the benchmark finishes, fails or is interrupted.
+ * Invariant: every child is killed by its PID and every directory is removed, whether the benchmark finishes,
+ * fails or is interrupted.
  */
 import { type ChildProcess, fork, spawn } from 'node:child_process';
 import { closeSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, statfsSync } from 'node:fs';
@@ -15,7 +16,7 @@ const TMPFS_MAGIC = 0x01021994;
 const children = new Set<ChildProcess>();
 const directories = new Set<string>();
 
-/** Arms the clean-up for every way in which this process may end. Call once, first. */
+/** Installs the exit and signal handlers that clean up. Call it once, at startup. */
 export function cleanUpAtExit(): void {
   process.on('exit', () => {
     for (const child of children) child.kill('SIGKILL');
@@ -29,7 +30,10 @@ export function cleanUpAtExit(): void {
     process.on(signal, () => process.exit(code));
 }
 
-/** A fresh directory on a real disk: below the system's temporary directory, or below the project where that one lies in memory. */
+/**
+ * Creates a temporary directory on a real disk. Uses build/bench-data if the system's temporary directory is
+ * a tmpfs.
+ */
 export function makeDirectory(): string {
   let parent = tmpdir();
   if (statfsSync(parent).type === TMPFS_MAGIC) {
@@ -46,7 +50,7 @@ export function removeDirectory(directory: string): void {
   directories.delete(directory);
 }
 
-/** Starts a program whose output goes to a file, and remembers it until it has ended. */
+/** Spawns a program with its output appended to `logFile`, and tracks it until it exits. */
 export function startChild(command: string, args: readonly string[], logFile: string): ChildProcess {
   const log = openSync(logFile, 'a');
   const child = spawn(command, args, { stdio: ['ignore', log, log] });
@@ -57,7 +61,7 @@ export function startChild(command: string, args: readonly string[], logFile: st
   return child;
 }
 
-/** Starts a program of this project that talks to this process over a channel; what it prints comes out on standard error. */
+/** Forks a Node program with an IPC channel. Its output goes to this process's standard error. */
 export function forkChild(program: string, args: readonly string[]): ChildProcess {
   const child = fork(program, args, { stdio: ['ignore', 2, 2, 'ipc'], serialization: 'advanced' });
   children.add(child);
@@ -66,7 +70,7 @@ export function forkChild(program: string, args: readonly string[]): ChildProces
   return child;
 }
 
-/** Asks a child to end, and ends it where it does not. */
+/** Stops a child with SIGTERM, then with SIGKILL after a timeout. */
 export function stopChild(child: ChildProcess): Promise<void> {
   if (child.pid === undefined || child.exitCode !== null || child.signalCode !== null)
     return Promise.resolve();
@@ -80,7 +84,7 @@ export function stopChild(child: ChildProcess): Promise<void> {
   });
 }
 
-/** Rejects as soon as one of the children ends: for racing with whatever waits for them to be ready. */
+/** Rejects as soon as any of the children exits. Race it against a readiness check to fail fast. */
 export function anyEnds(running: readonly ChildProcess[]): Promise<never> {
   return new Promise((_resolve, reject) => {
     for (const child of running) {
@@ -92,7 +96,7 @@ export function anyEnds(running: readonly ChildProcess[]): Promise<never> {
   });
 }
 
-/** Resident memory of processes, MiB, added up; undefined where the system does not tell. */
+/** Returns the total RSS of the processes in MiB, or undefined if it is unavailable. */
 export function residentMb(pids: readonly (number | undefined)[]): number | undefined {
   let kib = 0;
   for (const pid of pids) {
@@ -108,7 +112,7 @@ export function residentMb(pids: readonly (number | undefined)[]): number | unde
   return Number.isNaN(kib) ? undefined : kib / 1024;
 }
 
-/** Loopback ports that were free a moment ago. */
+/** Returns loopback ports that are currently free. They are not reserved. */
 export async function freePorts(count: number): Promise<number[]> {
   const servers = await Promise.all(
     Array.from(
@@ -129,7 +133,7 @@ export async function freePorts(count: number): Promise<number[]> {
   return ports;
 }
 
-/** Tries `attempt` until it succeeds; after `limitMs` its last error comes out. */
+/** Retries `attempt` until it succeeds. Rethrows its last error after `limitMs`. */
 export async function eventually<T>(limitMs: number, attempt: () => Promise<T>): Promise<T> {
   const end = performance.now() + limitMs;
   for (;;) {
@@ -143,18 +147,18 @@ export async function eventually<T>(limitMs: number, attempt: () => Promise<T>):
 }
 
 const TICK_MS = 10;
-/** Among the fields after the name. */
+/** Index of utime in /proc/PID/stat, counted from the field after the process name. */
 const USER_TIME_AT = 11;
 
-/** Processor time that a process has used, milliseconds; NaN where the system does not tell. */
+/** Returns a process's CPU time in milliseconds, or NaN if it is unavailable. */
 export function processorMs(pid: number): number {
   try {
-    // The name, in parentheses, may hold spaces.
+    // The process name, in parentheses, may contain spaces.
     const [, fields = ''] = /^.*\) (.*)$/s.exec(readFileSync(`/proc/${pid}/stat`, 'utf8')) ?? [];
     const [user, system] = fields.split(' ').slice(USER_TIME_AT);
     return (Number(user) + Number(system)) * TICK_MS;
   } catch {
-    // No /proc here.
+    // This system has no /proc.
     return Number.NaN;
   }
 }

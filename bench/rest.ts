@@ -1,4 +1,7 @@
-/** Gets and puts over REST through one node, beside what a bare `node:http` server does with the same requests. Linearizable gets, puts with fsync. */
+/**
+ * Benchmarks linearizable gets and fsynced puts over REST on one node, against a bare `node:http` server that
+ * receives the same requests.
+ */
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';

@@ -1,60 +1,62 @@
 /**
- * What a benchmark reports and what it is told: the contract between bench/main.ts and the modules that measure.
+ * The options and results exchanged between bench/main.ts and the benchmark modules.
  *
- * A module exports `run(emit, options): Promise<void>` and calls `emit` once per peer and case. The same case name stands for the same work for
- * every peer, so that ratios can be taken by name (bars.ts).
+ * A module exports `run(emit, options): Promise<void>` and calls `emit` once per peer and case. A case name
+ * denotes the same workload for every peer, so bars.ts can compute ratios by name.
  */
 export interface BenchResult {
-  /** Who was measured: 'kvorum', 'lmdb', 'etcd', or the part of Kvorum in a micro benchmark. */
+  /** The system measured: 'kvorum', 'lmdb', 'etcd', or a Kvorum component in a microbenchmark. */
   readonly peer: string;
-  /** What was measured; the same text for every peer. */
+  /** The workload's name, identical for every peer. */
   readonly case: string;
-  /** Operations per second; undefined where a case measures memory only. */
+  /** Undefined if the case measures only memory. */
   readonly opsPerSecond?: number | undefined;
   readonly p50Us?: number | undefined;
   readonly p95Us?: number | undefined;
   readonly p99Us?: number | undefined;
-  /** Keys and values moved, in millions of bytes a second, where that says more than operations. */
+  /**
+   * Key and value throughput in 10^6 bytes per second. Set if it is more informative than the operation rate.
+   */
   readonly mbPerSecond?: number | undefined;
   /** Per cent of the measured time that the process spent collecting garbage. */
   readonly gcPercent?: number | undefined;
-  /** Of one core, by the measured process. */
+  /** CPU use of the measured process, as a percentage of one core. */
   readonly cpuPercent?: number | undefined;
-  /** Processor time of one operation, of all processes that take part, milliseconds. */
+  /** CPU time per operation, summed over all processes involved. */
   readonly cpuMs?: number | undefined;
-  /** Memory beyond key and value, for one key. */
+  /** Memory overhead per key, excluding the key and value bytes. */
   readonly bytesPerKey?: number | undefined;
   /** Resident memory of the measured process or processes, MiB. */
   readonly rssMb?: number | undefined;
-  /** Sizes, settings and whatever else a reader needs to judge the number. */
+  /** Sizes, settings and other context for interpreting the result. */
   readonly note?: string | undefined;
 }
 
 export type Emit = (result: BenchResult) => void;
 
 export interface BenchOptions {
-  /** How long one timed round lasts, about. */
+  /** Approximate duration of one timed round. */
   readonly seconds: number;
-  /** Rounds of which the median counts. */
+  /** Number of rounds. The median is reported. */
   readonly rounds: number;
-  /** Measure a three-node etcd beside Kvorum where its binary is installed. */
+  /** Also measure a three-node etcd, if it is installed. */
   readonly etcd: boolean;
-  /** Which other engines are measured beside Kvorum's. */
+  /** The other engines to compare with Kvorum's. */
   readonly peers: 'none' | 'lmdb' | 'all';
   /** Write the chart of the engine benchmark into docs/. */
   readonly chart: boolean;
-  /** Tell of every step of the engine benchmark on standard error: its rows come late. */
+  /** Print each engine benchmark step to standard error, because results appear only when a section ends. */
   readonly progress: boolean;
-  /** How often the leader of a cluster is killed. */
+  /** Number of leader kills in the failover benchmark. */
   readonly kills: number;
-  /** Keys of the small cases of the engine benchmark, and of the large ones. */
+  /** Key counts for the engine benchmark's small and large cases. */
   readonly keys: number;
   readonly largeKeys: number;
-  /** Sections of the engine benchmark to run; none named: all. */
+  /** Engine benchmark sections to run. Empty means all. */
   readonly sections: readonly string[];
   /** A fresh directory for data, on the disk that every peer uses; removed at the end. */
   readonly directory: string;
-  /** A line for the reader that is no result, e.g. why something was skipped. */
+  /** Prints an informational line, such as the reason for a skip. */
   log(line: string): void;
 }
 

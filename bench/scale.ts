@@ -1,10 +1,11 @@
 /**
- * Many watchers and many leases on one node: what they cost its processor and its memory.
+ * Measures the CPU and memory cost of many watchers and leases on one node.
  *
- *   watchers   10,000 of them, each on a key of its own, while 1,000 puts a second go to these keys: every event has to arrive, once
- *   leases     100,000 of them, each renewed three times within its time to live
+ * - Watchers: 10,000, one per key, under 1,000 puts per second. Every event must arrive exactly once.
+ * - Leases: 100,000, each renewed three times per TTL.
  *
- * One `kvorum serve` with fsync; the clients live in this process. The processor time and memory are the server's, read from /proc.
+ * The server is one `kvorum serve` process with fsync, and its CPU time and memory are read from /proc. The
+ * clients run in this process.
  */
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -20,10 +21,13 @@ const EVENTS_PER_SECOND = 1_000;
 const LEASES = 100_000;
 const LEASE_TTL_MS = 60_000;
 const AT_ONCE = 256;
-/** Garbage outside V8's heap goes with a major collection, which here is due every hundred seconds: each half has to see one. */
+/**
+ * Only a major GC frees off-heap garbage, and here one runs about every 100 s. Each half of the run must
+ * include one.
+ */
 const WATCH_SECONDS = 240;
 const ARRIVE_LIMIT_MS = 30_000;
-/** Clock ticks of /proc a second: a constant of Linux on every platform that Node runs on. */
+/** USER_HZ, the unit of CPU times in /proc. It is the same on every Linux platform that Node supports. */
 const TICKS_PER_SECOND = 100;
 
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
@@ -40,7 +44,7 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
 async function watchers(cluster: KvorumCluster, seconds: number, emit: Emit): Promise<void> {
   const { pids, store } = cluster;
   const ended = new AbortController();
-  // A connection takes 4,096 streams.
+  // Use several connections, because each allows at most 4,096 streams.
   const stores = await Promise.all(Array.from({ length: CONNECTIONS }, () => connect(cluster.options)));
   const seen = new Uint32Array(WATCHERS);
   const latency = new LatencyHistogram();
@@ -53,13 +57,13 @@ async function watchers(cluster: KvorumCluster, seconds: number, emit: Emit): Pr
       fromRevision: 1,
       signal: ended.signal,
     })) {
-      // Each value is the number of its put: one that is lost, doubled or out of order shows.
+      // Values are per-key sequence numbers, which exposes lost, duplicated and reordered events.
       if (Number(Buffer.from(value ?? '').toString()) !== ++seen[i]!) wrong++;
       latency.recordMs(performance.now() - sentMs[i]!);
     }
   };
   const watching = Promise.allSettled(Array.from({ length: WATCHERS }, (_, i) => watch(i)));
-  // From the first revision on: a watch that begins after a put sees it all the same.
+  // The watches start at revision 1, so they see these puts even if they open later.
   await eachOf(WATCHERS, async (i) => {
     sentMs[i] = performance.now();
     put[i] = 1;
@@ -69,7 +73,7 @@ async function watchers(cluster: KvorumCluster, seconds: number, emit: Emit): Pr
   const before = usage(pids);
   const beganMs = performance.now();
   let sent = 0;
-  /** The largest in each half. */
+  /** Peak RSS in each half of the run. */
   const peaksMb = [0, 0];
   let lookedMs = 0;
   const failures: unknown[] = [];
@@ -123,7 +127,7 @@ async function leases(cluster: KvorumCluster, seconds: number, emit: Emit): Prom
   });
   let lost = 0;
   const kept: Disposable[] = [];
-  // Spread over a third of their time, as leases of many processes are.
+  // Stagger the keep-alives over a third of the TTL, as with many independent clients.
   const beganMs = performance.now();
   await eachOf(LEASES, async (i) => {
     const dueMs = beganMs + ((LEASE_TTL_MS / 3) * i) / LEASES;
@@ -149,7 +153,7 @@ async function leases(cluster: KvorumCluster, seconds: number, emit: Emit): Prom
 
 const keyOf = (i: number): string => `watched/${String(i).padStart(6, '0')}`;
 
-/** Does something for 0, 1, ... below `count`, some at once. */
+/** Runs `work` for 0 to `count` - 1 with bounded concurrency. */
 async function eachOf(count: number, work: (i: number) => Promise<void>): Promise<void> {
   let next = 0;
   const worker = async (): Promise<void> => {
@@ -183,7 +187,10 @@ class Usage {
   }
 }
 
-/** Processor time and memory of processes so far. REQUIRES: /proc. */
+/**
+ * Samples the cumulative CPU time and current RSS of the processes.
+ * REQUIRES: /proc.
+ */
 function usage(pids: readonly number[]): Usage {
   let ticks = 0;
   for (const pid of pids) {

@@ -1,8 +1,9 @@
 /**
- * What security costs: three nodes with mutual TLS between them and for clients, users and rights, JWT and an audit log, beside three nodes without any of it; and the processor time of a new
- * connection with mutual TLS.
+ * Measures security overhead. One three-node cluster uses mutual TLS for peers and clients, access control,
+ * JWT and an audit log. The baseline cluster uses none of them. Also measures the CPU time of a mutual TLS
+ * handshake.
  *
- * Fairness: one client process, the same keys, values and callers; the clusters take turns.
+ * Both clusters share the client process, keys, values and concurrency, and are measured alternately.
  */
 import { generateKeyPairSync, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
@@ -38,9 +39,9 @@ interface Certificate {
 }
 
 interface Secrets {
-  /** Of a client of the user bench. */
+  /** Client certificate of the user `bench`. */
   readonly client: Certificate;
-  /** Of a server that is no node. */
+  /** Server certificate of the bare `node:tls` baseline. */
   readonly node: Certificate;
   flagsOf(id: number): readonly string[];
 }
@@ -86,14 +87,16 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
   }
 }
 
-/** Handshakes one after another, each a full one: the time of both ends together, beside what `node:tls` takes for the same. */
+/**
+ * Measures the client and server CPU time of sequential full handshakes, against a bare `node:tls` server.
+ */
 async function measureConnections(emit: Emit, secure: KvorumCluster, secrets: Secrets): Promise<void> {
   const note = 'a new connection with mutual TLS, both ends together';
   const [port = 0] = await freePorts(1);
   const { caFile, certFile, keyFile } = secrets.node;
   const bare = forkChild(TLS_SERVER, [String(port), caFile, certFile, keyFile]);
   try {
-    // As our own client does.
+    // Reuse one secure context, as Kvorum's client does.
     const secureContext = createSecureContext(readTlsFiles(secrets.client).options);
     const [endpoint = ''] = secure.options.endpoints;
     const ends: readonly [string, number, number][] = [

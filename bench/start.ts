@@ -1,4 +1,6 @@
-/** Start-up time of whole processes: importing the package and one `kvorum get`, beside an empty program. */
+/**
+ * Measures process startup time for importing the package and for one `kvorum get`, against an empty program.
+ */
 import { execFileSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { startKvorum } from './kvorum_cluster.ts';

@@ -1,4 +1,7 @@
-/** What `node:tls` does by itself: takes connections whose certificate is signed by the authority. `node tls_server.js PORT CA CERTIFICATE KEY` */
+/**
+ * A bare `node:tls` baseline that accepts clients with a certificate signed by the CA: `node tls_server.js
+ * PORT CA CERTIFICATE KEY`.
+ */
 import { createServer } from 'node:tls';
 import { readTlsFiles } from '../src/tls/tls_files.ts';
 

@@ -1,17 +1,17 @@
-/** Peers that take turns under the same load. */
+/** Compares peers by running the same load against each in alternating time slices. */
 import { MANY_CALLERS } from './cluster.ts';
 import { loadRound, type Operation, type Round, summarize } from './load.ts';
 import type { BenchOptions, Emit } from './result.ts';
 
 /**
- * Reads take short turns, so that each peer meets the same changes in the machine's speed. Writes take long
- * ones: a flush outlasts a short turn, and one peer would pay for the flushes of the other.
+ * Reads use short slices, so that machine noise affects all peers equally. Writes use long slices, because a
+ * flush outlasts a short one and would slow down the next peer.
  */
 const TURNS_PER_ROUND = { reads: 6, writes: 1 };
-/** Until the nodes have compiled their code, flushed a memtable and reached their full memory. */
+/** Long enough for the nodes to JIT-compile, flush a memtable and reach steady memory use. */
 const WARM_UP_ROUNDS = 2;
 
-/** Warms each peer up, then reports its mean rate over all its turns. The peer that begins rotates. */
+/** Warms up each peer, then reports its mean rate over all its slices. The starting peer rotates. */
 export async function compareInTurns(
   emit: Emit,
   { rounds, seconds }: BenchOptions,

@@ -1,4 +1,7 @@
-/** `kvorum/client`: a cluster's client alone, without engine, schemas and logger, for programs that are to be small or to start quickly. */
+/**
+ * `kvorum/client`: only the cluster client, without the storage engine, schemas or logger. For programs that
+ * must be small or start quickly.
+ */
 
 export { jsonCodec, stringCodec } from './client/codecs.ts';
 export type { ConnectOptions, NatsConnectOptions } from './client/connect.ts';

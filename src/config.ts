@@ -1,7 +1,9 @@
 /**
- * Settings of a node (config_schema.ts): parsed once, then frozen.
+ * Parses, validates and freezes a node's settings (config_schema.ts).
  *
- * Invariants: an unknown setting is refused; an error names the setting, the value given (secrets are hidden) and what is allowed.
+ * Invariants:
+ * - Unknown settings are rejected.
+ * - An error names the setting, its value (with secrets redacted) and the allowed values.
  */
 
 import type { z } from 'zod';
@@ -15,11 +17,11 @@ import { shownConfig } from './settings/shown_config.ts';
 
 const KIB = 1024;
 
-/** Longest text that an error shows of one problem, and how many problems it names. */
+/** Limits on the length of each problem and on the number of problems in an error message. */
 const MAX_PROBLEM_LENGTH = 600;
 const MAX_PROBLEMS = 25;
 
-/** Whether a text is an address as settings and members write it. */
+/** Returns whether `text` is a valid HOST:PORT address. */
 export function isAddress(text: string): boolean {
   return addressSchema.safeParse(text).success;
 }
@@ -31,15 +33,15 @@ export type RaftConfig = Config['raft'];
 export type MembershipConfig = Config['membership'];
 export type DoorConfig = Config['server'];
 export type NodeConfig = Config['node'];
-/** What a caller may give: every setting is optional. */
+/** The configuration as callers supply it, with every setting optional. */
 export type ConfigInput = z.input<typeof configSchema> & {
   /** @deprecated Use `server`. */
   door?: z.input<typeof configSchema>['server'];
 };
 
 /**
- * Checks settings and fills in defaults.
- * @throws KvError CONFIG_INVALID naming each wrong setting, the value given and what is allowed.
+ * Validates settings and fills in defaults.
+ * @throws KvError CONFIG_INVALID that lists each invalid setting, its value and the allowed values
  */
 export function parseConfig(given: unknown): Config {
   const input = isObject(given) ? withCurrentSections(given) : given;
@@ -81,7 +83,10 @@ export function parseConfig(given: unknown): Config {
   return deepFreeze(config);
 }
 
-/** A secret stands in the settings or in a file. @throws KvError CONFIG_INVALID */
+/**
+ * Rejects a secret that is set both inline and as a file.
+ * @throws KvError CONFIG_INVALID
+ */
 function checkOneSecret({ password, passwordFile, token, tokenFile }: Config['nats']): void {
   const twice = [
     ['password', password, passwordFile],
@@ -96,13 +101,13 @@ function checkOneSecret({ password, passwordFile, token, tokenFile }: Config['na
   );
 }
 
-/** The first setting that an issue is about, with its section. */
+/** Returns the dotted name of the first setting that an issue refers to. */
 function settingOf(issue: z.core.$ZodIssue): string {
   const [key] = issue.code === 'unrecognized_keys' ? issue.keys : [];
   return [...issue.path.map(String), ...(key === undefined ? [] : [key])].join('.');
 }
 
-/** With the one that is meant, or the section where it belongs. */
+/** Formats an unknown setting with a hint: the likely intended name, or its correct section. */
 function unknownSetting(section: string, name: string): string {
   const given = section === '' ? name : `${section}.${name}`;
   const near = nearestOf(name, namesIn(section));
@@ -111,7 +116,7 @@ function unknownSetting(section: string, name: string): string {
   return home === undefined ? given : `${given} (it belongs to ${home})`;
 }
 
-/** The settings of a section; of none: the sections. */
+/** Returns the setting names in a section, or the section names if `section` is empty. */
 const namesIn = (section: string): string[] =>
   Object.keys(section === '' ? SECTIONS : (SECTIONS[section as keyof typeof SECTIONS]?.shape ?? {}));
 

@@ -1,4 +1,4 @@
-/** Opens a store over a cluster, with this process's clock, timers and randomness. */
+/** The public `connect`: opens a store on a cluster, using the real clock, timers and randomness. */
 
 import { type ConnectOptions, connectWith, type NatsConnectOptions } from './client/connect.ts';
 import { NATS_OPTIONS, TLS_OPTIONS } from './client/requests/option_names.ts';
@@ -12,14 +12,16 @@ import { realPorts, unrefPorts } from './real_ports.ts';
 import type { Dial } from './streams/byte_stream.ts';
 import { dialTcpUnref } from './streams/net_streams.ts';
 
-/** What a store is to read: values with a codec, keys as text. */
+/** Decoding options: a codec for values, and text keys. */
 type Form<V> = KeyForm & { readonly codec?: Codec<V> | undefined };
 type TextKeys = { readonly keys: 'utf8' };
 type AnyStore<V> = Store<Value, Uint8Array, Uint8Array | string> | Store<V, V, Uint8Array | string>;
 
 /**
- * Connects to a cluster: resolves once one of the nodes has greeted. A program that has nothing else to do ends, and closes it.
- * @throws KvError UNAVAILABLE that says of each endpoint why it failed; CLUSTER_MISMATCH, UNSUPPORTED_VERSION, INVALID_ARGUMENT.
+ * Connects to a cluster. Resolves once any node completes the handshake. An idle TCP store does not keep the
+ * process alive and is closed on exit.
+ * @throws KvError UNAVAILABLE (with each endpoint's reason), CLUSTER_MISMATCH, UNSUPPORTED_VERSION,
+ * INVALID_ARGUMENT
  */
 export function connect<V>(
   options: ConnectOptions & TextKeys & { codec: Codec<V> },
@@ -28,7 +30,7 @@ export function connect<V>(options: ConnectOptions & { codec: Codec<V> }): Promi
 export function connect(options: ConnectOptions & TextKeys): Promise<Store<Value, Uint8Array, string>>;
 export function connect(options: ConnectOptions): Promise<Store>;
 export async function connect<V>(options: ConnectOptions & Form<V>): Promise<AnyStore<V>> {
-  // Callers may be written in JavaScript.
+  // Validate first, because JavaScript callers may omit the options.
   if (options?.nats === undefined) parseEndpoints(options?.endpoints);
   const { codec, keys, nats, ...rest } = options;
   const textKeys = wantsTextKeys({ keys });
@@ -37,7 +39,10 @@ export async function connect<V>(options: ConnectOptions & Form<V>): Promise<Any
   return codec === undefined ? withKeys : withKeys.withCodec(codec);
 }
 
-/** Where nodes are, and how they are dialed: over TLS where `tls` or the endpoints say so. @throws KvError INVALID_ARGUMENT, CONFIG_INVALID */
+/**
+ * Returns the node addresses and a dialer, which uses TLS if `tls` or an https:// endpoint requests it.
+ * @throws KvError INVALID_ARGUMENT, CONFIG_INVALID
+ */
 export async function wayTo({
   endpoints: given,
   tls,
@@ -52,7 +57,7 @@ export async function wayTo({
   if (!isAsked && secure !== true) return { endpoints, dial: dialTcpUnref };
   const options = typeof tls === 'object' ? tls : {};
   TLS_OPTIONS.check(options);
-  // Loaded here: other clients do without it.
+  // Imported lazily, because plaintext clients do not need it.
   const { tlsDialer } = await import('./tls/tls_dialer.ts');
   return { endpoints, dial: tlsDialer(options) };
 }
@@ -69,7 +74,7 @@ async function overTcp(options: ConnectOptions): Promise<Store> {
   return store;
 }
 
-/** The library of NATS is loaded here, and nowhere else in a client. */
+/** Connects through NATS. This is the only place where a client loads the NATS library. */
 async function overNats(options: ConnectOptions, nats: NatsConnectOptions): Promise<Store> {
   NATS_OPTIONS.check(nats);
   const { cluster = 'main', ...server } = nats;

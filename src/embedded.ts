@@ -1,7 +1,7 @@
 /**
- * The embedded store: one node in this process, with the same interface as a cluster's client.
+ * The embedded store: a single node in this process, with the same interface as the cluster client.
  *
- * Invariants: `open` of a directory that another process (or this one) has open fails with LOCKED.
+ * Invariant: `open` fails with LOCKED if any process, including this one, already has the directory open.
  */
 import { resolve } from 'node:path';
 import { MemoryNetwork } from '../transports/memory.ts';
@@ -32,17 +32,20 @@ import { ReaderThread } from './threads/reader_thread.ts';
 const OPEN_TIMEOUT_MS = 60_000;
 
 export interface OpenOptions extends KeyForm {
-  /** The data directory; created when it is missing. Not with `memory`. */
+  /** The data directory, which is created if it is missing. Cannot be combined with `memory`. */
   readonly path?: string;
-  /** Keeps everything in memory, and nothing when it is closed: for tests. */
+  /** Keeps all data in memory and discards it on close. Intended for tests. */
   readonly memory?: boolean;
   /** Settings that differ from the defaults (config.ts). */
   readonly config?: ConfigInput;
-  /** Threads that may read beside this one, 0 to 60. Default 0. Each costs nothing but addresses until it is used. */
+  /** The number of reader threads, from 0 (the default) to 60. An unused thread costs only address space. */
   readonly readers?: number;
-  /** Where the store tells what happens to it. By default errors, such as why it has failed, are warnings of the process (`process.on('warning')`, stderr). */
+  /**
+   * Receives the store's log messages. By default only errors are reported, as process warnings
+   * (`process.on('warning')`, stderr).
+   */
   readonly logger?: Logger;
-  /** Tells a tracing library of every call: `tracing()` of kvorum/otel. */
+  /** Traces every call. Use `tracing()` from kvorum/otel. */
   readonly tracer?: Tracer;
 }
 
@@ -54,18 +57,20 @@ const processWarnings: Logger = {
   },
 };
 
-/** A store in this process, and the threads that read it. */
+/** An in-process store with optional reader threads. */
 export interface EmbeddedStore<K = Uint8Array> extends Store<Value, Uint8Array, K> {
   readonly readers: readonly ReaderThread[];
   /**
-   * The values of many keys as of one revision, in their order; undefined for a missing one. Shared out among the reader threads that run (their first `run`
-   * starts them), read here when there are none.
+   * Reads many keys at one revision. Returns the values in input order, with undefined for missing keys. The
+   * work is split among the running reader threads (each starts on its first `run`), or done in this thread
+   * if none is running.
    */
   getMany(keys: readonly Key[], options?: CallOptions): Promise<(Uint8Array | undefined)[]>;
 }
 
 /**
- * Opens a store in this process: full durability unless `config.storage.durability` says otherwise. A program that has nothing more to do ends, and closes it.
+ * Opens a store in this process. It is fully durable unless `config.storage.durability` says otherwise. An
+ * idle store does not keep the process alive and is closed on exit.
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, TREE_UNAVAILABLE
  */
 export function open(options: OpenOptions & { readonly keys: 'utf8' }): Promise<EmbeddedStore<string>>;
@@ -73,7 +78,7 @@ export function open(options: OpenOptions): Promise<EmbeddedStore>;
 export async function open(options: OpenOptions): Promise<EmbeddedStore | EmbeddedStore<string>> {
   OPEN_OPTIONS.check(options);
   const textKeys = wantsTextKeys(options);
-  // What is under way in an idle store does not keep the process going, but its start has to.
+  // The store's background timers do not keep the process alive, so hold it open during startup.
   return keepProcessAlive(() => openHere(options, textKeys));
 }
 
@@ -117,7 +122,7 @@ async function openHere(
     throw ended ?? error;
   }
   const readers = shared === undefined ? undefined : new StoreReaders(shared, node, config, ports);
-  // Whoever waits for a call waits for its timers, too.
+  // Calls use referenced timers, so that a pending call keeps the process alive.
   const callPorts = realPorts();
   const channel = new EmbeddedChannel(
     node.service,
@@ -152,7 +157,7 @@ function pathOf({ path, memory = false }: OpenOptions): string {
       'INVALID_ARGUMENT',
       'open needs a directory, open({ path }), or open({ memory: true })',
     );
-  // The program may change its working directory.
+  // Resolve the path now, because the working directory may change later.
   return resolve(path);
 }
 
@@ -162,7 +167,8 @@ class StoreReaders {
   readonly #hub: ReaderHub;
 
   constructor(shared: SharedReads, node: KvorumNode, config: Config, ports: Ports) {
-    // What the log did not bring anew: the engine publishes from the first entry on that is applied.
+    // Publish the initial revisions. The engine publishes only when it applies an entry, and log replay may
+    // have applied none.
     const { revision, compactRevision } = node.service.status();
     shared.publishRevision(revision);
     shared.publishCompacted(compactRevision);

@@ -1,8 +1,10 @@
 /**
- * The one error type of the project, and its stable codes.
+ * `KvError`, the project's error type, and its stable codes.
  *
- * Invariants: a code never changes its meaning or its number (numbers travel on the wire); `retryable` says that the same
- * call may succeed later without anyone's help; `maybeApplied` says that a write may have taken effect although it failed.
+ * Invariants:
+ * - A code never changes its meaning or its wire number.
+ * - `retryable` means that the same call may succeed later without intervention.
+ * - `maybeApplied` means that a failed write may still have taken effect.
  */
 
 /** code -> [wire number, retryable]. Numbers are never reused. */
@@ -44,9 +46,9 @@ export const ERROR_CODES = {
   LEASE_EXISTS: [35, false],
   LEASE_TTL_TOO_LARGE: [36, false],
   LEASE_FULL: [37, false],
-  /** The lease that a lock or an election stands on has ended, or may have by now. */
+  /** The lease behind a lock or an election has expired, or may have. */
   LEASE_EXPIRED: [38, false],
-  /** Who is to proclaim or resign does not lead the election. */
+  /** The caller tried to proclaim or resign but is not the election's leader. */
   NOT_ELECTED: [39, false],
   UNAUTHENTICATED: [40, false],
   PERMISSION_DENIED: [41, false],
@@ -67,26 +69,32 @@ export const ERROR_CODES = {
   TOO_MANY_OPERATIONS: [64, false],
   TXN_TOO_DEEP: [65, false],
   INVALID_AUTH_MANAGEMENT: [70, false],
-  /** An alarm that somebody has to clear. */
+  /** The two alarm errors persist until an operator clears the alarm. */
   ALARM_NO_SPACE: [55, false],
   ALARM_CORRUPT: [56, false],
   QUOTA_EXCEEDED: [57, false],
   RATE_LIMITED: [58, true],
-  /** A member's directory does not hold what this member has promised to its cluster: it was emptied, or copied back from a backup. */
+  /**
+   * A member's data directory lacks state that the member has acknowledged, because it was wiped or restored
+   * from a backup.
+   */
   MEMBER_STATE_LOST: [59, false],
 } as const satisfies Record<string, readonly [number, boolean]>;
 
 export type ErrorCode = keyof typeof ERROR_CODES;
 
 export interface KvErrorOptions {
-  /** A write that failed this way may have taken effect all the same. Default false. */
+  /** True if the failed write may still have taken effect. Defaults to false. */
   readonly maybeApplied?: boolean;
-  /** Facts for programs: file, offset, limit, leader hint. Plain JSON values. */
+  /** Machine-readable context as plain JSON values, such as a file, offset, limit or leader hint. */
   readonly details?: Readonly<Record<string, string | number | boolean>>;
   readonly cause?: unknown;
 }
 
-/** What a KvError of any copy of this package carries: a program may have two (one bundled, one installed), and a test runner one for each file. */
+/**
+ * Makes `instanceof KvError` work across copies of this package. A program may have one bundled and one
+ * installed, and a test runner may load one per file.
+ */
 const BRAND = Symbol.for('kvorum.KvError');
 
 export class KvError extends Error {
@@ -115,34 +123,35 @@ const codesByNumber = new Map<number, ErrorCode>(
   (Object.keys(ERROR_CODES) as ErrorCode[]).map((code) => [ERROR_CODES[code][0], code]),
 );
 
-/** The number that stands for a code on the wire. */
+/** Returns the wire number of an error code. */
 export function errorNumber(code: ErrorCode): number {
   return ERROR_CODES[code][0];
 }
 
-/** The code for a wire number; `INTERNAL` for one that this version does not know. */
+/** Returns the code for a wire number, or `INTERNAL` if this release does not know the number. */
 export function errorCodeOf(number: number): ErrorCode {
   return codesByNumber.get(number) ?? 'INTERNAL';
 }
 
 /**
- * Whether a value is an error, of this realm or another one: under test runners that give each file a context of its own, Node's errors are no instances of the `Error` that is known there.
+ * Detects errors from any realm. Under test runners that give each file its own context, Node's errors fail
+ * `instanceof Error`.
  */
 export function isError(value: unknown): value is Error {
   return value instanceof Error || Object.prototype.toString.call(value) === '[object Error]';
 }
 
-/** What was thrown, as an error. */
+/** Wraps a thrown value in an Error unless it already is one. */
 export function asError(thrown: unknown): Error {
   return isError(thrown) ? thrown : new Error(String(thrown));
 }
 
-/** What was thrown, in words. */
+/** Returns the message of any thrown value. */
 export function messageOf(thrown: unknown): string {
   return isError(thrown) ? thrown.message : String(thrown);
 }
 
-/** Whether an error tells of data that its disk has damaged. */
+/** Returns whether an error reports on-disk corruption. */
 export function isDamage(error: unknown): boolean {
   return error instanceof KvError && error.code === 'CORRUPT';
 }

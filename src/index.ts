@@ -1,4 +1,4 @@
-/** Kvorum's public surface. */
+/** Kvorum's public API. */
 
 export { jsonCodec, stringCodec } from './client/codecs.ts';
 export type { ConnectOptions, NatsConnectOptions } from './client/connect.ts';

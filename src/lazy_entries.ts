@@ -1,9 +1,13 @@
-/** `open` and `startServer` of the package. Each loads its code on first use, so a client loads neither. */
+/**
+ * Lazy wrappers for `open` and `startServer`. Each imports its implementation on first use, so client-only
+ * programs load neither.
+ */
 import type { EmbeddedStore, OpenOptions } from './embedded.ts';
 import type { Server, ServerOptions } from './server.ts';
 
 /**
- * Opens a store in this process: full durability unless `config.storage.durability` says otherwise. A program that has nothing more to do ends, and closes it.
+ * Opens an embedded store in this process. Writes are fully durable unless `config.storage.durability`
+ * overrides that. An idle store does not keep the process alive and closes when the program ends.
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, TREE_UNAVAILABLE
  */
 export function open(options: OpenOptions & { readonly keys: 'utf8' }): Promise<EmbeddedStore<string>>;
@@ -12,7 +16,10 @@ export async function open(options: OpenOptions): Promise<EmbeddedStore | Embedd
   return (await import('./embedded.ts')).open(options);
 }
 
-/** @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address in use, cluster unreachable) */
+/**
+ * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address in use, cluster
+ * unreachable)
+ */
 export async function startServer(options: ServerOptions): Promise<Server> {
   return (await import('./server.ts')).startServer(options);
 }

@@ -1,11 +1,11 @@
 /**
- * Time, timers and chance as the shell sees them: handed to constructors, never taken from globals, so that the simulator runs the real code.
- * real_ports.ts holds the ones of this process.
+ * Interfaces for clocks, timers and randomness. They are injected through constructors, never taken from
+ * globals, so that the simulator can run the production code. real_ports.ts has the real implementations.
  */
 export interface Clock {
   /** Wall clock, milliseconds since 1970. May jump. */
   wallMs(): number;
-  /** Never goes back; for time-outs and intervals. */
+  /** Monotonic milliseconds, for timeouts and intervals. Never decreases. */
   monotonicMs(): number;
 }
 
@@ -29,7 +29,7 @@ export interface Random {
 }
 
 export interface Ports {
-  /** Work that nobody waits for does not keep the process going. */
+  /** If true, background work that no caller awaits does not keep the process alive. */
   readonly background?: boolean;
   readonly clock: Clock;
   readonly timers: Timers;

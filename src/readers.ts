@@ -1,11 +1,15 @@
-/** For code that runs in the caller's own worker threads: reads a store that another thread of this process has open. */
+/**
+ * The entry point for application worker threads that read a store opened by another thread of the same
+ * process.
+ */
 import { realPorts } from './real_ports.ts';
 import type { ReaderHandle } from './threads/mailbox.ts';
 import { Reader } from './threads/reader.ts';
 
 /**
- * Takes a reader's place in this thread. `handle` comes from `store.readers[i].handle()`, by postMessage with `handle.port` in the transfer list.
- * @throws KvError INVALID_ARGUMENT in the store's own thread, or for what is no handle.
+ * Attaches this thread as a reader. Get `handle` from `store.readers[i].handle()` and send it by
+ * `postMessage`, with `handle.port` in the transfer list.
+ * @throws KvError INVALID_ARGUMENT if called in the store's own thread or with an invalid handle
  */
 export function attachReader(handle: ReaderHandle): Reader {
   return new Reader(handle, realPorts());

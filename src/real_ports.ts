@@ -1,9 +1,9 @@
-/** The ports of this process: its clock, its timers, its randomness. */
+/** The production implementation of `Ports`: the system clock, Node.js timers and real randomness. */
 import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { Ports } from './ports.ts';
 
-/** Node's timers know no longer delay (24 days): they would run at once. */
+/** The longest delay that Node.js timers support (about 24 days). A longer one would fire immediately. */
 const MAX_TIMER_MS = 2 ** 31 - 1;
 const settled = Promise.resolve();
 
@@ -11,7 +11,9 @@ export function realPorts(): Ports {
   return portsWith((timer) => timer);
 }
 
-/** Those of what goes on in the background: nothing of it keeps the process going. */
+/**
+ * Returns ports for background work. Their timers are unreferenced, so they do not keep the process alive.
+ */
 export function unrefPorts(): Ports {
   return { ...portsWith((timer) => timer.unref()), background: true };
 }

@@ -1,19 +1,22 @@
 /**
- * What the engine stores: one record per version of a key, and the order in which records lie everywhere
- * (key ascending as unsigned bytes, modRevision descending).
+ * The engine's record type, with one record per version of a key, and the sort order used everywhere: key
+ * ascending as unsigned bytes, then modRevision descending.
  *
- * Keys at this level are *stored keys*: one space byte (kv/model/keyspace.ts) followed by the key itself.
+ * Keys at this level are *stored keys*: a key space byte (kv/model/keyspace.ts) followed by the key itself.
  */
 
 export const FLAG_TOMBSTONE = 1;
 
 export interface StoredRecord {
-  /** May be a view of engine memory: copy it before the current turn of the event loop ends if it must live on. Same for `value`. */
+  /**
+   * `key` and `value` may be views of engine memory. Copy them to keep them beyond the current event loop
+   * turn.
+   */
   readonly key: Uint8Array;
   /** Empty when the record is a tombstone. */
   readonly value: Uint8Array;
   readonly modRevision: number;
-  /** Revision of the put that brought the key into being; 0 for a tombstone. */
+  /** The revision of the put that created the key; 0 for a tombstone. */
   readonly createRevision: number;
   /** 1 at creation, one more with every put; 0 for a tombstone. */
   readonly version: number;
@@ -27,23 +30,23 @@ export interface StoredRecord {
   readonly expiresAtMs: number;
 }
 
-/** [start, end): `end` undefined means to the end of everything. */
+/** The key range [start, end). An undefined `end` means no upper bound. */
 export interface KeyRange {
   readonly start: Uint8Array;
   readonly end: Uint8Array | undefined;
 }
 
 export interface ScanRequest extends KeyRange {
-  /** Per key, the newest version at or below this revision is shown. */
+  /** The scan returns each key's newest version at or below this revision. */
   readonly revision: number;
   readonly reverse: boolean;
-  /** At most this many records (from 1). */
+  /** The maximum number of records. Must be at least 1. */
   readonly limit: number;
   /** Stops after the record that reaches this many bytes of keys and values. */
   readonly maxBytes: number;
   /** Leave values empty. */
   readonly keysOnly: boolean;
-  /** Show keys whose newest version is a tombstone. Only the engine's own merging wants that. */
+  /** Include keys whose newest version is a tombstone. For internal use, such as the engine's merges. */
   readonly tombstones?: boolean;
 }
 
@@ -64,7 +67,7 @@ export interface VersionsRequest extends KeyRange {
   readonly maxBytes: number;
 }
 
-/** The state that goes to disk together with a flush: what the log need not be replayed for. */
+/** The state persisted with each flush. Log entries up to `index` need not be replayed. */
 export interface AppliedState {
   readonly index: number;
   readonly term: number;
@@ -74,7 +77,7 @@ export interface AppliedState {
 
 export type MaybePromise<T> = T | Promise<T>;
 
-/** The order of keys: unsigned bytes, a prefix before what it begins. Negative, 0 or positive. */
+/** Compares keys lexicographically as unsigned bytes. Returns a negative number, 0 or a positive number. */
 export function compareKeys(a: Uint8Array, b: Uint8Array): number {
   const length = Math.min(a.length, b.length);
   for (let i = 0; i < length; i++) {
@@ -102,30 +105,33 @@ export function keyAfter(key: Uint8Array): Uint8Array {
 
 const NO_BYTES = new Uint8Array(0);
 
-/** Whether bytes are lent: memtables lie in shared memory, which is used again; what a tree gives owns its bytes. */
+/**
+ * Returns whether the bytes are borrowed from a memtable, whose shared memory is reused. Records read from
+ * the tree own their bytes.
+ */
 export function isLent(bytes: Uint8Array): boolean {
   return bytes.buffer instanceof SharedArrayBuffer;
 }
 
-/** A record that owns its bytes; the same one if it does already. */
+/** Copies a record if its bytes are borrowed, otherwise returns it unchanged. */
 export function ownedRecord(record: StoredRecord): StoredRecord {
   return isLent(record.value) || isLent(record.key) ? copyRecord(record) : record;
 }
 
-/** A record that owns its bytes: for one that must outlive the turn. */
+/** Copies a record and its bytes, so that it can outlive the current event loop turn. */
 export function copyRecord(record: StoredRecord): StoredRecord {
   return copyWith(record, record.value.length === 0 ? NO_BYTES : new Uint8Array(record.value));
 }
 
-/** The same without the value. */
+/** Copies a record, leaving the value empty. */
 export function copyWithoutValue(record: StoredRecord): StoredRecord {
   return copyWith(record, NO_BYTES);
 }
 
-/** A copy of a record around a value that the caller has copied. */
+/** Copies a record, using a `value` that the caller has already copied. */
 export function copyWith(record: StoredRecord, value: Uint8Array): StoredRecord {
   return {
-    // Not slice(): of a Buffer that is a view.
+    // Avoid `slice()`: on a Buffer it returns a view, not a copy.
     key: new Uint8Array(record.key),
     value,
     modRevision: record.modRevision,

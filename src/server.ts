@@ -1,10 +1,13 @@
 /**
- * One server: a node, the transport to its peers, and the door for clients, in this process.
+ * Runs a server in this process: a node, its peer transport, and the doors for clients.
  *
- * A new data directory begins in one of three ways: alone, as one of several founders, or by joining a running cluster. An existing one
- * knows who it is, and those options are then ignored.
+ * A new data directory starts as a single-node cluster, as one of several founding members, or by joining a
+ * running cluster. An existing directory already has an identity, so those options are ignored.
  *
- * Invariants: listens on loopback unless told otherwise; `stop` says first that the node is not ready, then hands leadership over, then closes the doors, then the rest.
+ * Invariants:
+ * - The server listens on loopback by default.
+ * - `stop` first reports the node as not ready, then transfers leadership, then closes the doors, then
+ *   everything else.
  */
 import { resolve } from 'node:path';
 import { resolveHost, resolveListenAddresses, type ServerAddresses } from '../transports/server_addresses.ts';
@@ -52,17 +55,26 @@ export interface ServerOptions {
   readonly path: string;
   readonly config?: ConfigInput | undefined;
   readonly logger: Logger;
-  /** Found a cluster together: the same list on every founder, and this node's id in it. */
+  /**
+   * Bootstraps a multi-node cluster. Pass the same member list to every founding node, along with that node's
+   * id.
+   */
   readonly founders?: Founders | undefined;
-  /** HOST:PORT of any member of a running cluster (its client address): join it, whoever founded it. */
+  /** Joins a running cluster through the client address (HOST:PORT) of any member. */
   readonly join?: string | undefined;
-  /** Where clients of etcd are served as well if that is free, unless `server.etcdListen` says where they are in any case. */
+  /**
+   * Where clients of etcd are served as well if that is free, unless `server.etcdListen` says where they are
+   * in any case.
+   */
   readonly etcdListenIfFree?: string | undefined;
-  /** Who to be when joining a cluster where rights are enforced: somebody with the action `members`. And how to reach it over TLS. */
+  /**
+   * Credentials and TLS options for joining. If authentication is enabled, the user needs the `members`
+   * action.
+   */
   readonly joinAs?: JoinOptions['joinAs'];
-  /** What stands around every call that comes through a door: limits, counts, traces. */
+  /** Middleware that wraps every call from a door, for example for limits, metrics or tracing. */
   readonly middleware?: readonly Middleware[] | undefined;
-  /** Tells a tracing library of calls that belong to a sampled trace: `tracing()` of kvorum/otel. */
+  /** Records spans for calls that belong to a sampled trace. Use `tracing()` from kvorum/otel. */
   readonly tracer?: Tracer | undefined;
   /** Stay a learner after joining instead of becoming a voter. */
   readonly learner?: boolean | undefined;
@@ -73,16 +85,22 @@ export interface Server {
   readonly clusterId: string;
   readonly clientAddress: string;
   readonly peerAddress: string;
-  /** Where clients of etcd are served beside `clientAddress`; undefined: nowhere else. */
+  /** The additional address for etcd clients, or undefined if they are served only on `clientAddress`. */
   readonly etcdAddress: string | undefined;
   readonly service: KvService;
-  /** Resolves when the server has ended by itself: with the reason, or undefined when it was removed from its cluster. */
+  /**
+   * Resolves when the server stops on its own: with the failure, or with undefined if it was removed from the
+   * cluster.
+   */
   readonly ended: Promise<KvError | undefined>;
   whenLed(timeoutMs: number): Promise<void>;
   stop(): Promise<void>;
 }
 
-/** @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address taken, cluster to join not reachable) */
+/**
+ * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address taken, cluster to join not
+ * reachable)
+ */
 export async function startServer(given: ServerOptions): Promise<Server> {
   const ports = realPorts();
   const config = parseConfig(given.config);
@@ -121,7 +139,7 @@ async function startOn(
   const activity = new CallActivity(ports.clock);
   let onReplaced: AuditTrail['replaced'] = () => undefined;
   const node = await KvorumNode.start({
-    // The program may change its working directory.
+    // Resolve the path now, because the application may change its working directory.
     path: resolve(options.path),
     config,
     ports,
@@ -216,7 +234,7 @@ async function createIdentity(options: ServerOptions, base: WaysOptions): Promis
   const { join, joinAs, learner, founders, logger } = options;
   const { config, addresses, bus, ports } = base;
   const { tree } = config.storage;
-  // A node that joins has no id yet that could name it.
+  // A joining node has no id yet, so it gets a random name.
   const unnamed =
     join === undefined ? 'node-1' : `node-${Buffer.from(ports.random.bytes(4)).toString('hex')}`;
   const natsName = config.nats.node ?? natsNameIn(addresses.peerAdvertise) ?? unnamed;
@@ -243,7 +261,10 @@ async function createIdentity(options: ServerOptions, base: WaysOptions): Promis
   return foundTogether(id, founders.members, tree);
 }
 
-/** Where others reach this node: as it is told, else as the list of founders says, else where it listens. */
+/**
+ * Returns the addresses to advertise. Precedence: the advertise settings, the founding member list, the
+ * listen addresses.
+ */
 function ownAddressesOf(
   { founders }: ServerOptions,
   nodeId: number | undefined,
@@ -263,7 +284,7 @@ function makeTransport(
   { founders, logger }: ServerOptions,
 ): StreamTransport {
   const { config, ports } = base;
-  // Where all members have moved at once, the list says where they are now.
+  // The list supplies the current addresses in case all members have moved at once.
   const listed = new Map<number, string>(founders?.members.map(({ id, peerAddress }) => [id, peerAddress]));
   return new StreamTransport({
     id: identity.nodeId,
@@ -276,7 +297,10 @@ function makeTransport(
   });
 }
 
-/** One append message: a single command may exceed maxAppendBytes, and each entry has a header. */
+/**
+ * Returns the peer frame size limit. It must fit one append message, including entry headers and a command
+ * larger than `maxAppendBytes`.
+ */
 function peerFrameBytes(config: Config): number {
   const largest = Math.max(
     config.raft.maxAppendBytes,

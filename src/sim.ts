@@ -1,5 +1,6 @@
 /**
- * `kvorum/sim`: the deterministic simulator, for testing code that uses a store. docs/testing_your_app.md shows how.
+ * `kvorum/sim`: the deterministic simulator, for testing code that uses a store. docs/testing_your_app.md
+ * shows how.
  */
 export type { ConfigInput } from './config.ts';
 export { KvError } from './errors.ts';

@@ -1,6 +1,6 @@
 /**
- * Exponential backoff with jitter: attempts after failures are spread over [d/2, d), d doubling up to a maximum, so that nodes that lost the same peer
- * at the same moment do not come back at the same moment.
+ * Exponential backoff with jitter. Each delay is random in [d/2, d), and d doubles up to a maximum. The
+ * jitter keeps nodes that lost the same peer from retrying in lockstep.
  */
 import type { Random } from '../src/ports.ts';
 
@@ -16,7 +16,7 @@ export class Backoff {
     this.#random = random;
   }
 
-  /** Milliseconds to wait after one more failure. */
+  /** Records a failure and returns the delay before the next attempt. */
   nextMs(): number {
     const fullMs = Math.min(this.#maxMs, this.#firstMs * 2 ** Math.min(this.#failures, 30));
     this.#failures++;

@@ -1,8 +1,12 @@
 /**
- * A network inside one process: for embedded clusters, tests and the simulator.
+ * An in-process network for embedded clusters, tests and the simulator.
  *
- * Invariants: nothing is delivered inside `send`; everything happens in the order in which the timers handed in run, so equal timers and an equal random
- * port give an equal run; payloads are copied, nodes share no memory; one link keeps its order whatever its delay; what a link holds is bounded in bytes.
+ * Invariants:
+ * - `send` never delivers synchronously.
+ * - Runs are deterministic, given the same injected timers and random source.
+ * - Payloads are copied, so nodes share no memory.
+ * - Each link delivers in order, regardless of delay.
+ * - Each link's queue is limited in bytes.
  */
 import { KvError } from '../src/errors.ts';
 import type { Random, Timers } from '../src/ports.ts';
@@ -11,40 +15,45 @@ import { joinParts, type Transport, type TransportEvents, type TransportStats } 
 
 export interface MemoryNetworkOptions {
   readonly ports: { readonly timers: Timers; readonly random: Random };
-  /** Bytes that one link (from, to) may hold. Default 64 MiB. */
+  /** Queue limit of each directed link. Default 64 MiB. */
   readonly maxQueuedBytes?: number;
   /** Largest frame. Default 64 MiB. */
   readonly maxFrameBytes?: number;
-  /** When a frame without a delay arrives: after pending I/O (default), or as soon as the sender's call stack has ended. */
+  /**
+   * When undelayed frames are delivered: 'afterIo' (default) after pending I/O, or 'soon' once the sender's
+   * call stack unwinds.
+   */
   readonly delivery?: 'afterIo' | 'soon';
 }
 
-/** What is wrong with one direction of one link. */
+/** Faults injected into one direction of a link. */
 export interface LinkFault {
   /** Every frame is lost. Default false. */
   readonly blocked?: boolean;
-  /** Share of frames that is lost, 0 to 1. Default 0. */
+  /** Fraction of frames to drop, from 0 to 1. Default 0. */
   readonly dropRate?: number;
-  /** Default 0. */
+  /** Delivery delay of each frame. Default 0. */
   readonly delayMs?: number;
-  /** Frames wait (and count as queued) until the fault is lifted: a receiver that does not read. Default false. */
+  /**
+   * Keeps frames queued until the fault is cleared, to simulate a receiver that does not read. Default false.
+   */
   readonly held?: boolean;
 }
 
 const MIB = 1024 * 1024;
 const HEALTHY: LinkFault = {};
 
-/** A frame under way. `due` turns true when its delay is over. */
+/** A frame in flight. `due` becomes true once its delay has elapsed. */
 interface Flight {
   readonly target: MemoryTransport;
   readonly payload: Uint8Array;
   due: boolean;
 }
 
-/** One direction between two nodes: a queue in order. */
+/** A FIFO queue of frames from one node to another. */
 class Link {
   readonly from: MemoryTransport;
-  /** Flights from `head` on are under way; the places before it are empty. */
+  /** In-flight frames start at index `head`. Earlier slots are empty. */
   queue: (Flight | undefined)[] = [];
   head = 0;
   queuedBytes = 0;
@@ -74,12 +83,15 @@ export class MemoryNetwork {
     this.maxFrameBytes = options.maxFrameBytes ?? 64 * MIB;
   }
 
-  /** A node's end of the network; `start` makes it reachable at `address`. A node that restarts asks for a new one. */
+  /**
+   * Creates a node's transport. `start` makes it reachable at `address`. A restarted node needs a new
+   * transport.
+   */
   transport(id: NodeId, address = `memory:${id}`): Transport {
     return new MemoryTransport(this, id, address);
   }
 
-  /** Sets what is wrong with the way from one node to another, for transports of today and tomorrow. No fault: heals it. */
+  /** Sets the fault on a directed link, for existing and future transports. Omit `fault` to heal the link. */
   setLink(from: NodeId, to: NodeId, fault: LinkFault = HEALTHY): void {
     const name = `${from}>${to}`;
     if (fault === HEALTHY) this.#faults.delete(name);
@@ -93,18 +105,18 @@ export class MemoryNetwork {
     }
   }
 
-  /** Cuts every way between the two groups, in both directions. */
+  /** Blocks all links between the two groups, in both directions. */
   partition(groupA: readonly NodeId[], groupB: readonly NodeId[]): void {
     this.partitionOneWay(groupA, groupB);
     this.partitionOneWay(groupB, groupA);
   }
 
-  /** Cuts every way from the first group to the second; the way back stays. */
+  /** Blocks all links from the first group to the second. The reverse direction is unaffected. */
   partitionOneWay(from: readonly NodeId[], to: readonly NodeId[]): void {
     for (const a of from) for (const b of to) this.setLink(a, b, { ...this.fault(a, b), blocked: true });
   }
 
-  /** Lifts every fault. */
+  /** Clears all faults. */
   heal(): void {
     for (const name of [...this.#faults.keys()]) {
       const [from, to] = name.split('>').map(Number);
@@ -121,7 +133,7 @@ export class MemoryNetwork {
     return this.#nodes.get(address);
   }
 
-  /** @internal A node became reachable. */
+  /** @internal Makes a node reachable and notifies the others. */
   register(node: MemoryTransport): void {
     if (this.#nodes.has(node.address)) {
       throw new KvError('UNAVAILABLE', `another node is reachable at ${node.address}`);
@@ -132,7 +144,7 @@ export class MemoryNetwork {
     this.#timers.soon(() => node.connectAll());
   }
 
-  /** @internal A node is gone: what was under way to it is lost. */
+  /** @internal Removes a node. Frames in flight to it are lost. */
   unregister(node: MemoryTransport): void {
     this.#nodes.delete(node.address);
     this.#transports.delete(node);
@@ -144,7 +156,7 @@ export class MemoryNetwork {
     this.#timers.soon(run);
   }
 
-  /** @internal Puts a frame on its way. */
+  /** @internal Schedules a frame for delivery. Returns false if a fault drops it. */
   carry(link: Link, target: MemoryTransport, payload: Uint8Array): boolean {
     const fault = link.fault;
     if (fault.blocked === true) return false;
@@ -162,7 +174,7 @@ export class MemoryNetwork {
     return true;
   }
 
-  /** Delivers what is due at the head of the link. */
+  /** Delivers the due frames at the head of the link's queue. */
   #pump(link: Link): void {
     while (link.fault.held !== true) {
       const flight = link.queue[link.head];
@@ -188,7 +200,7 @@ class MemoryTransport implements Transport {
   readonly links = new Map<NodeId, Link>();
   readonly #network: MemoryNetwork;
   readonly #peers = new Map<NodeId, string>();
-  /** The transport that each connected peer is at. */
+  /** The transport of each connected peer. */
   readonly #connected = new Map<NodeId, MemoryTransport>();
   #events: TransportEvents | undefined;
   #closed = false;
@@ -250,7 +262,7 @@ class MemoryTransport implements Transport {
   }
 
   flush(): void {
-    // Frames are on their way as soon as they are sent.
+    // Nothing to flush: `send` schedules delivery immediately.
   }
 
   stats(): TransportStats {
@@ -300,7 +312,7 @@ class MemoryTransport implements Transport {
   /** @internal */
   peerGone(node: MemoryTransport): void {
     if (this.#connected.get(node.id) === node) this.#disconnect(node.id, 'it closed');
-    // It may have come back already under the same address.
+    // The peer may already have restarted at the same address.
     if (this.#peers.get(node.id) === node.address) this.#connect(node.id);
   }
 

@@ -1,7 +1,9 @@
 /**
- * The way to peers over a NATS server: no node listens on a port. docs/formats/nats_protocol.md describes subjects and packets.
+ * Connects peers through a NATS server, so that no node has to listen on a port.
+ * docs/formats/nats_protocol.md describes subjects and packets.
  *
- * A packet from node A to node B goes to `kvorum.CLUSTER.raft.B.A`. Whoever may publish there is A: that is for the server's permissions to see to, and why the name in the subject is trusted.
+ * Node A sends to node B by publishing on `kvorum.CLUSTER.raft.B.A`. The receiver trusts the sender name in
+ * the subject, so the NATS server's permissions must allow only A to publish there.
  */
 
 import { KvError } from '../src/errors.ts';
@@ -12,7 +14,10 @@ import { subjectsOf } from '../src/nats/subjects.ts';
 import type { Ports } from '../src/ports.ts';
 import type { PeerSocket, PeerVoucher, PeerWay, WayEvents } from './way.ts';
 
-/** Bytes on their way to one peer: enough for snapshots between distant machines, and little beside what a NATS server holds for a slow consumer (64 MiB). */
+/**
+ * Flow control window per peer. Large enough for snapshots over high-latency links, and well below the NATS
+ * slow consumer limit (64 MiB).
+ */
 const WINDOW_BYTES = 4 * 1024 * 1024;
 
 export interface NatsWayOptions {

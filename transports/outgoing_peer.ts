@@ -1,11 +1,15 @@
 /**
- * The way to one peer: at most one connection that is used, dialed by this node, dialed again when it is lost.
+ * Maintains this node's outgoing connection to one peer, and reconnects when it is lost.
  *
- * A peer may have several places, best first. They are tried in turn, and the first that answers is used; while it is not the best one, the better ones are tried now and then beside it.
- * The same place without TLS counts as a worse one, and is tried only where the way allows it.
+ * A peer may have several endpoints, in order of preference. The first that responds is used, and better ones
+ * are probed periodically. If the connector allows plaintext, it is tried after TLS on the same endpoint.
  *
- * Invariants: while there is no established connection frames are refused, never queued (Raft sends them again, and stale ones help nobody); after all places have failed comes a growing,
- * jittered pause, after a refusal a long one; after `close` nothing happens.
+ * Invariants:
+ * - At most one connection is active. Without one, frames are rejected, not queued: Raft retransmits, and
+ *   stale frames are useless.
+ * - Once all endpoints have failed, retries use jittered exponential backoff. A rejection causes a long
+ *   delay.
+ * - No attempt starts after `close`.
  */
 
 import { KvError } from '../src/errors.ts';
@@ -30,13 +34,16 @@ export interface OutgoingPeerSettings extends PeerConnectionSettings {
   readonly reconnectMaxMs: number;
   readonly refusedRetryMs: number;
   readonly betterWayMs: number;
-  /** Where peers may be if they are not at their address on record: tried in turn with it until a peer has been reached. */
+  /** Fallback peer addresses, tried after the registered address until the peer has been reached. */
   readonly listed: ReadonlyMap<NodeId, string>;
-  /** Opens a connection to a place and calls `ready` when bytes can be sent on it. @throws KvError when that can't even be tried */
+  /**
+   * Connects to an endpoint and calls `ready` once the socket is writable.
+   * @throws KvError if the attempt cannot be started.
+   */
   readonly dial: (place: string, ready: () => void) => PeerSocket;
-  /** What the way to a place knows of who is there. */
+  /** Returns the connector's evidence of the remote peer's identity, if any. */
   readonly vouchesFor: (place: string, socket: PeerSocket) => PeerVoucher | undefined;
-  /** Where a peer without TLS is dialed; undefined: it has TLS, or must have it. */
+  /** Returns the plaintext fallback for an endpoint, or undefined if none is allowed. */
   readonly plainAlternativeTo: (place: string) => string | undefined;
 }
 
@@ -44,17 +51,17 @@ export interface OutgoingPeerEvents {
   connected(place: string): void;
   /** An established connection was lost. */
   disconnected(reason: string): void;
-  /** Nothing answered at the peer's places. */
+  /** None of the peer's endpoints responded. */
   unreachable(): void;
-  /** An attempt at `place` failed, and the next one comes after `retryMs`. */
+  /** A connection attempt failed. The next one starts after `retryMs`. */
   failed(error: KvError, retryMs: number, place: string): void;
-  /** A connection exists from now on; `gone` resolves when its socket has closed. */
+  /** A connection was created. Its `gone` promise resolves when the socket closes. */
   opened(connection: PeerConnection): void;
 }
 
-/** After its address has changed a peer is soon looked for there. */
+/** Maximum delay before probing a peer's new address. */
 const MOVED_MS = 500;
-/** Frames wait for so long, at most, while a newer connection takes the place of an older one: less than an election timeout. */
+/** Maximum time that frames are held while a connection is replaced. Below the election timeout. */
 const HAND_OVER_MS = 300;
 const RENEWAL_ATTEMPTS = 3;
 const HUNG_UP = 'it hung up on the TLS handshake, as a node does whose peerTls.mode is off';
@@ -62,7 +69,7 @@ const HUNG_UP = 'it hung up on the TLS handshake, as a node does whose peerTls.m
 interface Attempt {
   readonly connection: PeerConnection;
   readonly place: string;
-  /** This node has refused the peer's certificate. */
+  /** True if this node rejected the peer's certificate. */
   isDistrusted: boolean;
 }
 
@@ -74,28 +81,28 @@ interface RenewalFailure {
 
 interface Outcome {
   established(attempt: Attempt): void;
-  /** `refusal`: why the peer, or somebody else in its place, turned the attempt down. */
+  /** `refusal` is set if either side rejected the handshake. */
   closed(attempt: Attempt, reason: string, refusal: KvError | undefined): void;
 }
 
 export class OutgoingPeer {
   readonly id: NodeId;
   readonly traffic = new PeerTraffic();
-  /** On record, best first. */
+  /** The peer's registered endpoints, most preferred first. */
   #places: readonly string[];
-  /** Others that are tried. */
+  /** Fallback endpoints from the configuration. */
   readonly #listed: readonly string[];
-  /** Which place is tried next. */
+  /** Index into `#candidates` of the next endpoint to dial. */
   #turn = 0;
-  /** Where the peer answered last: a change of its address may name a place where it is not, or not yet. */
+  /** The last endpoint that worked. Kept because a new address may be wrong or not yet live. */
   #answeredAt: string | undefined;
   readonly #settings: OutgoingPeerSettings;
   readonly #events: OutgoingPeerEvents;
   readonly #backoff: Backoff;
-  /** In use, or being established. */
+  /** The active connection, or the attempt to establish one. */
   #current: Attempt | undefined;
   #retry: TimerHandle | undefined;
-  /** To a better place than that of the connection in use. */
+  /** A pending replacement for the active connection: a better endpoint or a TLS renewal. */
   #better: Attempt | undefined;
   #betterTimer: TimerHandle | undefined;
   #renewal: Promise<boolean> | undefined;
@@ -119,12 +126,12 @@ export class OutgoingPeer {
     return this.#current?.connection.queuedBytes ?? 0;
   }
 
-  /** Whether the peer is on record at a place. */
+  /** Returns whether the endpoint is registered for this peer. */
   isAt(place: string): boolean {
     return this.#places.includes(place);
   }
 
-  /** Where the record, or the list of founders, has the peer. */
+  /** The peer's endpoints from the membership record and from the initial member list. */
   get knownPlaces(): readonly string[] {
     return [...this.#places, ...this.#listed];
   }
@@ -139,7 +146,7 @@ export class OutgoingPeer {
     this.#current?.connection.flush();
   }
 
-  /** Begins an attempt. */
+  /** Starts a connection attempt. */
   connect(): void {
     this.#retry = undefined;
     if (this.#closed) return;
@@ -156,8 +163,9 @@ export class OutgoingPeer {
   }
 
   /**
-   * The peer is, or will be, at another address. A connection that stands goes on until it breaks or the new address answers: the peer may move only when it is started anew, and until then its
-   * answers, and with them the votes for its commits if it leads, need this way.
+   * Updates the peer's address. An established connection stays until it breaks or the new address responds.
+   * The peer may move only when it restarts, and until then it needs this node's responses, for example to
+   * commit as leader.
    */
   moveTo(address: string): void {
     const places = peerPlaces(address);
@@ -168,13 +176,13 @@ export class OutgoingPeer {
       return;
     }
     this.#backoff.reset();
-    // Under way to the old address: its end leads to the first new one.
+    // Aborting a pending attempt increments the index, so -1 selects the first new endpoint.
     this.#turn = this.#current === undefined ? 0 : -1;
     if (this.#current !== undefined) this.#current.connection.destroy('the address changed');
     else this.hurry();
   }
 
-  /** Ends a pause between attempts. */
+  /** Skips the remaining backoff delay, if any. */
   hurry(): void {
     if (this.#retry === undefined) return;
     this.#retry.cancel();
@@ -182,8 +190,10 @@ export class OutgoingPeer {
   }
 
   /**
-   * Replaces an encrypted connection by a new one, on which both ends judge each other's certificates again. No frame is lost, and the peer stays connected.
-   * Resolves when that is over: to false when this node refused the peer's certificate and has closed the earlier connection as well. Where the peer refuses this node, the earlier connection stays.
+   * Replaces a TLS connection without losing frames, so that both sides validate certificates again.
+   *
+   * Resolves to false if this node rejected the peer's certificate, which also closes the old connection. If
+   * the peer rejects this node, the old connection stays open.
    */
   renew(): Promise<boolean> {
     this.#renewal ??= this.#renew().finally(() => {
@@ -212,13 +222,13 @@ export class OutgoingPeer {
       else if (isRefusal && !isDistrusted)
         this.#events.failed(error, this.#settings.betterWayMs, before.place);
       else if (isDistrusted || attempt === RENEWAL_ATTEMPTS) this.#current?.connection.close(error.message);
-      // The peer may have changed its certificates in the middle of the handshake.
+      // Retry: the peer may have reloaded its certificates during the handshake.
       else continue;
       return !isDistrusted;
     }
   }
 
-  /** Opens another connection to the place in use, and uses it. Resolves to why that failed. */
+  /** Opens a second connection to the endpoint and switches to it. Resolves to the failure, if any. */
   #openBeside(place: string): Promise<RenewalFailure | undefined> {
     const other = this.#better;
     this.#better = undefined;
@@ -311,7 +321,7 @@ export class OutgoingPeer {
   }
 
   #lost({ connection, place }: Attempt, reason: string, refusal: KvError | undefined): void {
-    // Another one is in use already.
+    // This connection has already been replaced.
     if (this.#current !== undefined && this.#current.connection !== connection) {
       if (reason === NOT_RENEWED) this.#events.disconnected(reason);
       return;
@@ -319,11 +329,12 @@ export class OutgoingPeer {
     this.#current = undefined;
     if (connection.established) {
       const livedMs = this.#settings.ports.clock.monotonicMs() - this.#establishedMs;
-      // A connection that breaks again and again right after its handshake must not be dialed at full speed.
+      // Reset the backoff only after a stable connection, so that a flapping one is not redialed at full
+      // speed.
       if (livedMs >= this.#settings.reconnectMaxMs) this.#backoff.reset();
       this.#events.disconnected(reason);
     } else if (refusal === undefined && !this.#closed && this.#isLastOfRound) this.#events.unreachable();
-    // The peer ends the old connection when the better one begins.
+    // Do not redial yet: the peer closes the old connection when it accepts the replacement.
     if (this.#better !== undefined) return;
     const error = refusal ?? new KvError('UNAVAILABLE', `${place}: ${reason}`);
     this.#retryLater(error, place, connection.established);
@@ -346,7 +357,7 @@ export class OutgoingPeer {
     this.#events.failed(error, retryMs, place);
   }
 
-  /** From now on, now and then, until the connection in use is to the best place. */
+  /** Probes better endpoints periodically, until the preferred one is in use. */
   #lookForBetter(firstMs = Number.POSITIVE_INFINITY): void {
     this.#betterTimer?.cancel();
     const { betterWayMs, ports } = this.#settings;
@@ -390,11 +401,11 @@ export class OutgoingPeer {
     this.#current = attempt;
     const isSamePlace = recordedPlace(this.#answeredAt ?? '') === recordedPlace(attempt.place);
     if (before?.established === true && isSamePlace && attempt.connection.encrypted) {
-      // What was sent there arrives before the peer lets go, and what is sent here after that.
+      // Preserve frame order: hold new frames until the peer has drained and closed the old connection.
       attempt.connection.holdUntil(before.gone);
       before.renew(HAND_OVER_MS);
     } else if (before !== undefined) {
-      // What is on its way there may be lost.
+      // Report a disconnect, because frames in flight on the old connection may be lost.
       if (before.established) this.#events.disconnected(`it is reached at ${attempt.place} now`);
       before.close('a better way was found');
     }

@@ -1,9 +1,11 @@
 /**
- * Whether a certificate is that of the node which shows it. Both ends of a connection ask this, each about the other.
+ * Checks that a certificate belongs to the node that presents it. Each side of a connection checks the other.
  *
- * A certificate names its cluster and maybe its node, `kvorum://CLUSTER/ID` or `kvorum://CLUSTER`. One without an id, or without such a URI, must be for a host at which the node is on record.
+ * A certificate's URI names the cluster and optionally the node: `kvorum://CLUSTER` or `kvorum://CLUSTER/ID`.
+ * A certificate without a node ID must match one of the node's registered hosts.
  *
- * Invariant: a refusal names the node, the certificate that it showed and the one that it should have shown. The other end logs the same words.
+ * Invariant: a rejection names the node, the presented certificate and the expected one. The other side logs
+ * the same message.
  */
 import type { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
@@ -15,21 +17,21 @@ import { FIRST_PROBE_ID } from './probe.ts';
 import type { PeerClaim } from './way.ts';
 
 export interface PeerCertificateRules {
-  /** The cluster that certificates must name, where they name one. */
+  /** The cluster name that a certificate's `kvorum://` URI must have, if there is one. */
   readonly cluster: string;
   readonly allowedCn?: string | undefined;
   readonly allowedHostname?: string | undefined;
 }
 
 export interface ShownCertificate {
-  /** undefined: the other end showed none. */
+  /** Undefined if the peer presented no certificate. */
   readonly certificate: X509Certificate | undefined;
-  /** The code with which TLS refuses it; undefined: it comes from a trusted authority, and is valid. */
+  /** The TLS verification error code. Undefined if the certificate is valid and from a trusted CA. */
   readonly invalid: string | undefined;
 }
 
 const SCHEME = 'kvorum:';
-/** Longest part of a refusal that the other end's certificate decides. */
+/** Maximum length of peer-controlled certificate text quoted in a rejection. */
 const MAX_SHOWN_LENGTH = 120;
 const CONTROL = /\p{Cc}/gu;
 
@@ -44,7 +46,7 @@ const REASONS: Readonly<Record<string, string>> = {
 const UNTRUSTED =
   /^(SELF_SIGNED_CERT_IN_CHAIN|DEPTH_ZERO_SELF_SIGNED_CERT|UNABLE_TO_GET_ISSUER_CERT(_LOCALLY)?|UNABLE_TO_VERIFY_LEAF_SIGNATURE|CERT_SIGNATURE_FAILURE)$/;
 
-/** Why the certificate is not that of the claimed node; undefined: it is. */
+/** Returns a rejection if the certificate does not belong to the claimed node, otherwise undefined. */
 export function certificateObjection(
   { certificate, invalid }: ShownCertificate,
   claim: PeerClaim,
@@ -70,7 +72,7 @@ export function certificateObjection(
   return refusal(`${shown} for ${clipped(holds || 'no name')}; it should be ${wanted}`);
 }
 
-/** What the certificate should be and is not; undefined: nothing is missing. */
+/** Describes the first requirement that the certificate fails, or returns undefined if it meets all. */
 function expected(
   names: CertificateNames,
   certificate: X509Certificate,
@@ -83,14 +85,14 @@ function expected(
   if (allowedHostname !== undefined && !isFor(certificate, allowedHostname))
     return `for the host ${allowedHostname} (peerTls.allowedHostname)`;
   const uris = names.uris.filter((uri) => uri.toLowerCase().startsWith(SCHEME));
-  // Users have certificates of the same authority. They are for clients alone, and name neither a cluster nor a host.
+  // The same CA issues user certificates. They allow only client authentication and name no cluster or host.
   const isOfUser = certificate.keyUsage?.includes(OID.serverAuth) === false;
   if (isOfUser || (uris.length === 0 && names.hosts.length === 0))
     return 'for a node: with its cluster or its hosts, and for both ends of a connection';
   const own = `kvorum://${cluster}`;
   const isOfCluster = uris.some((uri) => uri === own || uri.startsWith(`${own}/`));
   if (uris.length > 0 && !isOfCluster) return `for ${isProbe ? own : `${own}/${id}`}`;
-  // Its id is known once it has joined, and then judged.
+  // A probing node has no ID yet. Its ID is checked after it joins.
   if (isProbe || uris.includes(`${own}/${id}`)) return undefined;
   if (uris.length > 0 && !uris.includes(own)) return `for ${own}/${id}`;
   const hosts = places
@@ -102,7 +104,7 @@ function expected(
 
 function isFor(certificate: X509Certificate, host: string): boolean {
   const name = host.replace(/\.$/, '');
-  // The common name is a name for people.
+  // Match only subject alternative names. The common name is just a display name.
   const found =
     isIP(name) === 0 ? certificate.checkHost(name, { subject: 'never' }) : certificate.checkIP(name);
   return found !== undefined;

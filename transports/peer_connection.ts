@@ -1,9 +1,12 @@
 /**
- * One connection between two nodes, whichever of them dialed: framing, keep-alive, deadlines, and one clear end.
+ * One incoming or outgoing peer connection: framing, keep-alive, timeouts and shutdown.
  *
- * Invariants: `closed` is called exactly once, and no frame after it; until `establish` only a handshake's worth of bytes is accepted, and not for longer
- * than the deadline; afterwards a connection on which nothing arrives for `deadAfterMs` is destroyed. Both ends ping: an end whose
- * sending side is busy with a large frame still hears the other end's pings.
+ * Invariants:
+ * - `closed` is called exactly once, and no frame is delivered after it.
+ * - Before `establish`, only handshake-sized frames are accepted, and only until the handshake timeout.
+ * - After `establish`, a connection that receives nothing for `deadAfterMs` is destroyed.
+ *
+ * Both sides send pings, so a side that is busy sending a large frame still receives traffic.
  */
 import { KvError } from '../src/errors.ts';
 import type { Ports, TimerHandle } from '../src/ports.ts';
@@ -12,10 +15,10 @@ import { KIND_DATA, KIND_PING, KIND_PONG, KIND_RENEW, MAX_HANDSHAKE_BYTES } from
 import { PART_SIGN_MS } from './transport.ts';
 import type { PeerSocket } from './way.ts';
 
-/** Why connections end, where others tell it from a failure. */
+/** Close reasons that other modules match to distinguish them from generic failures. */
 export const CLOSED_BY_PEER = 'closed by the other end';
 export const REPLACED = 'replaced by a newer connection';
-/** What was under way may be lost. */
+/** The renewal timed out. Frames in flight may be lost. */
 export const NOT_RENEWED = 'it was not renewed in time';
 export const TLS_REFUSED = 'it begins with TLS, which this node does not speak (its peerTls.mode is off)';
 
@@ -29,20 +32,20 @@ export interface PeerConnectionSettings {
 }
 
 export interface PeerConnectionEvents {
-  /** A frame before `establish` was called. What it throws (KvError) closes the connection. */
+  /** Receives each frame that arrives before `establish`. Throwing a KvError closes the connection. */
   handshake(payload: Uint8Array): void;
-  /** The payload of a data frame. What it throws (KvError) closes the connection. */
+  /** Receives the payload of a data frame. Throwing a KvError closes the connection. */
   data(payload: Uint8Array): void;
   /** Part of a large frame has arrived. */
   receiving?(): void;
-  /** The other end wants a newer connection in place of this one. */
+  /** The peer requests that this connection be replaced. */
   renew(): void;
-  /** The other end has answered a ping. */
+  /** Called when a pong arrives. */
   answered?(roundTripMs: number): void;
   closed(reason: string): void;
 }
 
-/** So much of one frame without its end: it is large, or the link is slow. */
+/** Receiving this many bytes of an incomplete frame indicates a large frame or a slow link. */
 const LARGE_FRAME_BYTES = 4 * 1024;
 const DATA_PREFIX = Uint8Array.of(KIND_DATA);
 const PING = Uint8Array.of(KIND_PING);
@@ -63,13 +66,13 @@ export class PeerConnection {
   #closed = false;
   #heardMs = 0;
   #checkedMs = 0;
-  /** When the oldest ping without an answer was sent; 0: all were answered. */
+  /** Send time of the oldest unanswered ping, or 0 if there is none. */
   #pingedMs = 0;
   bytesReceived = 0;
-  /** Since the last whole frame. */
+  /** Bytes received since the last complete frame. */
   #partBytes = 0;
   #partToldMs = 0;
-  /** Resolves when the socket is really gone. */
+  /** Resolves when the socket has fully closed. */
   readonly gone: Promise<void>;
   readonly #onFrame = (payload: Uint8Array) => this.#frame(payload);
 
@@ -78,7 +81,7 @@ export class PeerConnection {
     this.#settings = settings;
     this.#events = events;
     this.#writer = new FrameWriter(socket, {
-      // One byte more than the payload: the kind.
+      // Allow one extra byte for the frame kind.
       maxFrameBytes: settings.maxFrameBytes + 1,
       maxQueuedBytes: settings.maxQueuedBytes,
       schedule: (run) => settings.ports.timers.afterIo(run),
@@ -116,7 +119,7 @@ export class PeerConnection {
     return this.#closed ? 0 : this.#writer.queuedBytes;
   }
 
-  /** The handshake is over: large frames are welcome, and silence counts from now. */
+  /** Completes the handshake: raises the frame size limit and starts the keep-alive timer. */
   establish(): void {
     const { clock, timers } = this.#settings.ports;
     this.#deadline?.cancel();
@@ -134,7 +137,10 @@ export class PeerConnection {
     this.#writer.flush();
   }
 
-  /** Queues a data frame; false when the queue is full or the connection is gone. REQUIRES: the parts take at most maxFrameBytes. */
+  /**
+   * Queues a data frame. Returns false if the queue is full or the connection is closed.
+   * REQUIRES: the parts total at most `maxFrameBytes`.
+   */
   send(parts: readonly Uint8Array[]): boolean {
     if (this.#closed) return false;
     const framed: Uint8Array[] = new Array(parts.length + 1);
@@ -147,7 +153,10 @@ export class PeerConnection {
     if (!this.#closed) this.#writer.flush();
   }
 
-  /** Tells the other end, after everything that was queued, that a newer connection takes the place of this one. It is destroyed if it is still open after `limitMs`. */
+  /**
+   * Sends a renew frame after all queued frames, so that the connection gets replaced. Destroys it if it is
+   * still open after `limitMs`.
+   */
   renew(limitMs: number): void {
     if (this.#closed) return;
     this.#writer.writePayload(RENEW);
@@ -156,25 +165,28 @@ export class PeerConnection {
     this.#deadline = this.#settings.ports.timers.after(limitMs, () => this.destroy(NOT_RENEWED));
   }
 
-  /** Keeps what is sent from now on until `before` resolves. */
+  /** Buffers all writes until `before` resolves. */
   holdUntil(before: Promise<void>): void {
     this.#socket.cork();
     void before.then(() => this.#socket.uncork());
   }
 
-  /** Says why, then ends the connection. The handshake deadline stays in force for an other end that does not close. */
+  /**
+   * Sends a refusal and half-closes the connection. The handshake timeout still applies if the peer does not
+   * close its side.
+   */
   refuse(refusal: Uint8Array, reason: string): void {
     this.sendHandshake(refusal);
     this.#finish(reason);
     this.#socket.end();
   }
 
-  /** Ends the connection now; does nothing to one that is ending already. */
+  /** Closes the connection immediately, unless it is already closing. */
   close(reason: string): void {
     if (!this.#closed) this.destroy(reason);
   }
 
-  /** Ends the connection now, even one that is still saying why it refuses. */
+  /** Closes the connection immediately, even while a refusal is still being sent. */
   destroy(reason: string): void {
     if (!this.#closed) this.#finish(reason);
     this.#deadline?.cancel();
@@ -197,7 +209,7 @@ export class PeerConnection {
       this.#decoder.push(chunk, this.#onFrame);
       if (this.#partBytes >= LARGE_FRAME_BYTES && !this.#closed) this.#tellReceiving();
     } catch (error) {
-      // Anything else is a bug of ours and must not pass for a bug of the other end's.
+      // Other errors are local bugs and must not be reported as the peer's protocol errors.
       if (!(error instanceof KvError)) throw error;
       const isTls = !this.#established && TLS_HEAD.every((byte, at) => chunk[at] === byte);
       this.close(isTls ? TLS_REFUSED : `${error.code}: ${error.message}`);
@@ -221,7 +233,7 @@ export class PeerConnection {
         this.#events.data(payload.subarray(1));
         return;
       case KIND_PING:
-        // A full queue loses the pong; whoever fills it is alive enough.
+        // A full queue drops the pong. That is harmless, because the queued data also proves liveness.
         this.#writer.writePayload(PONG);
         return;
       case KIND_PONG:
@@ -239,7 +251,7 @@ export class PeerConnection {
 
   #checkAlive(): void {
     const nowMs = this.#settings.ports.clock.monotonicMs();
-    // After a pause of this process what the other end sent is still unread: it gets one more interval.
+    // After a local process pause, the peer's data may still be unread. Allow one more interval.
     const paused = nowMs - this.#checkedMs > 2 * this.#settings.keepAliveMs;
     this.#checkedMs = nowMs;
     const silentMs = nowMs - this.#heardMs;

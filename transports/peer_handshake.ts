@@ -1,23 +1,25 @@
 /**
- * How two nodes open a connection, and the kinds of frame on it. docs/formats/peer_protocol.md describes the whole protocol.
+ * Handshake and frame kinds of the peer protocol (docs/formats/peer_protocol.md).
  *
- *   payload := kind u8, body
- *     1 hello    magic "KVPR", version u8, clusterId u64, from varint, to varint       the dialer's first frame
- *     2 welcome  magic "KVPR", version u8, clusterId u64, id varint                    the acceptor's answer
- *     3 refusal  code u16, message string                                              instead of a hello or a welcome; then its sender closes
- *     4 ping     (nothing)
- *     5 pong     (nothing)
- *     6 data     the frame's payload as the sender gave it                             dialer to acceptor only
- *     7 renew    (nothing)                                                             acceptor: dial again; dialer: nothing follows, a newer connection goes on
+ *     payload := kind u8, body
+ *     1 hello    magic "KVPR", version u8, clusterId u64, from varint, to varint    dialer's first frame
+ *     2 welcome  magic "KVPR", version u8, clusterId u64, id varint                 acceptor's response
+ *     3 refusal  code u16, message string    replaces hello or welcome; the sender then closes
+ *     4 ping     (empty)
+ *     5 pong     (empty)
+ *     6 data     opaque payload              dialer to acceptor only
+ *     7 renew    (empty)                     from the acceptor: asks the dialer to reconnect
+ *                                            from the dialer: last frame; a new connection takes over
  *
- * The layout of the hello up to its version, and of the refusal, never changes: that is how versions that differ tell each other.
+ * The refusal, and the hello up to its version field, never change layout. That lets nodes report a version
+ * mismatch to each other.
  */
 import { type ErrorCode, errorCodeOf, errorNumber, KvError } from '../src/errors.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import { ByteReader, ByteWriter } from '../src/wire/bytes/varint.ts';
 
 export const PEER_PROTOCOL_VERSION = 1;
-/** Largest frame before the handshake is over. */
+/** Maximum frame size before the handshake completes. */
 export const MAX_HANDSHAKE_BYTES = 512;
 
 export const KIND_HELLO = 1;
@@ -26,10 +28,10 @@ export const KIND_REFUSAL = 3;
 export const KIND_PING = 4;
 export const KIND_PONG = 5;
 export const KIND_DATA = 6;
-/** Only between nodes that speak TLS: earlier releases do not know it. */
+/** Sent only over TLS, because releases without TLS do not support this kind. */
 export const KIND_RENEW = 7;
 
-/** Leaves room for the rest of a refusal, and for the replacement of a character that was cut. */
+/** Leaves space for the refusal's other fields, and for U+FFFD if truncation splits a character. */
 const MAX_REFUSAL_TEXT_BYTES = MAX_HANDSHAKE_BYTES - 16;
 
 const MAGIC = 0x5250564b; // "KVPR" read as u32le
@@ -65,7 +67,10 @@ export function encodeRefusal(code: ErrorCode, message: string): Uint8Array {
   return new ByteWriter().u8(KIND_REFUSAL).u16(errorNumber(code)).string(text).finish();
 }
 
-/** @throws KvError PROTOCOL when it is no hello, UNSUPPORTED_VERSION for another version's. */
+/**
+ * @throws KvError PROTOCOL if the payload is not a hello, or UNSUPPORTED_VERSION for another protocol
+ * version.
+ */
 export function decodeHello(payload: Uint8Array): Hello {
   const reader = new ByteReader(payload);
   const version = readPreamble(reader, KIND_HELLO);
@@ -76,7 +81,10 @@ export function decodeHello(payload: Uint8Array): Hello {
   return hello;
 }
 
-/** @throws KvError PROTOCOL when it is no welcome, UNSUPPORTED_VERSION for another version's; what the acceptor says when it refuses. */
+/**
+ * Decodes the acceptor's response: a welcome or a refusal.
+ * @throws KvError PROTOCOL if it is neither, or UNSUPPORTED_VERSION for another protocol version.
+ */
 export function decodeWelcome(payload: Uint8Array): Welcome | Refusal {
   const reader = new ByteReader(payload);
   if (payload[0] === KIND_REFUSAL) {
@@ -91,7 +99,9 @@ export function decodeWelcome(payload: Uint8Array): Welcome | Refusal {
   return welcome;
 }
 
-/** Why a node that is `id` in `clusterId` refuses this hello; undefined when it does not. */
+/**
+ * Validates a hello against this node's cluster and ID. Returns a refusal, or undefined if it is acceptable.
+ */
 export function objectionTo(hello: Hello, clusterId: bigint, id: NodeId): Refusal | undefined {
   if (hello.clusterId !== clusterId)
     return { code: 'CLUSTER_MISMATCH', message: `this node belongs to cluster ${clusterId}` };

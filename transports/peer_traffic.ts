@@ -1,15 +1,15 @@
-/** What is counted of the traffic with one peer since this node has known it. */
+/** Traffic metrics for one peer, counted since the peer was added. */
 import { exponentialBounds, Histogram } from '../src/observability/metrics/instruments.ts';
 
-/** From 0.1 ms to 3.3 s, as etcd has it. */
+/** Buckets from 0.1 ms to 3.3 s, the same as in etcd. */
 const ROUND_TRIP_BOUNDS = exponentialBounds(0.0001, 2, 16);
 
 export class PeerTraffic {
-  /** Of the payloads of frames, as are `receivedBytes`. */
+  /** `sentBytes` and `receivedBytes` count only frame payloads. */
   sentBytes = 0;
   receivedBytes = 0;
-  /** Frames that could not be sent: there was no connection, or its queue was full. */
+  /** Frames not sent because there was no connection, the queue was full or the frame was too large. */
   failures = 0;
-  /** Between a ping and its answer. */
+  /** Time from a ping to its pong. */
   readonly roundTripSeconds = new Histogram(ROUND_TRIP_BOUNDS);
 }

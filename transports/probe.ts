@@ -1,6 +1,6 @@
 /**
- * Tries whether a member answers at the address that others are told: a handshake, and no more. Used before a node joins: one that cannot connect to the
- * leader would wait for the log for ever.
+ * Checks that a member is reachable at its advertised address by performing only a handshake. A node probes
+ * before it joins, because it would wait for the log forever if it could not connect to the leader.
  */
 import { KvError } from '../src/errors.ts';
 import type { Ports } from '../src/ports.ts';
@@ -9,7 +9,7 @@ import { OutgoingPeer } from './outgoing_peer.ts';
 import { resolveStreamOptions } from './stream_options.ts';
 import type { PeerWay } from './way.ts';
 
-/** No member has an id from here on: to the one that is probed, the other end is a node that it does not know. */
+/** IDs from this value up are never assigned to members, so the probed node sees an unknown peer. */
 export const FIRST_PROBE_ID = 2 ** 52;
 
 export interface ProbeOptions {
@@ -21,13 +21,19 @@ export interface ProbeOptions {
   readonly ways: readonly PeerWay[];
 }
 
-/** The two ends of a connection, without their ports. They are the same where the member runs on this machine, and unknown where a server is between them. */
+/**
+ * The local and remote hosts of a connection. They are equal if the member runs on this machine, and
+ * undefined if a broker relays the connection.
+ */
 export interface ProbedRoute {
   readonly localHost: string | undefined;
   readonly remoteHost: string | undefined;
 }
 
-/** @throws KvError UNAVAILABLE when nothing answers there, CLUSTER_MISMATCH or MEMBER_NOT_FOUND when another node does */
+/**
+ * @throws KvError UNAVAILABLE if the address does not respond, or CLUSTER_MISMATCH or MEMBER_NOT_FOUND if a
+ * different node responds.
+ */
 export function probePeer({
   clusterId,
   id,
@@ -37,7 +43,7 @@ export function probePeer({
   ways,
 }: ProbeOptions): Promise<ProbedRoute> {
   const settings = resolveStreamOptions({
-    // Probes with one id would end each other's connections.
+    // Use a random ID, because concurrent probes with the same ID would close each other's connections.
     id: FIRST_PROBE_ID + Math.floor(ports.random.next() * FIRST_PROBE_ID),
     clusterId,
     ways,
@@ -68,7 +74,7 @@ export function probePeer({
           else reject(new KvError('INTERNAL', 'a connection without ends'));
         },
         failed: (error, retryMs) => {
-          // The next of its places is tried at once.
+          // The peer has another endpoint, which is tried immediately.
           if (retryMs === 0) return;
           peer.close('the probe is over');
           reject(error);

@@ -1,21 +1,25 @@
 /**
- * Renews encrypted connections after certificates, authorities or revocation lists have changed, so that each of them rests on what is valid now.
+ * Re-establishes TLS connections after certificates, CAs or revocation lists change, so that every connection
+ * is validated against the current files.
  *
- * Invariants: one peer after another, so that a mistake in the new files does not cut off all of them at once; each peer takes a few seconds at most; a peer whose certificate this node
- * refuses keeps no connection in either direction.
+ * Invariants:
+ * - Peers are renewed one at a time, so that a mistake in the new files does not disconnect all of them at
+ *   once.
+ * - Each peer takes at most a few seconds.
+ * - If this node rejects a peer's certificate, it closes the connections in both directions.
  */
 import type { NodeId } from '../src/raft/types.ts';
 import type { OutgoingPeer } from './outgoing_peer.ts';
 import type { PeerConnection } from './peer_connection.ts';
 
-/** A peer that was asked to dial again has so much time. */
+/** Time that a peer has to reconnect after a renewal request. */
 const LIMIT_MS = 3_000;
 
 export class Renewal {
   readonly #outgoing: ReadonlyMap<NodeId, OutgoingPeer>;
   readonly #incoming: ReadonlyMap<NodeId, PeerConnection>;
   #running = false;
-  /** Something has changed again since the last round began. */
+  /** True if the credentials have changed since the last round began. */
   #isDue = false;
   #stopped = false;
 
@@ -26,7 +30,7 @@ export class Renewal {
 
   begin(): void {
     this.#isDue = true;
-    // Peers that were refused, or refused this node, may not do so any longer.
+    // Retry disconnected peers now. The new credentials may fix a rejection by either side.
     for (const peer of this.#outgoing.values()) peer.hurry();
     if (!this.#running) void this.#run();
   }

@@ -1,6 +1,4 @@
-/**
- * Where a server listens and where others are told to find it, as its settings say; and what the names of hosts stand for.
- */
+/** Resolves a server's listen and advertised addresses from its configuration, and looks up host names. */
 import { lookup } from 'node:dns/promises';
 import { createServer } from 'node:net';
 import type { DoorConfig } from '../src/config.ts';
@@ -8,12 +6,12 @@ import { formatAddress, parseAddress } from '../src/foundation/address.ts';
 
 export interface ServerAddresses {
   readonly clientListen: string;
-  /** undefined: other nodes connect over a NATS server only. */
+  /** Undefined if peers connect only through NATS. */
   readonly peerListen: string | undefined;
-  /** What others are told, where settings say it. */
+  /** The advertised addresses, if configured. */
   readonly clientAdvertise: string | undefined;
   readonly peerAdvertise: string | undefined;
-  /** As the server itself shows it: told, or listened on. */
+  /** The client address to display: the advertised one if set, otherwise the listen address. */
   readonly client: string;
 }
 
@@ -30,7 +28,7 @@ export async function resolveListenAddresses(config: DoorConfig): Promise<Server
   };
 }
 
-/** Port 0 becomes a free one: members must know an address before it is bound. */
+/** Replaces port 0 with a free port, because members must know the address before it is bound. */
 export async function withFreePort(address: string): Promise<string> {
   const { host, port } = parseAddress(address);
   if (port !== 0) return address;
@@ -45,7 +43,7 @@ export async function withFreePort(address: string): Promise<string> {
   });
 }
 
-/** The numeric addresses of a host; none where its name is unknown. */
+/** Returns a host's IP addresses, or an empty list if the lookup fails. */
 export async function resolveHost(host: string): Promise<readonly string[]> {
   const found = await lookup(host, { all: true }).catch(() => []);
   return found.map(({ address }) => address);

@@ -1,21 +1,24 @@
-/** What the stream transport can be told, with the defaults and the checks. */
+/** Options of the stream transport, with their defaults and validation. */
 import { type ErrorCode, KvError } from '../src/errors.ts';
 import type { Ports } from '../src/ports.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import type { OutgoingPeerSettings } from './outgoing_peer.ts';
 import { type PeerWay, recordedPlace } from './way.ts';
 
-/** What an operator may want to see in the log. */
+/** Connection events for the operator's log. */
 export type PeerEvent =
   | {
       readonly type: 'connectFailed';
       readonly peer: NodeId;
       readonly address: string;
-      /** UNAVAILABLE: not reached or lost. CLUSTER_MISMATCH, UNSUPPORTED_VERSION, MEMBER_NOT_FOUND and others: refused. */
+      /**
+       * UNAVAILABLE if the peer is unreachable or the connection was lost. Other codes, such as
+       * CLUSTER_MISMATCH, UNSUPPORTED_VERSION and MEMBER_NOT_FOUND, mean a rejected handshake.
+       */
       readonly error: KvError;
       readonly retryMs: number;
     }
-  /** A peer has answered at its address. */
+  /** An outgoing connection completed its handshake. */
   | { readonly type: 'connected'; readonly peer: NodeId; readonly address: string }
   | {
       readonly type: 'incomingRefused';
@@ -24,7 +27,7 @@ export type PeerEvent =
       readonly code: ErrorCode;
       readonly reason: string;
     }
-  /** A node that dialed this one has refused it. */
+  /** The dialing peer rejected this node. */
   | { readonly type: 'refusedByDialer'; readonly remote: string; readonly reason: string }
   | {
       readonly type: 'incomingClosed';
@@ -37,32 +40,37 @@ export type PeerEvent =
 
 export interface StreamTransportOptions {
   readonly id: NodeId;
-  /** 64 bits; a string is decimal. Nodes of different clusters refuse each other. */
+  /** A 64-bit ID, as a bigint or decimal string. Nodes reject peers from other clusters. */
   readonly clusterId: bigint | string;
-  /** On which nodes reach each other. */
+  /** The connectors used to reach peers, such as TCP or NATS. */
   readonly ways: readonly PeerWay[];
   readonly ports: Ports;
-  /** Largest frame, either way. Default 20 MiB. */
+  /** Maximum size of sent and received frames. Default 20 MiB. */
   readonly maxFrameBytes?: number;
-  /** Bytes queued for one peer before `send` says no. Default 64 MiB. */
+  /** Send queue limit per peer, beyond which `send` returns false. Default 64 MiB. */
   readonly maxQueuedBytes?: number;
-  /** Both ends ping this often. Default 1000. */
+  /** Ping interval on both sides. Default 1000. */
   readonly keepAliveMs?: number;
-  /** A connection is given up after so much silence. Default 5000; at least twice keepAliveMs. */
+  /**
+   * A connection is closed after receiving nothing for this long. Default 5000. Must be at least twice
+   * `keepAliveMs`.
+   */
   readonly deadAfterMs?: number;
-  /** From the dial, or the accept, to the end of the handshake. Default 3000. */
+  /** Time limit from dial or accept to a completed handshake. Default 3000. */
   readonly handshakeTimeoutMs?: number;
-  /** Pause after the first failure; it doubles. Default 50. */
+  /** Initial reconnect delay, doubled after each failure. Default 50. */
   readonly reconnectMinMs?: number;
-  /** Longest pause. Default 2000. */
+  /** Maximum reconnect delay. Default 2000. */
   readonly reconnectMaxMs?: number;
-  /** Pause after a refusal (wrong cluster, wrong version). Default 10000. */
+  /** Reconnect delay after a rejection, such as a cluster or version mismatch. Default 10000. */
   readonly refusedRetryMs?: number;
-  /** A peer that is reached in another way than its best is looked for there this often. Default 5000. */
+  /** Interval for probing a peer's preferred endpoint while connected to another one. Default 5000. */
   readonly betterWayMs?: number;
-  /** Peers that may be connected to this node, and as many strangers before their handshake. Default 128. */
+  /**
+   * Limit on established incoming connections, and separately on those still in their handshake. Default 128.
+   */
   readonly maxConnections?: number;
-  /** Addresses by peer: where one may be that is not found at the address that `setPeer` gives. Default: none. */
+  /** Fallback address per peer, tried if the address from `setPeer` fails. Default: none. */
   readonly listed?: ReadonlyMap<NodeId, string>;
   readonly onEvent?: (event: PeerEvent) => void;
 }
@@ -129,7 +137,7 @@ const schemeOf = (place: string): string => /^(\w+):\/\//.exec(recordedPlace(pla
 const findWay = (place: string, ways: readonly PeerWay[]): PeerWay | undefined =>
   ways.find(({ scheme }) => scheme === schemeOf(place));
 
-/** @throws KvError UNAVAILABLE when this node has no such way */
+/** @throws KvError UNAVAILABLE if this node has no connector for the endpoint's scheme. */
 function wayTo(place: string, ways: readonly PeerWay[]): PeerWay {
   const way = findWay(place, ways);
   if (way !== undefined) return way;

@@ -1,9 +1,14 @@
 /**
- * The transport over byte streams, on whatever ways nodes reach each other (way.ts). docs/formats/peer_protocol.md describes the bytes.
+ * The peer transport over byte streams from any `PeerWay`. docs/formats/peer_protocol.md describes the wire
+ * format.
  *
- * Invariants: each node dials its own way to each peer and sends data on that connection only, so a pair of nodes has two connections, one a direction; a
- * peer's newer connection ends its older one before a frame of the newer is delivered; connections without a finished handshake are bounded in number and in time,
- * and the oldest makes room for a new one, so that strangers cannot keep peers out; what arrives on a bad connection ends that connection alone.
+ * Invariants:
+ * - A node sends data only on connections that it dialed, so each pair of nodes has one connection per
+ *   direction.
+ * - A peer's old connection is closed before any frame from its new one is delivered.
+ * - Pending handshakes are limited in number and time. A new one evicts the oldest, so unauthenticated
+ *   clients cannot lock out peers.
+ * - Invalid input closes only the connection it arrived on.
  */
 import { KvError } from '../src/errors.ts';
 import type { NodeId } from '../src/raft/types.ts';
@@ -28,9 +33,12 @@ export class StreamTransport implements Transport {
   readonly #outgoing = new Map<NodeId, OutgoingPeer>();
   /** The established connection that each peer dialed. */
   readonly #incoming = new Map<NodeId, PeerConnection>();
-  /** Accepted connections that have not shaken hands, or were refused and are not gone yet; oldest first. */
+  /**
+   * Accepted connections that are still in their handshake, or were rejected and are not closed yet. Oldest
+   * first.
+   */
   readonly #strangers = new Set<PeerConnection>();
-  /** Everything whose socket still exists. */
+  /** All connections whose socket has not closed yet. */
   readonly #open = new Set<PeerConnection>();
   readonly #renewal = new Renewal(this.#outgoing, this.#incoming);
   #events: TransportEvents | undefined;
@@ -47,7 +55,7 @@ export class StreamTransport implements Transport {
     this.#settings = resolveStreamOptions(options);
   }
 
-  /** @throws KvError UNAVAILABLE when it can't listen somewhere, CLOSED after `close`. */
+  /** @throws KvError UNAVAILABLE if any listener fails to start, or CLOSED after `close`. */
   async start(events: TransportEvents): Promise<string> {
     if (this.#closing !== undefined) throw new KvError('CLOSED', 'the transport is closed');
     if (this.#events !== undefined) throw new KvError('INTERNAL', 'the transport was started before');
@@ -60,7 +68,8 @@ export class StreamTransport implements Transport {
           refused: (reason, remote) =>
             this.#settings.onEvent({ type: 'incomingRefused', peer: 0, remote, code: 'PROTOCOL', reason }),
           credentialsChanged: () => {
-            // Their certificates were judged by the earlier files, and nobody judges them again.
+            // Drop pending TLS connections. They were validated against the old files and would not be
+            // checked again.
             for (const stranger of this.#strangers) if (stranger.encrypted) stranger.destroy('made anew');
             this.#renewal.begin();
           },
@@ -103,7 +112,7 @@ export class StreamTransport implements Transport {
     const peer = this.#outgoing.get(id);
     this.#outgoing.delete(id);
     peer?.close('the peer was removed');
-    // Behind a connection that is being renewed stands the earlier one.
+    // Loop, because closing a connection during renewal restores its predecessor.
     for (let last = this.#incoming.get(id); last !== undefined; last = this.#incoming.get(id))
       last.close('the peer was removed');
   }
@@ -187,7 +196,7 @@ export class StreamTransport implements Transport {
       return;
     }
     let from: NodeId = 0;
-    /** The peer's earlier connection, while it is being renewed: what was sent there comes before what is sent here. */
+    /** The peer's previous connection during a renewal. Its frames precede those of this connection. */
     let earlier: PeerConnection | undefined;
     const voucher = way.vouchesFor?.(socket);
     const remote = voucher?.address ?? remoteOf(socket);
@@ -196,10 +205,10 @@ export class StreamTransport implements Transport {
         from = this.#greet(connection, payload, remote, voucher);
         if (from === 0) return;
         earlier = this.#incoming.get(from);
-        // Who speaks TLS ends the earlier one itself.
+        // A TLS peer retires its previous connection itself, with a renew frame.
         if (!connection.encrypted) earlier?.close(REPLACED);
         this.#incoming.set(from, connection);
-        // It takes this node for a member again, so it may do so where this node dials.
+        // The peer has just accepted this node's certificate, so retry the outgoing connection now.
         if (connection.encrypted) this.#outgoing.get(from)?.hurry();
       },
       renew: () => connection.close(REPLACED),
@@ -231,7 +240,7 @@ export class StreamTransport implements Transport {
     }
   }
 
-  /** Answers a hello; gives the peer's id, 0 when it was refused. */
+  /** Responds to a hello. Returns the peer's ID, or 0 if the handshake was rejected. */
   #greet(
     connection: PeerConnection,
     payload: Uint8Array,
@@ -256,7 +265,7 @@ export class StreamTransport implements Transport {
       return 0;
     }
     const places = this.#outgoing.get(hello.from)?.knownPlaces ?? [];
-    // First: a stranger learns nothing of this node.
+    // Check the certificate first, so that an unauthenticated peer learns nothing about this node.
     let objection = voucher?.objectionTo?.({ id: hello.from, places }) ?? objectionTo(hello, clusterId, id);
     const address = voucher?.address;
     const other = address === undefined ? undefined : this.#memberAt(address);

@@ -1,4 +1,4 @@
-/** The way to peers over TCP. */
+/** Connects peers over TCP. */
 import { createServer, connect as netConnect, type Server, type Socket } from 'node:net';
 import { KvError } from '../src/errors.ts';
 import { formatAddress, type HostPort, isPeerAddress, parseAddress } from '../src/foundation/address.ts';
@@ -14,19 +14,19 @@ import {
 
 export type AcceptEvents = Pick<WayEvents, 'accept' | 'refused' | 'credentialsChanged'>;
 
-/** Where sockets come from: plain TCP, or TLS (tls_sockets.ts). */
+/** Creates client and server sockets, for either plain TCP or TLS (tls_sockets.ts). */
 export interface SocketLayer {
-  /** Opens a connection; calls `ready` once, when bytes can be sent (after a TLS handshake, say). */
+  /** Opens a connection. Calls `ready` once when it is writable, after any TLS handshake. */
   dial(address: HostPort, ready: () => void): Socket;
-  /** A server, not yet listening, that calls `accept` with each connection that is ready. */
+  /** Creates a server that passes each ready connection to `accept`. The caller starts listening. */
   createServer(events: AcceptEvents): Server;
   vouchesFor?(socket: PeerSocket): PeerVoucher | undefined;
-  /** Whether the peer is to be dialed without TLS, after it did not understand the last attempt. */
+  /** Returns whether to dial the peer in plaintext because it did not understand the last TLS handshake. */
   lacksTls?(address: HostPort): boolean;
   close?(): void;
 }
 
-/** Firewalls forget connections that say nothing, such as those between two followers. */
+/** TCP keepalive stops firewalls from dropping idle connections, such as those between two followers. */
 export const SOCKET_OPTIONS = { noDelay: true, keepAlive: true, keepAliveInitialDelay: 30_000 } as const;
 
 export const plainSockets: SocketLayer = {
@@ -39,9 +39,9 @@ export const plainSockets: SocketLayer = {
 };
 
 export interface TcpWayOptions {
-  /** HOST:PORT; port 0 takes a free one. */
+  /** HOST:PORT to listen on. Port 0 selects a free port. */
   readonly listen: string;
-  /** HOST:PORT that peers are told, where it differs from `listen`. Port 0 stands for the real one. */
+  /** HOST:PORT advertised to peers. Defaults to `listen`. Port 0 is replaced by the bound port. */
   readonly advertise?: string | undefined;
   /** Default: plain TCP. */
   readonly sockets?: SocketLayer | undefined;
@@ -87,7 +87,7 @@ export class TcpWay implements PeerWay {
       server.once('close', () => reject(new KvError('CLOSED', 'the transport is closed')));
       server.listen(port, host, () => {
         server.removeAllListeners('error');
-        // An accept that fails (no descriptors left) is that connection's loss alone.
+        // A failed accept, for example with no file descriptors left, affects only that connection.
         server.on('error', (error) => events.acceptFailed(error.message));
         resolve();
       });

@@ -1,11 +1,15 @@
 /**
- * Connections between nodes over TLS 1.3, on which both ends show certificates.
+ * Peer connections over mutual TLS 1.3.
  *
- * node:tls checks the chain of the other end's certificate; whose it must be depends on the node that the other end says it is, so the transport asks `vouchesFor` once that is known. A certificate that is
- * refused gets a refusal in the peer protocol, so that both ends can log the reason.
+ * node:tls verifies the peer's certificate chain. The expected identity depends on the node ID that the peer
+ * claims, so the transport checks it later through `vouchesFor`. Rejections are sent in the peer protocol, so
+ * that both sides can log the reason.
  *
- * Invariants: no session is resumed (then nobody would look at certificates); with `allowsPlain` a peer is dialed without TLS only when it hung up on a TLS handshake without an answer;
- * connections that have not finished the handshake are bounded in number and in time.
+ * Invariants:
+ * - Sessions are never resumed, because resumption skips certificate checks.
+ * - With `allowsPlain`, a peer is dialed in plaintext only after it dropped a TLS handshake without
+ *   responding.
+ * - Pending handshakes are limited in number and time.
  */
 import { createServer, isIP, type Server, type Socket } from 'node:net';
 import { connect, TLSSocket } from 'node:tls';
@@ -21,16 +25,16 @@ import type { PeerSocket, PeerVoucher } from './way.ts';
 export interface TlsSocketsOptions {
   readonly credentials: TlsCredentials;
   readonly rules: PeerCertificateRules;
-  /** Whether peers that have no TLS yet are taken, and dialed. */
+  /** Whether to accept and dial plaintext connections for peers that do not use TLS yet. */
   readonly allowsPlain: boolean;
   readonly ports: Ports;
-  /** Default 3000. */
+  /** Time limit for an incoming TLS handshake. Default 3000. */
   readonly handshakeTimeoutMs?: number;
-  /** Connections in their handshake. Default 128; a newer one takes the place of the oldest. */
+  /** Maximum number of pending handshakes. Beyond it, the oldest is dropped. Default 128. */
   readonly maxHandshakes?: number;
 }
 
-/** How a TLS handshake fails with a peer that takes it for a damaged frame and hangs up. */
+/** Error codes seen when a plaintext peer treats the TLS handshake as a corrupt frame and disconnects. */
 const HUNG_UP: readonly unknown[] = ['ECONNRESET', 'EPIPE', 'ERR_SSL_WRONG_VERSION_NUMBER'];
 
 const NO_TLS: Refusal = {
@@ -40,9 +44,9 @@ const NO_TLS: Refusal = {
 
 export class TlsSockets implements SocketLayer {
   readonly #options: TlsSocketsOptions;
-  /** Peers that hung up on the last TLS handshake. As many as there are addresses on record. */
+  /** Addresses that dropped the last TLS handshake. Bounded by the number of registered peer addresses. */
   readonly #withoutTls = new Set<string>();
-  /** Accepted connections whose handshake is not over, oldest first. */
+  /** Accepted connections with a pending handshake, oldest first. */
   readonly #handshakes = new Set<Socket>();
   #acceptor: TlsAcceptor | undefined;
   #forget: (() => void) | undefined;
@@ -59,7 +63,7 @@ export class TlsSockets implements SocketLayer {
       port,
       secureContext: this.#options.credentials.clientContext,
       ...(isIP(host) === 0 && { servername: host }),
-      // `vouchesFor` judges the certificate, and can say why.
+      // `vouchesFor` validates the certificate instead, so that a rejection can include the reason.
       rejectUnauthorized: false,
       checkServerIdentity: () => undefined,
     });
@@ -92,7 +96,7 @@ export class TlsSockets implements SocketLayer {
     this.#acceptor = new TlsAcceptor({
       credentials,
       clientCertificates: 'judged',
-      // Those that this node does not take get a refusal that says so.
+      // Always accept plaintext here. If it is not allowed, the peer protocol rejects it with an explanation.
       takesPlain: true,
       handshakeTimeoutMs,
       accept: (socket, taken) => {
@@ -100,13 +104,13 @@ export class TlsSockets implements SocketLayer {
         accept(socket);
       },
       refused: (reason, remote) => {
-        // Without an address the connection had ended before: the other end, or this one, hung up.
+        // A missing address means that one side had already closed the connection.
         if (remote !== undefined) refused(reason, remote);
       },
     });
-    // After the acceptor: new connections must meet the new certificates.
+    // Subscribe after the acceptor, so that it has the new certificates before peers reconnect.
     this.#forget = credentials.onChange(() => {
-      // They began with the earlier ones.
+      // Pending handshakes still use the old certificates.
       this.#endHandshakes();
       credentialsChanged();
     });

@@ -1,9 +1,11 @@
 /**
- * The transport port: how nodes send each other frames.
+ * The interface through which nodes exchange frames.
  *
- * Invariants that every transport keeps (test/transports/conformance.ts shows them): frames between one pair of nodes arrive in the order sent, at most once,
- * whole; any of them may be lost; queues are bounded in bytes, and `send` says no instead of growing; a peer that is gone costs nothing but a
- * paced reconnect; frames above the limit are refused before memory is taken for them.
+ * Invariants of every implementation (tested in test/transports/conformance.ts):
+ * - Frames between two nodes arrive in order, complete and at most once. Any frame may be lost.
+ * - Queues are limited in bytes. `send` returns false when a queue is full.
+ * - An unreachable peer costs only rate-limited reconnect attempts.
+ * - Oversized frames are rejected before memory is allocated for them.
  */
 import type { ErrorCode } from '../src/errors.ts';
 import type { NodeId } from '../src/raft/types.ts';
@@ -13,31 +15,40 @@ export const PART_SIGN_MS = 50;
 
 export interface PeerFrame {
   readonly from: NodeId;
-  /** The payload as sent (the parts joined). Owned by the receiver. */
+  /** The sender's parts, concatenated. The receiver owns the buffer. */
   readonly payload: Uint8Array;
 }
 
-/** Why a peer is not let in: what it is told. */
+/** The reason sent to a peer whose connection is rejected. */
 export interface PeerObjection {
   readonly code: ErrorCode;
   readonly message: string;
 }
 
 export interface TransportEvents {
-  /** Called for each frame, in order per peer. A KvError it throws (a payload that is not a message) may end the connection; nothing else may be thrown. */
+  /**
+   * Called for each frame, in order per peer. It may throw only KvError, for an invalid payload, which may
+   * close the connection.
+   */
   frame(frame: PeerFrame): void;
   /** The connection to a peer came up or was lost (frames in flight may be lost). */
   connected?(peer: NodeId): void;
   disconnected?(peer: NodeId, reason: string): void;
-  /** Part of a large frame has arrived from a peer, and its end has not. Told again every PART_SIGN_MS at most, while bytes come. */
+  /** Called while a large frame from the peer is arriving, at most once per `PART_SIGN_MS`. */
   receiving?(peer: NodeId): void;
-  /** Nothing answers where a peer should be: an attempt to connect has failed. */
+  /** Called when a connection attempt gets no response from the peer's address. */
   unreachable?(peer: NodeId): void;
-  /** Whether a node was a member once and is none now. A transport with a handshake refuses such a peer, so that it learns of its removal. */
+  /**
+   * Returns whether the node is a removed member. A transport with a handshake rejects such a peer, which
+   * notifies it of its removal.
+   */
   wasRemoved?(peer: NodeId): boolean;
-  /** Why a peer that dials is refused for now, beyond what the transport itself objects to. undefined: it is not. */
+  /**
+   * An extra admission check for incoming peers. Returns a reason to reject the peer for now, or undefined to
+   * accept it.
+   */
   objectionTo?(peer: NodeId): PeerObjection | undefined;
-  /** A peer has refused this node because it was removed. */
+  /** Called when a peer rejects this node as a removed member. */
   removed?(by: NodeId): void;
 }
 
@@ -57,22 +68,28 @@ export interface TrafficWithPeer {
 }
 
 export interface Transport {
-  /** Starts to listen and to deliver. Resolves to the address that peers use to reach this node. */
+  /** Starts listening and delivering frames. Resolves to this node's advertised address. */
   start(events: TransportEvents): Promise<string>;
-  /** Where a peer is. Called again when the address changes: the next connection goes there, and one that stands may go on. */
+  /**
+   * Adds a peer or updates its address. New connections use the new address, but an existing one may stay
+   * open.
+   */
   setPeer(id: NodeId, address: string): void;
   removePeer(id: NodeId): void;
-  /** Queues one frame of the given parts. False: not queued (unknown peer, no connection, queue full, frame above the limit, closed); the frame is lost. The parts must not be changed afterwards. */
+  /**
+   * Queues one frame made of `parts`, which the caller must not modify afterwards. Returns false if the frame
+   * was dropped: unknown peer, no connection, full queue, oversized frame or closed transport.
+   */
   send(to: NodeId, parts: readonly Uint8Array[]): boolean;
-  /** Lets frames queued during this turn of the event loop go out now rather than at its end. */
+  /** Sends queued frames immediately instead of at the end of the event loop turn. */
   flush(): void;
   stats(): TransportStats;
-  /** By peer, where the transport counts that. */
+  /** Returns per-peer traffic metrics, if the transport tracks them. */
   traffic?(): Iterable<TrafficWithPeer>;
   close(): Promise<void>;
 }
 
-/** A frame's payload in one piece, a copy. `sizeBytes`: of all parts. */
+/** Concatenates `parts` into a new buffer. `sizeBytes` is their total length. */
 export function joinParts(parts: readonly Uint8Array[], sizeBytes: number): Uint8Array {
   const payload = new Uint8Array(sizeBytes);
   let at = 0;

@@ -1,62 +1,71 @@
-/** A way on which nodes reach each other: what makes and takes connections for the stream transport. */
+/** The connector interface: dials and accepts peer connections for the stream transport, over TCP or NATS. */
 
 import type { NodeId } from '../src/raft/types.ts';
 import type { ByteStream } from '../src/streams/byte_stream.ts';
 import type { WritableSocket } from '../src/wire/bytes/frame.ts';
 import type { Refusal } from './peer_handshake.ts';
 
-/** One end of a connection. A `net.Socket` is one. */
+/** One end of a peer connection. `net.Socket` satisfies this type. */
 export type PeerSocket = ByteStream & WritableSocket & { readonly encrypted?: boolean };
 
 export interface WayEvents {
   accept(socket: PeerSocket): void;
-  /** Taking a connection has failed. */
+  /** Called when accepting a connection fails. */
   acceptFailed(reason: string): void;
   /** A connection ended before it could be accepted, for example in its TLS handshake. */
   refused(reason: string, remote: string): void;
-  /** The way was out of order, and is not any longer: whoever waits to dial may try now. */
+  /** The connector has recovered from an outage, so pending reconnects can start now. */
   restored(): void;
-  /** Certificates, authorities or revocation lists have changed: open connections still rest on the earlier ones. */
+  /**
+   * Certificates, CAs or revocation lists have changed. Open connections were validated against the old ones.
+   */
   credentialsChanged(): void;
 }
 
-/** Which node the other end of a connection says it is. */
+/** The node identity that a connection's remote side claims. */
 export interface PeerClaim {
   readonly id: NodeId;
-  /** Where that node is on record; none: this node does not know it. */
+  /** The node's registered endpoints. Empty if the node is unknown. */
   readonly places: readonly string[];
 }
 
-/** What the way itself knows of the node at the other end, whatever that node says. */
+/** The connector's own evidence of the remote node's identity, independent of what that node claims. */
 export interface PeerVoucher {
-  /** The other end's address, where the way vouches for it. */
+  /** The remote address, if the connector has authenticated it. */
   readonly address?: string | undefined;
-  /** Why the other end is not the node that it says it is; undefined: no objection. */
+  /** Returns a refusal if the evidence contradicts the claim, otherwise undefined. */
   objectionTo?(claim: PeerClaim): Refusal | undefined;
 }
 
-/** Marks a place that is dialed without TLS, because the peer there has none yet. Addresses on record never have it. */
+/**
+ * Prefix of an endpoint that is dialed in plaintext because the peer has no TLS yet. Registered addresses
+ * never have it.
+ */
 const PLAIN_SCHEME = 'plain://';
 export const plainPlace = (place: string): string => `${PLAIN_SCHEME}${place}`;
 export const isPlainPlace = (place: string): boolean => place.startsWith(PLAIN_SCHEME);
-/** The place as it is on record. */
+/** Returns the endpoint as registered, without the plaintext prefix. */
 export const recordedPlace = (place: string): string =>
   isPlainPlace(place) ? place.slice(PLAIN_SCHEME.length) : place;
 
 export interface PeerWay {
-  /** Of the addresses that it is for. */
+  /** The address scheme that this connector handles. */
   readonly scheme: 'tcp' | 'nats';
   /**
-   * Opens a connection; calls `ready` once, when bytes can be sent, and never within the call.
-   * @throws KvError INVALID_ARGUMENT for a wrong address, UNAVAILABLE when this node's own end is out of order: that says nothing about the peer
+   * Opens a connection. Calls `ready` once, asynchronously, when it is writable.
+   * @throws KvError INVALID_ARGUMENT for an invalid address, or UNAVAILABLE for a local outage, which does
+   * not mean that the peer is down.
    */
   dial(address: string, ready: () => void): PeerSocket;
-  /** Takes connections from now on. Resolves to the address for peers. @throws KvError UNAVAILABLE, CLOSED */
+  /**
+   * Starts accepting connections. Resolves to the advertised address.
+   * @throws KvError UNAVAILABLE, CLOSED
+   */
   listen(events: WayEvents): Promise<string>;
-  /** undefined: the way knows nothing of who is at the other end. */
+  /** Returns evidence of the remote node's identity, or undefined if the connector has none. */
   vouchesFor?(socket: PeerSocket): PeerVoucher | undefined;
-  /** Where to dial next after an attempt at `place` has failed because the peer has no TLS there. */
+  /** Returns the plaintext endpoint to dial next if the last attempt failed because the peer lacks TLS. */
   plainAlternativeTo?(place: string): string | undefined;
-  /** Takes no more connections. Resolves when those that it took have ended. */
+  /** Stops accepting connections. Resolves when all accepted connections have closed. */
   close(): Promise<void>;
 }

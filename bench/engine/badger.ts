@@ -1,4 +1,4 @@
-/** Builds and runs peers/badger.go: Badger, a storage engine in Go, with its disk and without. */
+/** Builds and runs peers/badger.go, which benchmarks the Go storage engine Badger on disk and in memory. */
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';

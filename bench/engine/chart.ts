@@ -1,12 +1,16 @@
 /**
- * The engine benchmark as an SVG: a group of horizontal bars for each case, a bar for each peer, operations per second on a logarithmic scale, values as labels.
+ * Renders the engine benchmark as an SVG bar chart: one group per case, one labelled bar per peer, operations
+ * per second on a logarithmic scale.
  *
- * Invariants: the text is XML whatever names the rows bring; no fonts, scripts or files from elsewhere; readable on a light and on a dark page (the colours of text and lines
- * follow `prefers-color-scheme`, those of the bars stand out from both).
+ * Invariants:
+ * - The output is valid XML for any row names.
+ * - It references no external fonts, scripts or files.
+ * - It is readable on light and dark pages: text and lines follow `prefers-color-scheme`, and the bar colours
+ *   contrast with both.
  */
 import type { BenchResult } from '../result.ts';
 
-/** Cases in the order in which they are drawn; what was not measured is left out. */
+/** Cases in drawing order. Unmeasured cases are omitted. */
 const CASES: readonly (readonly [name: string, label: string])[] = [
   ['embedded put os', 'put'],
   ['embedded batch10', 'put, batches of 10'],
@@ -30,7 +34,7 @@ const OTHER_COLOR = '#b08d2e';
 
 const WIDTH = 880;
 const LEFT = 160;
-/** Room for the longest label behind a bar. */
+/** Right margin, wide enough for the longest value label. */
 const RIGHT = 150;
 const TOP = 84;
 const BAR = 13;
@@ -63,16 +67,19 @@ export function escapeXml(text: string): string {
     .replaceAll('"', '&quot;');
 }
 
-/** 1234567 as "1.23 M": three digits, and the letter that says how many more. */
+/** Formats a number with three significant digits and a suffix: 1234567 becomes "1.23 M". */
 export function shortNumber(value: number): string {
   const [size, letter] = value >= 999_500 ? [1e6, ' M'] : value >= 999.5 ? [1e3, ' K'] : [1, ''];
   const scaled = value / size;
   return `${scaled.toFixed(scaled >= 99.95 ? 0 : scaled >= 9.995 ? 1 : 2)}${letter}`;
 }
 
-/** Where on a logarithmic scale a value stands, 0 to 1. It begins at a power of ten that is clearly below the least value and ends at the greatest. */
+/**
+ * Maps values to [0, 1] logarithmically. The scale runs from a power of ten clearly below the smallest value
+ * to the largest value.
+ */
 export class LogScale {
-  /** The powers of ten on it. */
+  /** The powers of ten within the scale. */
   readonly decades: readonly number[];
   readonly #low: number;
   readonly #high: number;
@@ -137,7 +144,10 @@ function bar(row: BenchResult, y: number, width: number): string[] {
   ];
 }
 
-/** The chart of a run's rows. `machine` is shown below its title. Without any row to draw it holds the title only. */
+/**
+ * Renders the chart of a run, with `machine` as its subtitle. With no rows to draw, it shows the title but no
+ * bars.
+ */
 export function drawChart(results: readonly BenchResult[], machine: string): string {
   const groups = groupsOf(results);
   const rows = groups.flatMap((group) => group.rows);

@@ -1,7 +1,8 @@
 /**
- * The process that measures one peer in one section (protocol.ts): a clean heap and clean memory, so that no peer and no section disturbs another.
+ * The child process that measures one peer in one section (protocol.ts). A fresh process keeps peers and
+ * sections from affecting each other's heap and memory.
  *
- *     node build/bench/engine/child.js TASK        with a channel to the parent; TASK is JSON
+ *     node build/bench/engine/child.js TASK        needs an IPC channel to the parent; TASK is JSON
  */
 
 import { LargeSection } from './large.ts';
@@ -18,7 +19,7 @@ import type { Section } from './section.ts';
 import { FsyncSection, SmallSection } from './small.ts';
 import { ThreadsSection } from './threads.ts';
 
-/** Loaded only where wanted: a peer's native code may disturb another's process, or end it. */
+/** Peers are imported lazily, because one peer's native code could disturb or crash another's process. */
 const OPEN: Readonly<Record<PeerName, () => Promise<OpenPeer>>> = {
   kvorum: async () => (await import('./peers/kvorum.ts')).openKvorum,
   lmdb: async () => (await import('./peers/lmdb.ts')).openLmdb,

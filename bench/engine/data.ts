@@ -1,25 +1,25 @@
 /**
- * The keys and values of the engine benchmark: 16-byte keys and incompressible 1 KiB values, the same ones in every process and for every peer.
+ * The engine benchmark's data set: 16-byte keys and incompressible 1 KiB values, identical in every process
+ * and for every peer.
  *
- * Invariants
- * - Everything follows from the count: two processes that were told the same count use the same keys in the same order, and every value can be checked
- *   against the key it was read by.
- * - A million keys cost 16 MB and no objects: `at` hands out one of a ring of Buffers. A Buffer holds its key until `RING` more were asked for, which is
- *   more than any driver keeps in flight.
+ * Invariants:
+ * - The key count determines the keys, their order and their values, so every read can be verified.
+ * - A million keys take 16 MB and no per-key objects, because `at` returns Buffers from a ring. A Buffer
+ *   stays valid for `RING` further calls, which is more than any driver keeps in flight.
  */
 import { createHash } from 'node:crypto';
 import { VALUE_BYTES } from '../load.ts';
 
 export const KEY_BYTES = 16;
 const KEY_WORDS = KEY_BYTES / 4;
-/** A power of two. */
+/** Must be a power of two. */
 const RING = 1 << 15;
 const VALUES = 64;
 const DIGITS = 12;
 
 export type KeyKind = 'shuffled' | 'sorted' | 'absent';
 
-/** Numbers 0 to count - 1, shuffled by a fixed generator. */
+/** Returns a deterministic permutation of 0 to count - 1. */
 function shuffle(count: number): Uint32Array {
   const order = Uint32Array.from({ length: count }, (_, i) => i);
   let state = 42;
@@ -39,7 +39,10 @@ export class KeySet {
   readonly #ringWords: Uint32Array;
   #next = 0;
 
-  /** `absent`: keys that lie between the others, in shuffled order, so that no bound of a table tells that they are not there. */
+  /**
+   * The `absent` kind generates shuffled keys that sort between the stored ones, so a table's key bounds
+   * cannot rule them out.
+   */
   constructor(count: number, kind: KeyKind) {
     this.count = count;
     this.#ids = kind === 'sorted' ? Uint32Array.from({ length: count }, (_, i) => i) : shuffle(count);
@@ -51,7 +54,7 @@ export class KeySet {
     this.#ring = Array.from({ length: RING }, (_, i) => ring.subarray(i * KEY_BYTES, (i + 1) * KEY_BYTES));
   }
 
-  /** The key at a position; positions go round. */
+  /** Returns the key at position `n` modulo the key count. */
   at(n: number): Buffer {
     const from = (n % this.count) * KEY_WORDS;
     const slot = this.#next;
@@ -66,7 +69,7 @@ export class KeySet {
     return this.#ring[slot]!;
   }
 
-  /** Which key stands at a position: its number in sorted order. */
+  /** Returns the rank, in sorted order, of the key at position `n`. */
   id(n: number): number {
     return this.#ids[n % this.count]!;
   }
@@ -78,7 +81,7 @@ function keyText(id: number, kind: KeyKind): string {
   return `key-${tens}${'abcdefghij'[id % 10]}`;
 }
 
-/** The values: each is a stream of hashes of its number, so every process makes the same ones and no codec makes them smaller. */
+/** Generates each value by hashing its index, so the values are deterministic and incompressible. */
 export function makeEngineValues(): Buffer[] {
   return Array.from({ length: VALUES }, (_, i) =>
     createHash('shake256', { outputLength: VALUE_BYTES }).update(`value ${i}`).digest(),
@@ -97,12 +100,15 @@ export class Data {
     return this.values[this.keys.id(n) % VALUES]!;
   }
 
-  /** The same keys in another order, or those between them. */
+  /** Returns a data set of the same size with keys of another kind. */
   withKeys(kind: KeyKind): Data {
     return new Data(new KeySet(this.keys.count, kind));
   }
 
-  /** Checks what a read of the key at a position gave. @throws Error when it is not what was written. */
+  /**
+   * Verifies the value read for the key at position `n`.
+   * @throws Error if it is not the value that was written.
+   */
   check(n: number, answer: Uint8Array | undefined): void {
     if (answer === undefined) throw new Error(`key ${this.keys.id(n)} is not there`);
     const value = this.valueOf(n);

@@ -1,6 +1,7 @@
 /**
- * Kvorum's storage engine without the consensus, the service and the promises above it: the floor under what the public interface can do. It opens the directory that a store
- * left and reads what has been flushed; what lies in the log only is not there.
+ * Benchmarks Kvorum's storage engine without the consensus, service and promise layers, as an upper bound for
+ * the public API. It opens a closed store's directory and sees only flushed data, not writes that exist only
+ * in the log.
  */
 
 import { parseConfig } from '../../src/config.ts';
@@ -14,7 +15,6 @@ import type { Totals } from './peer.ts';
 import { kvorumConfig } from './peers/kvorum.ts';
 import { type Stretch, toStretch } from './stretch.ts';
 
-/** Operations between two looks at the clock. */
 const GROUP = 32;
 const NEWEST = Number.MAX_SAFE_INTEGER;
 const PAGE_RECORDS = 1_000;
@@ -23,7 +23,7 @@ const PAGE_BYTES = 1024 * 1024;
 export class EngineLevel {
   readonly note = 'the engine alone, no log, no promises';
   readonly #storage: NodeStorage;
-  /** Space for one stored key: the engine does not keep it. */
+  /** Reusable buffer for a stored key. The engine does not retain it. */
   readonly #key = storedKey(new Uint8Array(16));
 
   private constructor(storage: NodeStorage) {
@@ -46,7 +46,7 @@ export class EngineLevel {
     return this.#key;
   }
 
-  /** One pass over the keys of `data`, until the time is up. @returns the stretch, and how many were found. */
+  /** Reads the keys of `data` for `seconds`. Returns the measurement and the number of keys found. */
   async get(data: Data, first: number, seconds: number): Promise<{ stretch: Stretch; found: number }> {
     const { engine } = this.#storage;
     const startedMs = performance.now();

@@ -1,6 +1,6 @@
 /**
- * The time that garbage collection took of a stretch of time, from the entries of `perf_hooks`. They arrive after the stretch, in a later turn of the event loop, and
- * are matched by their time stamps.
+ * Measures garbage collection time from `perf_hooks` entries. The entries arrive in a later event loop turn,
+ * so they are matched to the measured interval by timestamp.
  */
 import { type PerformanceEntry, PerformanceObserver } from 'node:perf_hooks';
 
@@ -17,7 +17,10 @@ export class GcWatch {
     this.#observer.observe({ entryTypes: ['gc'] });
   }
 
-  /** Per cent of the time from `fromMs` to `toMs` (of performance.now()) that was spent collecting. Forgets everything up to `toMs`. */
+  /**
+   * Returns the percentage of time spent in GC between two performance.now() timestamps, then discards the
+   * recorded entries.
+   */
   async percentBetween(fromMs: number, toMs: number): Promise<number> {
     for (let turn = 0; turn < MAX_TURNS; turn++) await new Promise((resolve) => setImmediate(resolve));
     const collectingMs = overlapMs(this.#entries, fromMs, toMs);
@@ -30,7 +33,7 @@ export class GcWatch {
   }
 }
 
-/** How much of the spans lies between two points in time. */
+/** Returns the total overlap of the spans with the interval from `fromMs` to `toMs`. */
 export function overlapMs(
   spans: readonly { readonly startTime: number; readonly duration: number }[],
   fromMs: number,

@@ -1,9 +1,13 @@
 /**
- * The section on a large set of keys (1 M unless told otherwise: 1 GB with 1 KiB values).
+ * The benchmark section with a large data set (by default 1 M keys, or 1 GB with 1 KiB values).
  *
- * Load in key order (a new store each round), reopen the last store, random gets, gets of absent keys, full scans, then random overwrites: all keys once without
- * counting, to come to a steady state with compaction, then all of them again. Time bounds each half, for Kvorum less tightly: its whole data shall be written twice.
- * Before the overwrites Kvorum's engine is measured without what lies above it (engine_level.ts).
+ * Steps:
+ * - Load in key order, into a new store each round, then reopen the last store.
+ * - Random gets, gets of absent keys, and full scans.
+ * - Kvorum only: read through the bare engine (`EngineLevel`).
+ * - Overwrite all keys twice in random order. The first pass brings compaction to a steady state and is not
+ *   reported. Each pass has a time limit, which is longer for Kvorum so that it writes the whole data set
+ *   twice.
  */
 import { open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -16,21 +20,26 @@ import { Cases, repeated, type Section } from './section.ts';
 import { type Operation, timeStretch, toStretch } from './stretch.ts';
 
 const ENTRY_BYTES = KEY_BYTES + VALUE_BYTES;
-/** Loads of which the slower counts: each writes everything anew, and the disk is still busy with it afterwards. */
+/**
+ * Maximum number of load rounds; the slower one is reported. Each rewrites all data and keeps the disk busy
+ * afterwards.
+ */
 const MAX_LOADS = 2;
-/** How long half of the overwrites may take, as a multiple of a round's seconds. */
+/** Time limit for each overwrite pass, as a multiple of the round duration. */
 const OVERWRITE_ROUNDS = { kvorum: 10, peer: 6 } as const;
-/** How long the first pass over all keys may take, in the same unit. */
+/** Time limit for the first read pass, as a multiple of the round duration. */
 const FIRST_PASS_ROUNDS = 4;
-/** A prime: another order than the one that the keys were read in. */
+/** A prime stride, so that keys are overwritten in a different order than they were read. */
 const STRIDE = 7_919;
-/** Rows of the engine alone say something only when most reads find something. */
+/** Bare engine results are meaningful only if most reads find their key. */
 const MIN_FLUSHED_SHARE = 0.5;
 const SPOT_CHECKS = 1_000;
 
 const READING_STEPS = ['get', 'scan', 'engine', 'overwrite'];
 
-/** Reads all files once. The system may have dropped them from its cache during the turns of other stores. */
+/**
+ * Reads all files once. The OS may have evicted them from the page cache while other stores were measured.
+ */
 async function warmPageCache(directory: string): Promise<void> {
   const chunk = Buffer.allocUnsafeSlow(1024 * 1024);
   for (const entry of (await readdir(directory, { recursive: true, withFileTypes: true }).catch(ifMissing)) ??
@@ -42,7 +51,7 @@ async function warmPageCache(directory: string): Promise<void> {
   }
 }
 
-/** A compaction removes files at any time, and a store in memory has no directory. */
+/** Ignores ENOENT: a compaction can remove files at any time, and an in-memory store has no directory. */
 function ifMissing(error: NodeJS.ErrnoException): undefined {
   if (error.code !== 'ENOENT') throw error;
   return undefined;
@@ -57,7 +66,7 @@ export class LargeSection implements Section {
   readonly #absent: Data;
   readonly #cases: Cases;
   #loads = 0;
-  /** Rounds of each case so far. */
+  /** Number of rounds started, by case name. */
   readonly #rounds = new Map<string, number>();
   #store: EngineStore | undefined;
 
@@ -123,7 +132,10 @@ export class LargeSection implements Section {
     await this.#closeStore();
   }
 
-  /** The first round is one pass over the keys. It fills the caches, so it has a row of its own. */
+  /**
+   * Runs one round of a read case. Round 0 is a single pass that warms the caches, so it is kept out of the
+   * case's result.
+   */
   async #timed(name: string, operation: Operation, seconds: number, note: string): Promise<void> {
     const round = this.#rounds.get(name) ?? 0;
     this.#rounds.set(name, round + 1);
@@ -148,7 +160,7 @@ export class LargeSection implements Section {
     await this.#cases.add('embedded scan', stretch, 'in key order, values copied', ENTRY_BYTES);
   }
 
-  /** Kvorum's engine alone, on the files that the store left. */
+  /** Closes the store and measures Kvorum's bare engine on its files. */
   async #engine(): Promise<void> {
     await this.#closeStore();
     const level = await EngineLevel.open(this.#directory);

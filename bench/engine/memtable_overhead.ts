@@ -1,4 +1,7 @@
-/** What a memtable takes of memory beyond key and value, for one key: index, list, version and alignment. Measured on one that was filled as far as a store fills it. */
+/**
+ * Measures a full memtable's overhead per key, beyond key and value bytes: hash index, skiplist, version
+ * header and alignment.
+ */
 import { parseConfig } from '../../src/config.ts';
 import { Memtable } from '../../src/storage/memtable/memtable.ts';
 import type { BenchResult } from '../result.ts';

@@ -1,7 +1,8 @@
 /**
- * What an engine must offer to be measured: single puts and gets in the form that is fastest for it, batches, a scan and a bulk load.
+ * The interface that a benchmarked engine implements: its fastest form of single puts and gets, batches, a
+ * scan and a bulk load.
  *
- * Invariant: a value that `get` or `scan` gives is the caller's own (copied out of the engine), for every peer.
+ * Invariant: for every peer, `get` and `scan` return values that are copied out of the engine.
  */
 import type { Data } from './data.ts';
 import type { Operation } from './stretch.ts';
@@ -9,13 +10,13 @@ import type { Operation } from './stretch.ts';
 export const PEER_NAMES = ['kvorum', 'lmdb', 'classic-level', 'level-rocksdb', 'js-map', 'floor'] as const;
 export type PeerName = (typeof PEER_NAMES)[number];
 
-/** Entries in one batch of a sorted load, for Kvorum and its floor. */
+/** Entries per batch in a sorted load, for Kvorum and the `floor` baseline. */
 export const LOAD_BATCH = 200;
 
-/** `os`: acknowledged when the operating system has it. `fsync`: when the disk has it. */
+/** `os` acknowledges a write once the operating system has it, `fsync` once it is on disk. */
 export type Durability = 'os' | 'fsync';
 
-/** One way of writing; a peer may have several, and the fastest counts. */
+/** One way to perform a put. If a peer has several, the benchmark reports the fastest. */
 export interface PutMode {
   readonly note: string;
   readonly operation: Operation;
@@ -32,7 +33,7 @@ export interface EngineStore {
   /** Reads and checks the key at a position. */
   readonly get: Operation;
   readonly getNote: string;
-  /** Looks for the key at a position of `absent`, and fails when it is there. */
+  /** Returns an operation that looks up a key of `absent` and throws if it exists. */
   getAbsent(absent: Data): Operation;
   /** Writes the keys at positions n * size to (n + 1) * size - 1 as one atomic batch. */
   batch(size: number): Operation;
@@ -47,12 +48,11 @@ export interface EngineStore {
 
 export type OpenPeer = (directory: string, durability: Durability, data: Data) => Promise<EngineStore>;
 
-/** A key looked for that is not there. */
 export function mustBeAbsent(answer: Uint8Array | undefined): void {
   if (answer !== undefined) throw new Error(`an absent key reads ${answer.length} B`);
 }
 
-/** Runs `count` asynchronous pieces of work, `inFlight` at a time. */
+/** Runs `count` asynchronous tasks with bounded concurrency. */
 export async function inFlight(
   count: number,
   inFlight: number,

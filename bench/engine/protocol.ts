@@ -1,8 +1,9 @@
 /**
- * What the benchmark and the process that measures one peer say to each other, over the channel of a forked process.
+ * The IPC protocol between the benchmark and the child process that measures one peer.
  *
- * A child first tells its plan: the steps to do, in order. The parent goes through the plans of all peers of a section together, a step of each peer in turn, so that a slow
- * spell of the machine hits all of them, and waits for each answer: only one process works at a time. Last it asks for the rows. A child ends when the channel closes.
+ * A child first sends its plan, an ordered list of steps. The parent runs the peers' steps round-robin, so
+ * machine noise affects all peers. It waits for each response, so only one process works at a time. Finally
+ * it requests the results. A child exits when the channel closes.
  */
 import { z } from 'zod';
 import { PEER_NAMES } from './peer.ts';
@@ -10,13 +11,13 @@ import { PEER_NAMES } from './peer.ts';
 export const SECTIONS = ['small', 'fsync', 'large', 'threads'] as const;
 export type SectionName = (typeof SECTIONS)[number];
 
-/** What a child is told on its command line. */
+/** The task that a child receives on its command line. */
 export const taskSchema = z.object({
   section: z.enum(SECTIONS),
   peer: z.enum(PEER_NAMES),
   directory: z.string(),
   keys: z.int().min(1),
-  /** The measure of every round that is bounded by time. */
+  /** Base duration of every time-limited round. */
   seconds: z.number().positive(),
   rounds: z.int().min(1),
 });
@@ -47,5 +48,5 @@ export const answerSchema = z.union([
 ]);
 export type ChildAnswer = z.infer<typeof answerSchema>;
 
-/** The step after the plan: the child closes its stores and answers with its rows. */
+/** The final step: the child closes its stores and responds with its results. */
 export const REPORT = 'report';

@@ -1,9 +1,12 @@
 /**
- * The group `engine`: Kvorum embedded, and with --peers other engines beside it.
+ * The `engine` benchmark group: embedded Kvorum and, with --peers, other engines.
  *
- * Every section gives each peer a process of its own (child.ts); the processes live side by side and take turns, step by step, so that one works at a time and a slow
- * spell of the machine hits all of them. Rows come out when a section ends, ordered by case. A peer that cannot be loaded here is left out with a line that says why; a peer that
- * fails while it is measured makes the whole run fail, after everything else was measured.
+ * Each section starts one process per peer (child.ts). The processes alternate step by step, so only one
+ * works at a time and machine noise affects all of them. Results are emitted at the end of a section, ordered
+ * by case.
+ *
+ * A peer that cannot be loaded is skipped, and the reason is logged. A peer that fails during measurement
+ * fails the run, after all other measurements finish.
  */
 
 import type { ChildProcess } from 'node:child_process';
@@ -24,15 +27,15 @@ import { answerSchema, type ChildAnswer, REPORT, SECTIONS, type SectionName, typ
 
 const PROGRAM = fileURLToPath(new URL('./child.js', import.meta.url));
 const CHART = fileURLToPath(new URL('../../../docs/bench_engine.svg', import.meta.url));
-/** A step that takes longer hangs. */
+/** A step that takes longer is considered hung. */
 const STEP_LIMIT_MS = 600_000;
 const MEMTABLE = 'memtable';
 const BADGER = 'badger';
 
-/** What `--only` may name. */
+/** Valid values for `--only`. */
 export const SECTION_NAMES: readonly string[] = [...SECTIONS, MEMTABLE, BADGER];
 
-/** The peers of a section besides Kvorum. */
+/** The peers that each section measures. */
 const PEERS: Readonly<Record<SectionName, readonly PeerName[]>> = {
   small: PEER_NAMES,
   fsync: ['kvorum', 'lmdb'],
@@ -47,7 +50,7 @@ interface Child {
   failure: Error | undefined;
 }
 
-/** The next answer of a child; its end, its failure and too long a silence fail. */
+/** Resolves to a child's next response. Rejects if the child exits, reports a failure or times out. */
 function nextAnswer(child: ChildProcess): Promise<ChildAnswer> {
   return new Promise((resolve, reject) => {
     const settle = (run: () => void): void => {
@@ -98,7 +101,7 @@ async function start(section: SectionName, peer: PeerName, options: BenchOptions
   return child;
 }
 
-/** Does something with a child; what fails is remembered, and the child is not asked again. */
+/** Runs `work` unless the child has already failed. Records any error as the child's failure. */
 async function attempt(child: Child, work: () => Promise<void>): Promise<void> {
   if (child.failure !== undefined) return;
   try {
@@ -114,7 +117,7 @@ function ask(child: Child, step: string): Promise<ChildAnswer> {
   return answer;
 }
 
-/** The rows of a child; of one that failed those of what it had done before, where it still answers. */
+/** Fetches a child's results. A failed child that still responds returns its partial results. */
 async function report(child: Child): Promise<readonly BenchResult[]> {
   if (!child.process.connected) return [];
   try {
@@ -126,7 +129,7 @@ async function report(child: Child): Promise<readonly BenchResult[]> {
   }
 }
 
-/** Runs a section with its peers side by side. @returns the rows, ordered by case, and what failed. */
+/** Runs a section with its peers alternating. Returns the results, ordered by case, and the failures. */
 async function runSection(
   section: SectionName,
   peers: readonly PeerName[],
@@ -171,7 +174,7 @@ function installed(packageName: string): boolean {
   }
 }
 
-/** The peers that this machine can measure. */
+/** Returns the requested peers that can be loaded on this machine. */
 async function availablePeers(options: BenchOptions): Promise<PeerName[]> {
   if (options.peers === 'none') return ['kvorum'];
   if (options.peers === 'lmdb') return ['kvorum', 'lmdb', 'floor'];
@@ -193,7 +196,7 @@ function wanted(options: BenchOptions, section: string): boolean {
   return options.sections.length === 0 || options.sections.includes(section);
 }
 
-/** Sizes, and whatever else a row needs that is the same for all peers. */
+/** Appends the key count and the GC percentage to a result's note. */
 function withSizes(row: BenchResult, section: SectionName, options: BenchOptions): BenchResult {
   const keys = section === 'large' ? options.largeKeys : options.keys;
   const gc = row.gcPercent === undefined ? '' : `; GC ${row.gcPercent.toFixed(1)} %`;

@@ -1,12 +1,10 @@
-/**
- * A section of the engine benchmark as one peer's process runs it: a plan of steps, and the rows that come of it.
- */
+/** A section of the engine benchmark, as run in one peer's process: a list of steps and their results. */
 import type { BenchResult } from '../result.ts';
 import { GcWatch } from './gc.ts';
 import { type Stretch, toResult } from './stretch.ts';
 
 export interface Section {
-  /** The steps in order; a step stands in it as often as it is to be done. */
+  /** Step names in execution order. A name appears once per repetition. */
   readonly plan: readonly string[];
   step(name: string): Promise<void>;
   results(): readonly BenchResult[];
@@ -20,7 +18,7 @@ interface Case {
   rssMb: number;
 }
 
-/** Collects the stretches of each case of a peer, with the share of garbage collection in each and the memory after it. */
+/** Collects a peer's measurements by case, with the GC percentage of each and the RSS afterwards. */
 export class Cases {
   readonly #peer: string;
   readonly #cases = new Map<string, Case>();
@@ -50,7 +48,6 @@ export class Cases {
   }
 }
 
-/** `steps`, so many times over. */
 export function repeated(times: number, steps: readonly string[]): string[] {
   return Array.from({ length: times }, () => steps).flat();
 }

@@ -1,8 +1,10 @@
 /**
- * The sections on a small set of keys (100 k unless told otherwise).
+ * The benchmark sections with a small data set (100 k keys by default).
  *
- * `small`: new keys put one at a time, gets, batches of ten; every round in a new store. `fsync`: many callers, acknowledged once the disk has it.
- * The first round warms the program up, finds the peer's fastest way of putting, and does not count.
+ * - `small`: single puts of new keys, gets, and batches of ten, with a new store each round.
+ * - `fsync`: durable puts from many concurrent callers.
+ *
+ * The first round is an unreported warm-up, which also finds the peer's fastest put mode.
  */
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -15,10 +17,10 @@ import { multiplied, timeStretch, toStretch } from './stretch.ts';
 
 const BATCH = 10;
 const MANY_CALLERS = 256;
-/** No peer warms up for longer. */
+/** Time limit for each warm-up step. */
 const WARM_UP_SECONDS = 1.5;
 
-/** The stores of one process, each in a directory of its own that goes with it. */
+/** Tracks the open stores. Each has its own directory, which is deleted when the store is dropped. */
 class Stores {
   readonly #open: OpenPeer;
   readonly #task: Task;
@@ -59,7 +61,7 @@ export class SmallSection implements Section {
   #round = 0;
   #mode = 0;
   #store: EngineStore | undefined;
-  /** Keys that the store of this round holds: positions 0 to this. */
+  /** Number of keys written to this round's store, from position 0. */
   #filled = 0;
 
   constructor(open: OpenPeer, task: Task) {
@@ -92,7 +94,10 @@ export class SmallSection implements Section {
     await this.#cases.add('embedded put os', stretch, note);
   }
 
-  /** Tries every way of putting, one behind the other on different keys: the index of the fastest, and how many keys were put. */
+  /**
+   * Times each put mode in turn on distinct keys. Returns the index of the fastest mode and the number of
+   * keys written.
+   */
   async #fastest(modes: readonly PutMode[]): Promise<[number, number]> {
     const operations = Math.floor(this.#task.keys / modes.length);
     const rates: number[] = [];

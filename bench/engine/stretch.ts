@@ -1,14 +1,14 @@
 /**
- * One timed stretch of operations by one caller: each is begun when the one before it has been answered.
+ * Times a sequence of operations from a single caller. Each operation starts when the previous one completes.
  *
- * Operations that answer at once run in a loop without `await`: a peer with a synchronous interface does not pay for promises that its users do not pay for.
- * Clock reads (some tens of nanoseconds) count as part of the operation, for every peer alike.
+ * Synchronous operations run in a loop without `await`, so a synchronous peer pays no promise overhead. Clock
+ * reads (tens of nanoseconds) count toward the operation for every peer.
  */
 import { LatencyHistogram, median } from '../latency.ts';
 import { type Round, summarize } from '../load.ts';
 import type { BenchResult } from '../result.ts';
 
-/** What ends a stretch: a number of operations or a time, whichever comes first. */
+/** A timed run stops at the operation count or the duration, whichever comes first. */
 export interface Limit {
   readonly operations: number;
   readonly seconds: number;
@@ -16,7 +16,9 @@ export interface Limit {
 
 export type Answer = Uint8Array | undefined;
 
-/** What is timed: work done at once, a promise, or the promise of a value that `check` looks at. */
+/**
+ * The operation to time: synchronous, asynchronous, or an asynchronous read whose result `check` verifies.
+ */
 export type Operation =
   | { readonly kind: 'now'; readonly run: (n: number) => unknown }
   | { readonly kind: 'promise'; readonly run: (n: number) => Promise<unknown> }
@@ -30,7 +32,7 @@ export interface Stretch extends Round {
   readonly operations: number;
   readonly startedMs: number;
   readonly endedMs: number;
-  /** Set by whoever watches garbage collection. */
+  /** Percentage of the time spent in garbage collection. Set by `Cases`. */
   readonly gcPercent?: number;
 }
 
@@ -57,7 +59,7 @@ export async function timeStretch(operation: Operation, first: number, limit: Li
   const end = first + limit.operations;
   let n = first;
   let before = startedMs;
-  // Three loops, so that nothing is asked for each operation.
+  // One loop per kind avoids a branch on every operation.
   if (operation.kind === 'now') {
     const { run } = operation;
     while (n < end && before < endMs) {
@@ -87,19 +89,19 @@ export async function timeStretch(operation: Operation, first: number, limit: Li
   return toStretch(n - first, startedMs, before, latency);
 }
 
-/** Several operations behind one another count as one more often: `perOperation` of them were done in each. */
+/** Scales the rate of a run in which each timed operation was a batch of `perOperation` operations. */
 export function multiplied(stretch: Stretch, perOperation: number): Stretch {
   return { ...stretch, opsPerSecond: stretch.opsPerSecond * perOperation };
 }
 
 export interface RowFacts {
   readonly note: string;
-  /** Bytes that each operation moves, where a rate in bytes says something. */
+  /** Bytes transferred per operation. Set only if a MB/s figure is meaningful. */
   readonly bytesPerOperation?: number | undefined;
   readonly rssMb?: number | undefined;
 }
 
-/** The row of a case: medians of its stretches, percentiles over all their samples. */
+/** Summarizes a case: medians across its runs, and latency percentiles over all their samples. */
 export function toResult(
   peer: string,
   name: string,

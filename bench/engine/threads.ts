@@ -1,8 +1,10 @@
 /**
- * The section with worker threads, on the small set of keys: gets from one and from two threads, and reads and writes (80/20) from eight. Only peers of
- * `THREADED_PEERS` have a plan. The rate is that of all threads together; latency is what one thread waits.
+ * The benchmark section with worker threads, on the small data set: gets from one and two threads, and an
+ * 80/20 read/write mix from eight. Only `THREADED_PEERS` take part. Throughput is summed over the threads;
+ * latency is per operation.
  *
- * The workers live through all rounds. Each thread compiles its own code, so new workers would measure the compiler.
+ * The workers are reused across rounds. Each thread compiles its own code, so new workers would measure the
+ * compiler.
  */
 
 import { once } from 'node:events';
@@ -33,7 +35,7 @@ const answerSchema = z.object({
   counts: z.instanceof(Float64Array),
 });
 
-/** The next message of a worker; its error, or its end, fails. */
+/** Resolves to a worker's next message. Rejects if the worker fails or exits. */
 async function nextMessage(worker: Worker): Promise<unknown> {
   const settled = new AbortController();
   const { signal } = settled;
@@ -117,7 +119,7 @@ export class ThreadsSection implements Section {
   }
 }
 
-/** Lets a worker close its end: a thread that is torn down in the middle of native code can take the process with it. */
+/** Stops a worker gracefully. Terminating a thread inside native code can crash the process. */
 function endWorker(worker: Worker): Promise<void> {
   return new Promise((resolve) => {
     if (worker.threadId < 0) resolve();

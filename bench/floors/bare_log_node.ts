@@ -16,7 +16,7 @@ const FILE_BYTES = 256 * 1024 * 1024;
 const [, , kind, path = '', port, ...followerPorts] = process.argv;
 const zeros = Buffer.alloc(1024 * 1024);
 
-/** A preallocated file that is overwritten in a circle. */
+/** Opens a preallocated file as a circular log. */
 function openRing(): Pick<BareWriter, 'log' | 'append'> {
   const log = openSync(path, 'w');
   for (let at = 0; at < FILE_BYTES; at += zeros.length) writeSync(log, zeros);
@@ -35,7 +35,7 @@ const storage = kind === 'ceiling' ? openRing() : await BareWriter.open(path);
 const followers = await Promise.all(followerPorts.map((text) => dial(Number(text))));
 
 function serve(sender: Socket): void {
-  /** Durable records of this process, then of each follower. */
+  /** Count of durable records on this process, then on each follower. */
   const durable = [0, ...followers.map(() => 0)];
   const values = new Map<string, Buffer>();
   let partial: Buffer = Buffer.alloc(0);
@@ -65,7 +65,8 @@ function serve(sender: Socket): void {
     const whole = bytes.subarray(0, bytes.length - (bytes.length % ENTRY_BYTES));
     partial = bytes.subarray(whole.length);
     for (const follower of followers) follower.write(whole);
-    // The flushes share the disk with the syncs of the log, which slows the sender down enough.
+    // No explicit backpressure: flushes compete with log syncs for the disk, which throttles the sender
+    // enough.
     void storage.append(whole);
     written += whole.length / ENTRY_BYTES;
     sync();

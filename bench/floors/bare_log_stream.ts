@@ -1,6 +1,6 @@
 /**
- * The protocol of the bare replicated log. A sender streams records of one fixed size. The receiver answers
- * with one byte for each record that is durable, in order.
+ * The protocol of the bare replicated log. The sender streams fixed-size records. The receiver acknowledges
+ * each durable record with one byte, in order.
  */
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';

@@ -1,11 +1,12 @@
 /**
- * The floor of the embedded cases: only the system calls, copies and checksums that a store with a write-ahead
- * log and checksummed tables cannot avoid in Node. It has no index, key order, revisions or compaction.
+ * The minimum-cost baseline (`floor`) for the embedded cases. It performs only the system calls, copies and
+ * checksums that a store with a write-ahead log and checksummed tables cannot avoid in Node. It has no index,
+ * key order, revisions or compaction.
  *
  * - Write: one checksum and one `pwrite` for the log, one copy into a memtable. The thread pool writes and
  *   syncs each full memtable. An overwrite first reads and checks the block with the old version.
  * - Get: one copy from a known address, and a promise.
- * - Scan: reads the tables, checks each block, and yields one object with two views for each entry.
+ * - Scan: reads the tables, checks each block, and yields one object with two views per entry.
  */
 
 import { fstatSync, readSync } from 'node:fs';

@@ -1,6 +1,6 @@
 /**
- * The floor of the threaded cases. A worker copies values from shared memory. It collects a window of puts in
- * shared memory, and the main thread appends the window to the log with one write.
+ * The minimum-cost baseline for the threaded cases. A worker reads by copying values from shared memory. It
+ * buffers a window of puts in shared memory, which the main thread appends to the log with one write.
  */
 import { once } from 'node:events';
 import { MessageChannel, MessagePort } from 'node:worker_threads';
@@ -17,7 +17,7 @@ const handleSchema = z.object({
   port: z.instanceof(MessagePort),
 });
 
-/** The number in a key such as `key-000000000042`. */
+/** Parses the number from a key such as `key-000000000042`. */
 function idOf(key: Uint8Array): number {
   let id = 0;
   for (let at = 'key-'.length; at < KEY_BYTES; at++) id = id * 10 + (key[at]! & 0xf);
@@ -30,7 +30,7 @@ export const bareThreads: ThreadedPeer = {
     const values = sharedValues(data);
     return {
       note: `copies without a search; one log write for ${WINDOW} puts`,
-      // `values` is complete already.
+      // Nothing to load: `values` is already filled.
       put: () => undefined,
       async handle() {
         const window = new Uint8Array(new SharedArrayBuffer(WINDOW * ENTRY_BYTES));

@@ -1,4 +1,7 @@
-/** The floor of a get: all values lie in shared memory in key order, and a get copies one without a search. */
+/**
+ * The minimum-cost baseline for a get: all values are in shared memory in key order, and a get copies one
+ * without searching.
+ */
 import { Slab, VALUE_SLAB_BYTES } from '../../src/foundation/slab.ts';
 import type { Data } from '../engine/data.ts';
 import { VALUE_BYTES } from '../load.ts';

@@ -1,6 +1,6 @@
 /**
- * The floor of a write: a checksum and a `pwrite` for the log, and a copy into a memtable. The thread pool
- * writes and syncs each full memtable, and then removes its log segment.
+ * The minimum-cost baseline for a write: a checksum and a `pwrite` for the log, and a copy into a memtable.
+ * The thread pool writes and syncs each full memtable, then removes its log segment.
  */
 import { closeSync, mkdirSync, openSync, writeSync } from 'node:fs';
 import { type FileHandle, open, rm } from 'node:fs/promises';

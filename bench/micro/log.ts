@@ -1,5 +1,5 @@
 /**
- * How fast the log takes entries: single 1 KB entries written to the operating system, and 256 KB batches made durable.
+ * Measures log append throughput: single 1 KB entries without fsync, and 256 KB batches with fsync.
  *
  *     node build/bench/micro/log.js
  */
@@ -27,7 +27,7 @@ export interface LogBenchResult {
 export interface LogBenchOptions {
   /** How long each case runs. */
   readonly durationMs?: number;
-  /** Where the log's directory is made; the disk that is measured. */
+  /** Parent directory for the log. It selects the disk that is measured. */
   readonly directory?: string;
 }
 
@@ -42,7 +42,7 @@ const CASES: readonly Case[] = [
   { name: 'log append os', durability: 'os', entryBytes: 1024, note: 'one entry of 1 KB an append' },
   { name: 'log append fsync 256', durability: 'fsync', entryBytes: 256 * 1024, note: '256 KB an append' },
 ];
-/** An event loop turns now and then; so do we, or the background work would starve. */
+/** Yield to the event loop after this many appends, so that background work does not starve. */
 const APPENDS_PER_TURN = 256;
 
 async function runCase(spec: Case, directory: string, durationMs: number): Promise<LogBenchResult> {

@@ -1,10 +1,11 @@
 /**
- * Micro benchmark of the memtable: 1 KiB values under 16-byte keys, one thread, against a JavaScript Map that copies values in and
- * out and against LMDB.
+ * Single-threaded microbenchmark of the memtable with 16-byte keys and 1 KiB values. The baselines are LMDB
+ * and a JavaScript Map that copies values in and out.
  *
- * Fairness: every peer starts from the same thing, the key as bytes (so it comes off a socket); the Map needs it as a string, and making
- * that string is part of its work. All peers see the same keys in the same shuffled order, fresh containers each round, and the median round counts.
- * Latencies are taken over batches of 64 operations (a clock read costs as much as an operation) and are means within a batch.
+ * For fairness, every peer receives keys as bytes, as from a socket, so the Map's time includes converting
+ * them to strings. All peers use the same shuffled keys and start each round empty. The median round is
+ * reported. Latencies are means over batches of 64 operations, because a clock read costs as much as an
+ * operation.
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -32,17 +33,17 @@ const BATCH = 64;
 interface Peer {
   readonly name: string;
   readonly note: string;
-  /** An empty container. */
+  /** Empties the container for a new round. */
   begin(): void;
   put(key: Buffer, value: Buffer, order: number): void;
   get(key: Buffer): number;
   getNoCopy?(key: Buffer): number;
-  /** Wraps all puts of a round, where the peer has transactions. */
+  /** Runs all puts of a round in one transaction, if the peer supports that. */
   inTransaction?(work: () => void): void;
   end(): void;
 }
 
-/** Sixteen bytes, shuffled, always the same ones. */
+/** Returns 16-byte keys in a deterministic shuffled order. */
 function makeKeys(): Buffer[] {
   const keys = Array.from({ length: KEYS }, (_, i) =>
     Buffer.from(`key-${String(i).padStart(12, '0')}`, 'latin1'),
@@ -122,7 +123,7 @@ interface Round {
   readonly batchUs: Float64Array;
 }
 
-/** One pass over all keys. */
+/** Times one pass over all keys. */
 function pass(keys: readonly Buffer[], operation: (key: Buffer, i: number) => number): Round {
   const batchUs = new Float64Array(Math.ceil(keys.length / BATCH));
   let sum = 0;
@@ -170,7 +171,10 @@ function toRow(peer: Peer, name: string, rounds: Round[]): BenchRow {
   };
 }
 
-/** Measures for about `seconds` in all (from 3), the peers taking turns so that a slow spell of the machine hits all of them. */
+/**
+ * Measures for about `seconds` in total, and for at least three rounds. The peers alternate, so machine noise
+ * affects all of them.
+ */
 export async function run(emit: (row: BenchRow) => void, options: { seconds?: number } = {}): Promise<void> {
   const until = performance.now() + (options.seconds ?? 6) * 1000;
   const keys = makeKeys();
@@ -187,7 +191,7 @@ export async function run(emit: (row: BenchRow) => void, options: { seconds?: nu
       rounds[i]!.put.push(put);
       rounds[i]!.get.push(get);
       rounds[i]!.view.push(view);
-      // Lets finalizers and lmdb's own work run between the turns.
+      // Yield so that finalizers and lmdb's background work can run between peers.
       await new Promise((resolve) => setImmediate(resolve));
     }
   }
@@ -199,7 +203,7 @@ export async function run(emit: (row: BenchRow) => void, options: { seconds?: nu
   }
 }
 
-/** What the memtable is held to, as ratios of rows of one run. */
+/** Formats the memtable's throughput ratios to the baselines, with their targets. */
 function ratios(rows: readonly BenchRow[]): string {
   const speed = (peer: string, name: string) =>
     rows.find((row) => row.peer === peer && row.case === `memtable ${name}`)?.opsPerSecond ?? 0;

@@ -1,16 +1,20 @@
 /**
- * The memory that answers take, over all connections of all doors: answers that are being made, and answers that clients have not read yet.
+ * Limits the memory of responses being built or not yet read, across all connections and doors.
  *
- * A read asks for room before its answer grows (`AnswerRoom` in service.ts); a connection reports how much of its output the operating system has not taken. Without room a read waits, until its
- * request times out with OVERLOADED.
+ * A read reserves memory before its response grows (`AnswerRoom` in service.ts), and each connection reports
+ * its unsent output. A read without memory waits, and fails with OVERLOADED at its deadline.
  *
- * Who may hold how much:
- * - a connection at most as much as it leaves free to others, of the whole and of the half that one address may take: so there is always room for smaller answers;
- * - one answer per address more than that, if its connection holds nothing else and the bounds allow it, or if hardly anything else is held: so that any answer is possible. Clients that are known
- *   to read come first there, and others leave them a part of it.
+ * Limits:
+ * - A connection holds at most as much as it leaves free, both of the total and of its address's share (half
+ *   the total). Smaller responses therefore always fit.
+ * - So that any size is possible, one response per address may exceed that if its connection holds nothing
+ *   else, and it either fits the limits or little else is held. Proven readers have priority here, and part
+ *   of the share is reserved for them.
  *
- * Invariants: everything that a connection holds is given back when it closes; addresses take turns, and the reads of one go on in the order of asking; a read without room holds up nobody who has it; a
- * connection that takes nothing for STALLED_MS is closed if its memory is what others wait for.
+ * Invariants:
+ * - Closing a connection releases all its memory.
+ * - Addresses are served round-robin, each in FIFO order. A waiting read never blocks one that fits.
+ * - A connection stalled for `STALLED_MS` is closed if other reads are waiting for its memory.
  */
 import { KvError } from '../errors.ts';
 import type { Ports, TimerHandle } from '../ports.ts';
@@ -21,11 +25,11 @@ import type { AnswerHold, AnswerRoom } from '../service/service.ts';
 const SMALL_BYTES = 64 * 1024;
 const STALLED_MS = 3_000;
 const STALL_CHECKS = 6;
-/** This part of a bound is little: answers of that size pass others that wait, and nobody waits because others hold no more. */
+/** Responses within this fraction of a limit bypass the queue, and usage within it blocks no read. */
 const LITTLE = 1 / 16;
-/** The part of an address's share that large answers may take for clients of which it is not known whether they read. */
+/** Fraction of an address's share available to large responses for clients not yet proven to read. */
 const PART_OF_UNKNOWN = 3 / 4;
-/** More than the buffers of an operating system take for a client that does not read. */
+/** Accepting this much proves that a client reads, because it exceeds the OS socket buffers. */
 const KNOWN_TO_READ_BYTES = 8 * 1024 * 1024;
 
 export interface AnswerBudgetOptions {
@@ -34,7 +38,6 @@ export interface AnswerBudgetOptions {
   readonly log?: ((message: string, details?: Readonly<Record<string, unknown>>) => void) | undefined;
 }
 
-/** What is held within one bound. */
 interface Held {
   readonly limitBytes: number;
   heldBytes: number;
@@ -42,11 +45,11 @@ interface Held {
 
 interface AddressShare extends Held {
   connections: number;
-  /** Reads that wait: of clients that are known to read, and of others. */
+  /** Number of waiting reads, from proven readers and from other clients. */
   readonly waiting: { known: number; others: number };
-  /** The answer that has waited and is being made now; larger ones come after it. */
+  /** The response admitted from the queue and now being built. Other large responses wait for it. */
   admitted: Hold | undefined;
-  /** Grows with each answer that got memory: addresses take turns. */
+  /** Sequence number of the last grant to this address, for round-robin order. */
   lastTurn: number;
 }
 
@@ -57,7 +60,7 @@ export class AnswerBudget {
   readonly #shares = new Map<string, AddressShare>();
   readonly #waiting = new Set<Hold>();
   #turns = 0;
-  /** Connections whose clients have much to read. */
+  /** Connections with a large backlog of unread output. */
   readonly #unread = new Set<ConnectionAnswers>();
   #stallTimer: TimerHandle | undefined;
   #admitting = false;
@@ -68,17 +71,20 @@ export class AnswerBudget {
     this.#log = log;
   }
 
-  /** What all answers hold now. */
+  /** Total memory held by all responses. */
   get heldBytes(): number {
     return this.#total.heldBytes;
   }
 
-  /** Reads that wait for room. */
+  /** Number of reads waiting for memory. */
   get waitingReads(): number {
     return this.#waiting.size;
   }
 
-  /** For a new connection, which has to call `close` when it ends. `endUnread` is called to end what its client does not read, or all of it. */
+  /**
+   * Registers a connection, which must call `close` when it ends. If the client stalls, the budget calls
+   * `endUnread` to close the stalled streams or the whole connection.
+   */
   connect(remoteAddress: string | undefined, endUnread: (reason: string) => void): ConnectionAnswers {
     const address = remoteAddress === undefined ? undefined : countedAddress(remoteAddress);
     const known = address === undefined ? undefined : this.#shares.get(address);
@@ -111,7 +117,7 @@ export class AnswerBudget {
     return ++this.#turns;
   }
 
-  /** @internal What a connection may hold: as much as is left free then. */
+  /** @internal Returns a connection's limit: it may hold as much as it leaves free. */
   allowanceOf({ share, heldBytes }: ConnectionAnswers): number {
     const free = Math.min(freeOf(this.#total), freeOf(share));
     return Math.max(SMALL_BYTES, (free + heldBytes) / 2);
@@ -120,7 +126,7 @@ export class AnswerBudget {
   /** @internal */
   add(connection: ConnectionAnswers, bytes: number): void {
     const { share, heldBytes } = connection;
-    // A single answer may be larger than the share: there is still some of it for smaller ones.
+    // Cap the charge, so that an oversized response leaves part of the share for smaller ones.
     const most = share.limitBytes * PART_OF_UNKNOWN;
     share.heldBytes += Math.min(most, heldBytes + bytes) - Math.min(most, heldBytes);
     connection.heldBytes += bytes;
@@ -134,13 +140,13 @@ export class AnswerBudget {
     else this.#unread.delete(connection);
   }
 
-  /** @internal Whether an answer may hold so much in all. `isFirst`: nobody of the same address comes before it. */
+  /** @internal Whether a response may hold `bytes` in total. `isFirst`: it heads its address's queue. */
   mayHold(hold: Hold, bytes: number, isFirst: boolean): boolean {
     const { connection } = hold;
     const { share } = connection;
     const besides = (all: { readonly heldBytes: number }): number => all.heldBytes - hold.bytes;
     const little = share.limitBytes * LITTLE;
-    // Who comes behind others that wait would only have to forget more later.
+    // Keep a response small while others are queued ahead: it would only discard more work later.
     const mayBeLarge = isFirst || besides(share) <= little;
     if ((mayBeLarge || bytes <= little) && besides(connection) + bytes <= this.allowanceOf(connection))
       return true;
@@ -151,7 +157,7 @@ export class AnswerBudget {
     return fits(share, most) && fits(this.#total, this.#total.limitBytes);
   }
 
-  /** @internal Resolves when the answer may hold so much. */
+  /** @internal Resolves once `bytes` are reserved for the response. */
   wait(hold: Hold, bytes: number, deadlineMs: number): Promise<void> {
     return new Promise((resolve, reject) => {
       const timer = this.#ports.timers.after(Math.max(0, deadlineMs - this.nowMs()), () =>
@@ -180,16 +186,16 @@ export class AnswerBudget {
       if (this.#waiting.size === 0) {
         this.#stallTimer = this.#ports.timers.every(STALLED_MS / STALL_CHECKS, () => this.#endStalled());
       }
-      // Who has found too little room after waiting does not lose its place.
+      // A response that has to wait again keeps its queue position.
       if (hold.ticket === 0) hold.ticket = this.nextTurn();
       this.#waiting.add(hold);
       share.waiting[kind]++;
-      // What this answer has just given back may be all that was missing.
+      // The memory that this response just released may be enough to admit a waiter.
       this.#admitSoon();
     });
   }
 
-  /** Later: what has been given back may be on its way from a finished answer into the output. */
+  /** Admits waiters after I/O, because released bytes may be about to be charged again as output. */
   #admitSoon(): void {
     if (this.#admitting || this.#waiting.size === 0) return;
     this.#admitting = true;
@@ -210,7 +216,7 @@ export class AnswerBudget {
     });
   }
 
-  /** Closes connections that take nothing and hold what others wait for. */
+  /** Closes stalled connections that hold memory other reads are waiting for. */
   #endStalled(): void {
     const now = this.nowMs();
     for (const connection of [...this.#unread]) {
@@ -235,16 +241,16 @@ export class AnswerBudget {
   }
 }
 
-/** What the answers of one connection hold. */
+/** Tracks the response memory of one connection. */
 export class ConnectionAnswers implements AnswerRoom {
   readonly address: string | undefined;
   readonly share: AddressShare;
   readonly endUnread: (reason: string) => void;
-  /** Of answers that are being made, and of output. */
+  /** Bytes held by responses being built and by unsent output. */
   heldBytes = 0;
-  /** All that was ever written to the client. */
+  /** Total bytes written to the client. */
   writtenBytes = 0;
-  /** When the client took something last; valid while it has much to read. */
+  /** When the client last read output. Valid only while it has a large backlog. */
   movedMs = 0;
   readonly #budget: AnswerBudget;
   readonly #holds = new Set<Hold>();
@@ -267,19 +273,19 @@ export class ConnectionAnswers implements AnswerRoom {
     return this.writtenBytes - this.#outputBytes >= KNOWN_TO_READ_BYTES;
   }
 
-  /** Whether anything that can wait may be added to an output of so many bytes; else the client has to read some of it first. */
+  /** Whether deferrable data may be added to a backlog of `outputBytes` before the client reads more. */
   mayAddTo(outputBytes: number): boolean {
     if (outputBytes < SMALL_BYTES) return true;
     this.setOutput(outputBytes);
     return outputBytes < this.#budget.allowanceOf(this);
   }
 
-  /** How much may be added to the output at once, at least SMALL_BYTES. */
+  /** Bytes that may be added to the output now, at least `SMALL_BYTES`. */
   get roomBytes(): number {
     return Math.max(SMALL_BYTES, this.#budget.allowanceOf(this) - this.#outputBytes);
   }
 
-  /** Reports how many bytes of output wait for the client. */
+  /** Updates the size of the unsent output. */
   setOutput(bytes: number): void {
     if (bytes === this.#outputBytes || this.#closed) return;
     const before = this.#outputBytes;
@@ -290,7 +296,7 @@ export class ConnectionAnswers implements AnswerRoom {
     this.#budget.setUnread(this, bytes >= SMALL_BYTES);
   }
 
-  /** The client has taken some of the output that waited; gives how many milliseconds that took it. */
+  /** Records that the client read part of its backlog. Returns the ms since its previous progress. */
   moved(): number {
     if (this.#outputBytes < SMALL_BYTES) return 0;
     const beforeMs = this.movedMs;
@@ -304,7 +310,7 @@ export class ConnectionAnswers implements AnswerRoom {
     return hold;
   }
 
-  /** The connection has ended: gives everything back, and ends what waits. */
+  /** Releases all of the connection's memory and rejects its waiting reads. */
   close(): void {
     if (this.#closed) return;
     this.setOutput(0);
@@ -324,13 +330,13 @@ export class ConnectionAnswers implements AnswerRoom {
   }
 }
 
-/** An answer that is being made. */
+/** The memory reservation of a response being built. */
 class Hold implements AnswerHold {
   readonly connection: ConnectionAnswers;
   bytes = 0;
-  /** Its place among those that wait; 0: it has never waited. */
+  /** Position in the wait queue, or 0 if the response has never waited. */
   ticket = 0;
-  /** Set while the answer waits for room. */
+  /** Set while the response waits for memory. */
   waits:
     | { readonly bytes: number; readonly isKnownToRead: boolean; admit(): void; refuse(error: KvError): void }
     | undefined;
@@ -353,7 +359,7 @@ class Hold implements AnswerHold {
       return undefined;
     }
     this.#forget();
-    // It is going to be larger than it was when it found no room: with twice as much it is not read from its beginning many times.
+    // The response will keep growing. Request double, so that the read does not restart many times.
     return this.#budget.wait(this, 2 * bytes, deadlineMs);
   }
 
@@ -362,7 +368,7 @@ class Hold implements AnswerHold {
     this.#forget();
   }
 
-  /** Lets the answer be made if there is room by now. */
+  /** Admits the waiting response if enough memory is now free. */
   tryAgain(isFirst: boolean): void {
     const { waits } = this;
     if (waits === undefined || !this.#budget.mayHold(this, waits.bytes, isFirst)) return;
@@ -372,7 +378,7 @@ class Hold implements AnswerHold {
     waits.admit();
   }
 
-  /** Gives back what is held; if the answer waits, it fails. */
+  /** Releases the reservation, and rejects a pending wait with `error`. */
   giveUp(error: KvError): void {
     const { waits } = this;
     this.waits = undefined;

@@ -1,16 +1,19 @@
-/** Bytes that requests in text hold as base64: also in its form for URLs, with or without padding, in one line or several. */
+/**
+ * Strict base64 decoding for text requests. Accepts the URL-safe alphabet, optional padding and line breaks.
+ */
 import { KvError } from '../errors.ts';
 
 const BASE64 = /^[A-Za-z0-9+/_\r\n-]*={0,2}\s*$/;
 const NOT_COUNTED = /[=\s]+/g;
 
 /**
- * Node's decoder passes over what it does not know, and the request would be about other bytes than its client means.
- * @param name of the field, for the error
+ * Validates before decoding, because Node's decoder skips invalid characters and would yield bytes that the
+ * client did not intend.
+ * @param name the field name for the error message
  * @throws KvError INVALID_ARGUMENT
  */
 export function bytesOfBase64(name: string, text: string): Buffer {
-  // One digit more than whole groups stands for no byte.
+  // A single digit after the last complete group cannot encode a byte.
   if (!BASE64.test(text) || text.replace(NOT_COUNTED, '').length % 4 === 1)
     throw new KvError('INVALID_ARGUMENT', `${name}: not base64`);
   return Buffer.from(text, 'base64');

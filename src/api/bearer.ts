@@ -1,7 +1,10 @@
-/** The token in a header: `Bearer TOKEN`, as most programs send it, or the token alone, as clients of etcd do. */
+/**
+ * Extracts the token from an authorization header: either `Bearer TOKEN`, or the bare token that etcd clients
+ * send.
+ */
 const BEARER = /^bearer +/i;
 
 export function tokenIn(header: string): string {
-  // Tokens hold no spaces.
+  // Tokens never contain spaces.
   return header.includes(' ') ? header.trim().replace(BEARER, '') : header;
 }

@@ -11,7 +11,7 @@ export class ByteBudget {
     return this.#used;
   }
 
-  /** False: used up; nothing was taken then. */
+  /** Reserves `bytes`. Returns false and reserves nothing if that would exceed the limit. */
   take(bytes: number): boolean {
     if (this.#used + bytes > this.#limit) return false;
     this.#used += bytes;

@@ -1,7 +1,7 @@
 /**
- * Counts connections of clients and their bytes, by protocol.
+ * Counts client connections and their bytes, by protocol.
  *
- * Sockets count their bytes themselves: those of open ones are asked when somebody wants to know, so that nothing is done for each piece.
+ * The byte counters of open sockets are read on demand, so counting adds no cost per chunk.
  */
 import type { ByteStream, Listen } from '../streams/byte_stream.ts';
 
@@ -11,7 +11,7 @@ export type ClientProtocol = 'kvorum' | 'http' | 'nats';
 class ProtocolTraffic {
   accepted = 0;
   readonly open = new Set<ByteStream>();
-  /** Of connections that are closed. */
+  /** Byte totals of closed connections. */
   #received = 0;
   #sent = 0;
 
@@ -50,7 +50,7 @@ export class ClientTraffic {
     this.protocols[protocol].add(stream);
   }
 
-  /** Listens like `listen`, and counts the connections that come. */
+  /** Wraps `listen` so that accepted connections are counted. */
   counted(protocol: ClientProtocol, listen: Listen): Listen {
     return (address, events) =>
       listen(address, {

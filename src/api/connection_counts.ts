@@ -1,9 +1,8 @@
 /**
- * How many connections each remote address has, so that one address can't take them all.
+ * Limits the connections per remote address, so that one address cannot use them all. Streams without an
+ * address (in tests and the simulator) are not counted.
  *
- * A stream that has no address (in tests, in the simulator) is not counted.
- *
- * Invariant: as many entries as there are addresses with connections.
+ * Invariant: the map holds only addresses with open connections.
  */
 
 import { countedAddress } from '../service/limits/counted_address.ts';
@@ -17,12 +16,15 @@ export class ConnectionCounts {
     this.#maxPerAddress = maxPerAddress;
   }
 
-  /** Why `take` gave nothing. */
+  /** The error message for a connection that `take` rejects. */
   get refusal(): string {
     return `all ${this.#maxPerAddress} connections that one address may have are in use`;
   }
 
-  /** Counts a connection until it is closed, or `release` is called; undefined: its address has as many as it may have. */
+  /**
+   * Counts a connection until it closes or `release` is called. Returns undefined if its address is at the
+   * limit.
+   */
   take(stream: ByteStream): { release(): void } | undefined {
     if (stream.remoteAddress === undefined) return UNCOUNTED;
     const address = countedAddress(stream.remoteAddress);

@@ -1,4 +1,7 @@
-/** Locks and elections for clients that leave the waiting to the node: the store as recipes use it, leases, and waiting as long as the client does. */
+/**
+ * Runs the lock and election recipes on the node, on behalf of a client. It provides the recipe store and a
+ * lease, and waits as long as the client does.
+ */
 
 import { LeaseKeeper } from '../client/locks/lease_keeper.ts';
 import type { KeptLease } from '../client/types/lease_types.ts';
@@ -13,25 +16,25 @@ import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import { watchBatches } from './watch_batches.ts';
 import { write } from './write.ts';
 
-/** Of a lease that the node takes for a client that names none, as in etcd. */
+/** TTL of the lease that the node grants if the client supplies none, as in etcd. */
 const OWN_LEASE_TTL_MS = 60_000;
 
 /** How long a client waits. */
 export interface Waiting {
-  /** Aborts when the client has gone or the node closes. */
+  /** Aborts when the client disconnects or the node closes. */
   readonly signal: AbortSignal;
-  /** For all of the call; undefined: as long as it takes. */
+  /** Timeout for the whole call. Undefined means no timeout. */
   readonly timeoutMs: number | undefined;
 }
 
 interface WinOptions {
-  /** Of a lease of the node's. */
+  /** TTL of the lease, if the node grants one. */
   readonly ttlMs?: number | undefined;
-  /** What it waits with. */
+  /** Overrides the store used while waiting in the queue. */
   readonly store?: RecipeStore;
 }
 
-/** One client's calls. */
+/** Contends for a lock or an election on behalf of one client. */
 export class Contender {
   readonly store: RecipeStore;
   readonly #service: Service;
@@ -39,7 +42,7 @@ export class Contender {
   readonly #options: CallOptions;
   readonly #waiting: Waiting;
 
-  /** @param options for each of its calls */
+  /** @param options applied to every service call */
   constructor(service: Service, ports: Ports, options: CallOptions, waiting: Waiting) {
     this.#service = service;
     this.#ports = ports;
@@ -49,9 +52,9 @@ export class Contender {
   }
 
   /**
-   * Waits in line until it is first, as long as the client waits.
-   * @param lease 0n: one of the node's, which it keeps alive until then
-   * @throws KvError; the place is given up then
+   * Joins the lock queue and waits to reach the front, until the client cancels or times out.
+   * @param lease if 0n, the node grants a lease and keeps it alive during the wait
+   * @throws KvError after leaving the queue
    */
   async win(
     name: Uint8Array,
@@ -92,11 +95,11 @@ export class Contender {
       return (await contention.reachFront(store, value, signal)).place;
     } catch (error) {
       try {
-        // Whoever has given up waiting leaves time for this.
+        // Clean up without the client's timeout, which may already have expired.
         const { identity, caller } = this.#options;
         await undo(contention, { identity, caller });
       } catch (failure) {
-        // What cannot be undone ends with its lease.
+        // If the cleanup fails, the queue entry expires with its lease.
         if (!(failure instanceof KvError)) throw failure;
       }
       throw error;
@@ -113,7 +116,7 @@ export class Contender {
         keepAlive: (id, { timeoutMs }) => this.#service.leases.keepAlive(id, { timeoutMs, identity, caller }),
       },
       ports: this.#ports,
-      // Whoever takes it closes it.
+      // This signal never aborts: the caller closes the keeper.
       closed: new AbortController().signal,
       id: granted.lease,
       ttlMs: granted.ttlMs,
@@ -122,7 +125,7 @@ export class Contender {
   }
 }
 
-/** @param options for each of its calls */
+/** Adapts the service to the `RecipeStore` interface. `options` apply to every call. */
 export function recipeStoreOf(service: Service, ports: Ports, options: CallOptions): RecipeStore {
   const { identity, caller } = options;
   return {
@@ -133,7 +136,10 @@ export function recipeStoreOf(service: Service, ports: Ports, options: CallOptio
   };
 }
 
-/** The same store for who waits until `late` aborts: only waiting for others ends then, so that what is free is taken without any patience. */
+/**
+ * Wraps a store so that `late` aborts only its watches and retries. A free lock is still acquired even with a
+ * zero timeout.
+ */
 export function untilLate(store: RecipeStore, late: AbortSignal): RecipeStore {
   return {
     ...store,

@@ -1,4 +1,4 @@
-/** A signal that ends when the client of a call has gone or the node closes. It exists once somebody asks for it. */
+/** A lazily created AbortSignal that aborts when a call's client disconnects or the node closes. */
 import { KvError } from '../errors.ts';
 
 export class LazySignal {

@@ -1,17 +1,17 @@
 /**
- * Clients that a node asks to connect again, because what their certificates were judged by has changed.
+ * Asks clients to reconnect after the trust settings for their certificates change.
  *
- * Invariant: they are asked a few at a time. All at once they would keep the node busy with handshakes.
+ * Clients are asked in batches, because simultaneous reconnects would overload the node with handshakes.
  */
 import type { RemoteEnd } from '../service/caller.ts';
 
 const ASKED_AT_ONCE = 200;
 
-/** Why a node wants no more requests on a connection. */
+/** The reasons that a node sends when it drains a connection. */
 export const CLOSING = 'the node is closing';
 export const CERTIFICATES_CHANGED = 'certificates have changed: connect again';
 
-/** Whose certificate was checked when the connection began. */
+/** Returns true if the client presented a verified certificate in the handshake. */
 export const showedCertificate = ({ certificateName }: RemoteEnd): boolean => certificateName !== undefined;
 
 export class LeavingClients<Connection> {
@@ -22,13 +22,13 @@ export class LeavingClients<Connection> {
     this.#ask = ask;
   }
 
-  /** Asks these, in place of those that still waited: they are among them. */
+  /** Replaces the queue and starts the first batch. `connections` must include any that are still queued. */
   begin(connections: readonly Connection[]): void {
     this.#waiting = [...connections];
     this.askSome();
   }
 
-  /** To be called about once a second. */
+  /** Asks the next batch to reconnect. Call it about once per second. */
   askSome(): void {
     for (const connection of this.#waiting.splice(0, ASKED_AT_ONCE)) this.#ask(connection);
   }

@@ -1,21 +1,22 @@
 /**
- * Tells the log that a bound for clients was met, so that an honest client that is refused can be explained: the first time at once, then once in a while with the number of times.
+ * Counts and logs clients rejected by a limit, so that operators can explain why a legitimate client failed.
+ * The first rejection is logged immediately, and later ones periodically with a count.
  *
- * Invariant: whatever clients do, a bound writes one line per QUIET_MS.
+ * Invariant: each limit logs at most one line per `QUIET_MS`.
  */
 import type { Ports } from '../ports.ts';
 
 const QUIET_MS = 60_000;
 
-/** What bounds clients, as metrics name it. */
+/** The client limits, named as in the metric labels. */
 export type ClientLimit =
   | 'connections'
   | 'connections_per_address'
-  /** Connections that have not said anything yet. */
+  /** Connections that have not sent anything yet. */
   | 'silent_connections'
-  /** Streams and frames of one connection over HTTP/2. */
+  /** The stream and frame limits of an HTTP/2 connection. */
   | 'streams'
-  /** A handshake that failed, or a connection without TLS where it is needed. */
+  /** A failed handshake, or a plaintext connection where TLS is required. */
   | 'tls';
 
 export type LogBound = (message: string, details?: Readonly<Record<string, unknown>>) => void;
@@ -24,7 +25,7 @@ export class MetBounds {
   readonly #ports: Ports;
   readonly #log: LogBound | undefined;
   readonly #bounds = new Map<string, { sinceMs: number; untold: number }>();
-  /** How often clients were refused since the start, by limit. */
+  /** Total rejections since startup, by limit. */
   readonly counts: Record<ClientLimit, number> = {
     connections: 0,
     connections_per_address: 0,
@@ -38,7 +39,10 @@ export class MetBounds {
     this.#log = log;
   }
 
-  /** REQUIRES: `bound` is one of few texts. `reason` may say more of the case that is logged. */
+  /**
+   * Records a rejection. `reason` adds detail to the log line.
+   * REQUIRES: `bound` comes from a small fixed set, because it is used as a map key.
+   */
   met(limit: ClientLimit, bound: string, address: string | undefined, reason?: string): void {
     this.counts[limit]++;
     const now = this.#ports.clock.monotonicMs();

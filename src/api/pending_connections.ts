@@ -1,7 +1,8 @@
 /**
- * Connections that have not shown yet what they are: a port waits for their first bytes, or for the end of their TLS handshake.
+ * Tracks connections that have not yet sent their first bytes or completed their TLS handshake.
  *
- * Invariants: not more than `maxWaiting` are waited for, nor more of one address than `addresses` allows, and none for longer than TIMEOUT_MS.
+ * Their number is limited in total (`maxWaiting`) and per address (`addresses`). Each is closed after
+ * `TIMEOUT_MS`.
  */
 
 import type { Ports } from '../ports.ts';
@@ -14,7 +15,7 @@ const TIMEOUT_MS = 5_000;
 export interface PendingOptions {
   readonly ports: Ports;
   readonly maxWaiting: number;
-  /** Of its own: the doors count what they take. */
+  /** Must be a separate instance from the doors', which count the connections that they accept. */
   readonly addresses: ConnectionCounts;
   readonly bounds: MetBounds;
 }
@@ -27,7 +28,9 @@ export class PendingConnections {
     this.#options = options;
   }
 
-  /** Waits for a connection until `release`; undefined: it met a bound and was closed. */
+  /**
+   * Tracks a connection until `release` is called. If a limit is reached, closes it and returns undefined.
+   */
   take(stream: ByteStream): { release(): void } | undefined {
     const { ports, maxWaiting, addresses, bounds } = this.#options;
     stream.on('error', () => stream.destroy());
@@ -52,7 +55,7 @@ export class PendingConnections {
     return { release };
   }
 
-  /** Closes those that are waited for. */
+  /** Closes all pending connections. */
   close(): void {
     for (const stream of this.#waiting) stream.destroy();
   }

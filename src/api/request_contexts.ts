@@ -1,7 +1,7 @@
 /**
- * Ids and traces of requests, from their headers: of HTTP, of gRPC's metadata, and of messages over NATS.
+ * Extracts request ids and trace contexts from HTTP headers, gRPC metadata and NATS headers.
  *
- * Invariant: an id holds nothing that a log, a header or a terminal would take for anything but text.
+ * Invariant: an id contains only characters that are safe in logs, headers and terminals.
  */
 import { sampledContext, TRACEPARENT, TRACESTATE } from '../observability/tracing/trace_context.ts';
 import type { TraceContext } from '../observability/tracing/tracer.ts';
@@ -9,26 +9,29 @@ import type { Random } from '../ports.ts';
 import type { RequestContext } from '../service/request_context.ts';
 
 export const REQUEST_ID = 'x-request-id';
-/** UUIDs, and what proxies and clouds write. */
+/** Accepts UUIDs and the id formats of proxies and cloud providers. */
 const ID = /^[\w.:/=+@;~-]{1,128}$/;
 const NODE_BYTES = 6;
 
 type HeaderOf = (name: string) => string | undefined;
 
-/** What a request brings along; undefined: nothing. */
+/** Returns the request's id and trace context, or undefined if it has neither. */
 export function requestContextOf(header: HeaderOf): RequestContext | undefined {
   const id = givenId(header);
   const trace = traceOf(header);
   return id === undefined && trace === undefined ? undefined : { id, trace };
 }
 
-/** A request whose trace was told beside it. */
+/** Builds a request context from a trace context that was sent separately from the request. */
 export function tracedRequest({ traceparent, tracestate }: TraceContext): RequestContext | undefined {
   const trace = sampledContext(traceparent, tracestate);
   return trace === undefined ? undefined : { trace };
 }
 
-/** Gives every request an id: its own, or else one that no other node gives. */
+/**
+ * Assigns request ids. It keeps a valid id from the client, and otherwise generates one that is unique across
+ * nodes.
+ */
 export class RequestIds {
   readonly #node: string;
   #count = 0;

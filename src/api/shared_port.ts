@@ -1,10 +1,11 @@
 /**
- * One port for two kinds of clients: those of Kvorum's own protocol, whose door listens with what `sharePort` gives, and all others.
+ * Serves Kvorum's own protocol and HTTP on one port. The TCP door listens through `sharePort`.
  *
- * A connection's first four bytes tell: in our own protocol they are the length of a HELLO, which is far below what the three letters would say that every request of HTTP
- * begins with, whichever its version (four million at least).
+ * The first four bytes identify the protocol. In Kvorum's protocol they are the length of the HELLO frame.
+ * Every HTTP version starts with three capital letters, which as a length would be over four million, far
+ * more than any HELLO.
  *
- * Invariant: who says nothing is closed after a while, and those that are waited for are bounded (pending_connections.ts).
+ * Connections that send nothing are limited in number and time out (pending_connections.ts).
  */
 import type { ByteStream, Listen } from '../streams/byte_stream.ts';
 import { listenTcp, peek } from '../streams/net_streams.ts';
@@ -15,13 +16,13 @@ const FIRST_LETTER = 0x41;
 const LAST_LETTER = 0x5a;
 
 export interface SharedPortOptions extends PendingOptions {
-  /** Takes connections that are not of our own protocol. */
+  /** Receives the connections that do not use Kvorum's own protocol. */
   readonly others: (stream: ByteStream) => void;
-  /** Default: over TCP. */
+  /** Default: listen on TCP. */
   readonly listen?: Listen | undefined;
 }
 
-/** Listens for the door of our own protocol, and passes on what is for others. */
+/** Returns a `Listen` for the TCP door that diverts HTTP connections to `others`. */
 export function sharePort({ others, listen = listenTcp, ...bounds }: SharedPortOptions): Listen {
   return async (address, events) => {
     const pending = new PendingConnections(bounds);

@@ -1,8 +1,8 @@
-/** Where an answer waits until its client has taken what there is. */
+/** Backpressure for a streamed response: suspends the sender until the client has read the buffered data. */
 export class Turnstile {
   #wake: (() => void) | undefined;
 
-  /** There is room again, or nothing is wanted any more. */
+  /** Wakes the sender. Call this when the buffer has drained or the response is cancelled. */
   open(): void {
     this.#wake?.();
   }

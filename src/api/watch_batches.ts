@@ -1,14 +1,18 @@
 /**
- * A watch of a service in this process as an async iterable.
+ * Exposes a watch on an in-process service as an async iterable.
  *
- * Invariant: what waits here is bounded: the node is told to hold back after BatchQueue.LIMIT batches, and goes on once they have been taken.
+ * Invariant: the queue is bounded. The watch pauses after `BatchQueue.LIMIT` batches and resumes once they
+ * are consumed.
  */
 import { KvError } from '../errors.ts';
 import type { KvEvent } from '../kv/model/command.ts';
 import type { CallOptions, Service, WatchHandle, WatchSink } from '../service/service.ts';
 import type { WatchBatch, WatchRequest } from '../wire/messages/messages.ts';
 
-/** Delivers until the signal aborts; ends only by throwing. @throws KvError CANCELLED, and what ends the watch */
+/**
+ * Yields batches until the signal aborts. Ends only by throwing.
+ * @throws KvError CANCELLED, or the error that ends the watch
+ */
 export async function* watchBatches(
   service: Pick<Service, 'watch'>,
   request: WatchRequest,
@@ -33,9 +37,9 @@ export async function* watchBatches(
   }
 }
 
-/** Batches between the node, which pushes, and a loop, which pulls. */
+/** Buffers the batches that the node pushes until the consumer pulls them. */
 export class BatchQueue implements WatchSink {
-  /** Batches taken before the node is told to wait. */
+  /** The watch pauses once this many batches are queued. */
   static readonly LIMIT = 64;
   readonly #batches: WatchBatch[] = [];
   #error: unknown;
@@ -73,7 +77,7 @@ export class BatchQueue implements WatchSink {
   }
 }
 
-/** A batch for each revision that has events in it; one without events stays as it is. */
+/** Splits a batch into one batch per revision. A batch without events is returned unchanged. */
 export function revisionsOf(batch: WatchBatch): readonly WatchBatch[] {
   const revisions: { readonly revision: number; readonly events: KvEvent[] }[] = [];
   for (const event of batch.events) {

@@ -1,7 +1,8 @@
 /**
- * Writes of doors that make commands themselves.
+ * Submits writes for doors that build their own commands.
  *
- * Invariant: a command whose id was used before is answered as the first one was; an answer that cannot be one to this command is never given out.
+ * Invariant: a command with a reused write id gets the first command's result. A result of the wrong type is
+ * never returned.
  */
 import { KvError } from '../errors.ts';
 import type { Command, CommandResult, FailedResult, WriteId } from '../kv/model/command.ts';
@@ -11,7 +12,7 @@ import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 
 type Result<T> = Extract<CommandResult, { readonly type: T }>;
 
-/** @throws KvError what the store says against it */
+/** @throws KvError if the store rejects the command */
 export async function write<T extends CommandResult['type']>(
   service: Service,
   command: Command,
@@ -22,7 +23,7 @@ export async function write<T extends CommandResult['type']>(
   return resultOf(result, answeredBy, 'id' in command ? command.id : NO_WRITE_ID);
 }
 
-/** @throws KvError what the store says against the write */
+/** @throws KvError if the store rejected the write */
 export function resultOf<T extends CommandResult['type']>(
   result: CommandResult,
   answeredBy: T,
@@ -38,7 +39,7 @@ export const keyReused = (): KvError =>
   new KvError('INVALID_ARGUMENT', 'the key of this write was used for another one');
 
 function refusal({ code, message }: FailedResult): KvError {
-  // The request before this one may have been applied: nobody knows any more.
+  // An earlier attempt may have been applied. Without the session, its outcome is unknown.
   if (code === 'SESSION_EXPIRED')
     return new KvError(code, `${message}; another can be opened`, { maybeApplied: true });
   return new KvError(code, message);

@@ -1,8 +1,12 @@
 /**
- * The audit log of a node: takes records at once, and writes them in the background, many at a time.
+ * A node's audit log. Queues records synchronously and writes them in batches in the background.
  *
- * Invariants: `add` never waits and never throws; a disk that refuses is asked again every second, and meanwhile records wait in a queue with a bound; what found no room there is counted, and the log
- * says so itself (record_queue.ts); the last records are on disk when `close` resolves, unless the disk refuses or takes more than CLOSE_LIMIT_MS.
+ * Invariants:
+ * - `add` never blocks or throws.
+ * - A failed write is retried every second. Meanwhile records wait in a bounded queue.
+ * - Records that overflow the queue are counted, and the count is written to the log (record_queue.ts).
+ * - Queued records are on disk when `close` resolves, unless the disk fails or takes longer than
+ *   `CLOSE_LIMIT_MS`.
  */
 import { KvError, messageOf } from '../errors.ts';
 import type { Logger } from '../observability/logger.ts';
@@ -15,12 +19,15 @@ import type { HeadSigner } from './head_keys.ts';
 import { LogWriter, MAX_UNSIGNED_MS } from './log_writer.ts';
 import { RecordQueue } from './record_queue.ts';
 
-/** Short, so that waiting records are still young garbage when they are written. */
+/** Kept short so that queued records are freed while still in the garbage collector's young generation. */
 const WRITE_INTERVAL_MS = 20;
 const SYNC_INTERVAL_MS = 1_000;
 const RETRY_MS = 1_000;
 const CLOSE_LIMIT_MS = 5_000;
-/** How often the node's own log names the head: whoever keeps that elsewhere can tell whether the end of this one was cut off. */
+/**
+ * How often the chain head is written to the server log. An operator who stores that log elsewhere can detect
+ * a truncated audit log.
+ */
 const TOLD_INTERVAL_MS = 3_600_000;
 
 export interface AuditLogOptions {
@@ -32,7 +39,7 @@ export interface AuditLogOptions {
   readonly signer?: HeadSigner | undefined;
 }
 
-/** Calls since the log was opened, and what waits now. */
+/** Call counts since the log was opened, and the current backlog. */
 export interface AuditStats {
   readonly recorded: number;
   readonly omitted: number;
@@ -47,7 +54,7 @@ export class AuditLog implements RecordSink {
   readonly #writer: LogWriter;
   readonly #counts = { recorded: 0, omitted: 0, refused: 0 };
   #timer: TimerHandle | undefined;
-  /** The timer is the one that writes, or the work is under way: `add` need not wake anybody. */
+  /** True while a write is scheduled or running, so `add` need not schedule one. */
   #isAwake = false;
   #running: Promise<void> | undefined;
   #isFailing = false;
@@ -69,8 +76,9 @@ export class AuditLog implements RecordSink {
   }
 
   /**
-   * Goes on where the last record in the folder ends. A disk that is full or fails does not keep the log from being opened: it is written later.
-   * @throws KvError LOCKED, CONFIG_INVALID (the folder may not be written), CORRUPT
+   * Opens the log and resumes after its last record. A full or failing disk does not fail the call: the write
+   * is retried later.
+   * @throws KvError LOCKED, CONFIG_INVALID (the directory is not writable), CORRUPT
    */
   static async open(options: AuditLogOptions): Promise<AuditLog> {
     const log = new AuditLog(options);
@@ -89,7 +97,7 @@ export class AuditLog implements RecordSink {
   }
 
   get accepts(): boolean {
-    // The other half is for calls that are under way.
+    // Half of the buffer is reserved for calls in flight.
     return !this.#isFailing && this.#queue.bytes * 2 < this.#options.settings.bufferBytes;
   }
 
@@ -110,7 +118,7 @@ export class AuditLog implements RecordSink {
     return { ...this.#counts, waitingBytes: this.#queue.bytes, isFailing: this.#isFailing };
   }
 
-  /** Writes and signs what waits, and gives the folder back. Does not throw. */
+  /** Writes and signs the queued records, then unlocks the directory. Does not throw. */
   async close(): Promise<void> {
     const { ports, logger } = this.#options;
     let limit: TimerHandle | undefined;
@@ -203,7 +211,9 @@ export class AuditLog implements RecordSink {
 
 const clockOf = ({ ports }: AuditLogOptions): number => ports.clock.monotonicMs();
 
-/** What nobody but the operator can put right; undefined: it may pass. */
+/**
+ * Returns the error to throw if the operator must intervene, or undefined if the failure may be transient.
+ */
 function startProblem(error: unknown, directory: string): Error | undefined {
   if (error instanceof KvError) return error;
   if (!(error instanceof DiskError)) return undefined;

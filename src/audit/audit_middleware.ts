@@ -1,9 +1,13 @@
 /**
- * Records the calls that come through a door: who, from where, what, and what came of it.
+ * Records calls that arrive through a door: user, origin, operation and result.
  *
- * Writes, logins, administration and everything that was denied are recorded always, reads by setting; keep-alives of leases are counted, and their number is recorded once a minute.
+ * Writes, logins, administration and all denied calls are always recorded. Recording reads is optional. Lease
+ * keep-alives are only counted, and the count is recorded once a minute.
  *
- * Invariants: nothing is made for a call that is not recorded; a request is looked at for its names and keys only (described_call.ts); `end` does not throw.
+ * Invariants:
+ * - Nothing is allocated for a call that is not recorded.
+ * - Only names and keys are read from a request (described_call.ts).
+ * - `end` does not throw.
  */
 import { KvError, outcomeCode } from '../errors.ts';
 import type { Clock } from '../ports.ts';
@@ -14,13 +18,16 @@ import { type Who, whoFields } from './who_fields.ts';
 
 const COUNTS_INTERVAL_MS = 60_000;
 
-/** Where records go. */
+/** The destination for audit records. */
 export interface RecordSink {
-  /** Whether what is recorded now will be written: not while the disk refuses, or too much waits for it. */
+  /** Whether a record added now will be written. False while the disk fails or the backlog is too large. */
   readonly accepts: boolean;
-  /** `operation`: what is counted where there is no room. `fields`: JSON without its braces. */
+  /**
+   * Queues a record. `fields` is a JSON object without its braces. If the queue is full, the record is
+   * dropped and counted under `operation`.
+   */
   add(operation: string, fields: string): void;
-  /** A call was rejected because `accepts` was false. */
+  /** Counts a call that was rejected because `accepts` was false. */
   refused(operation: string): void;
 }
 
@@ -31,7 +38,10 @@ export interface AuditMiddlewareOptions {
   readonly reads: boolean;
   /** Whether calls that can't be recorded are rejected. */
   readonly required: boolean;
-  /** Runs work after this turn's answers have left. Without it, writes are recorded at once. */
+  /**
+   * Defers work until the responses of this event loop turn are sent. If unset, writes are recorded
+   * immediately.
+   */
   readonly afterAnswers?: (run: () => void) => void;
 }
 
@@ -59,7 +69,7 @@ export class AuditMiddleware implements Middleware {
     this.#required = required;
   }
 
-  /** @throws KvError UNAVAILABLE where the call could not be recorded */
+  /** @throws KvError UNAVAILABLE if auditing is required and the call cannot be recorded */
   begin({ operation }: ServiceCall): void {
     if (!this.#required || this.#log.accepts || !this.#records(importanceOf(operation))) return;
     this.#log.refused(nameOf(operation));
@@ -83,7 +93,7 @@ export class AuditMiddleware implements Middleware {
     }
     const result = outcomeCode(error, answer);
     if (!isWanted && !isDenial(result)) return;
-    // The door's own reads: health checks, and the look at what a long delete removes.
+    // Skip the door's internal reads: health checks, and the scan of the keys that a large delete removes.
     if (importance === 'read' && call.identity?.user === '') return;
     this.#recordWrites();
     this.#record(call, tookMs, result, answer);
@@ -105,7 +115,7 @@ export class AuditMiddleware implements Middleware {
     const shownRevision = revision === undefined ? '' : `,"revision":${revision}`;
     const took = Math.round(tookMs * 10) / 10;
     const { context } = call;
-    // Its characters are those of request_contexts.ts.
+    // The id needs no escaping, because request_contexts.ts restricts its characters.
     const request = context?.id === undefined ? '' : `,"request":"${context.id}"`;
     const outcome = `,"result":"${result}"${shownRevision},"tookMs":${took}`;
     const what = `,"operation":"${described.operation}"${described.fields}`;
@@ -144,7 +154,7 @@ export class AuditMiddleware implements Middleware {
   }
 }
 
-/** Operations whose answer is the revision itself. */
+/** Operations that return a plain revision number. */
 const GIVING_REVISION: readonly string[] = ['compact', 'quotas.set', 'quotas.remove'];
 
 function revisionOf(operation: string, answer: unknown): number | undefined {

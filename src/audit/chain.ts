@@ -1,14 +1,14 @@
 /**
- * A line of the audit log, and how it hangs on the one before (docs/formats/audit.md).
+ * The line format and hash chain of the audit log (docs/formats/audit.md).
  *
  *     line := '{"sequence":' N ',' fields ',"hash":"' HASH '"}' LF
- *     HASH := SHA-256(hash of the line before, as text; the line up to ',"hash":')
+ *     HASH := SHA-256(hash of the previous line, as text; the line up to ',"hash":')
  *
- * Invariant: a line has at most MAX_LINE_BYTES, so a reader needs no more memory than that for one.
+ * Invariant: a line has at most `MAX_LINE_BYTES`, which bounds a reader's memory per line.
  */
 import { hash } from 'node:crypto';
 
-/** What the first record of all follows. */
+/** Serves as the previous hash for the very first record. */
 export const FIRST_HASH = '0'.repeat(64);
 export const MAX_LINE_BYTES = 64 * 1024;
 
@@ -21,7 +21,7 @@ export interface ChainedRecord {
   readonly hash: string;
 }
 
-/** `fields`: JSON without its braces. */
+/** Builds a log line and its hash. `fields` is a JSON object without its braces. */
 export function chainedLine(
   sequence: number,
   fields: string,
@@ -33,17 +33,20 @@ export function chainedLine(
   return { line: `${hashed.slice(previousHash.length)},"hash":"${own}"}\n`, hash: own };
 }
 
-/** What a line (without its LF) says of itself; undefined: it is none of an audit log. */
+/**
+ * Parses the sequence number and hash from a line without its LF. Returns undefined if the line is not an
+ * audit record.
+ */
 export function recordOf(line: Buffer): ChainedRecord | undefined {
   const sequence = BEGINNING.exec(line.toString('latin1', 0, 32))?.[1];
   const own = ENDING.exec(line.toString('latin1', Math.max(0, line.length - ENDING_LENGTH)))?.[1];
   return sequence === undefined || own === undefined ? undefined : { sequence: Number(sequence), hash: own };
 }
 
-/** The hash that a line has to have after the record with `previousHash`. */
+/** Computes the expected hash of a line that follows the record with `previousHash`. */
 export function hashAfter(previousHash: string, line: Buffer): string {
   return hash('sha256', Buffer.concat([Buffer.from(previousHash), line.subarray(0, -ENDING_LENGTH)]));
 }
 
-/** As people note it and `kvorum audit verify --head` takes it. */
+/** Formats a chain head for display and for `kvorum audit verify --head`. */
 export const headText = ({ hash, sequence }: ChainedRecord): string => `${hash}:${sequence}`;

@@ -1,7 +1,9 @@
 /**
- * The keys and ranges that a record lists, as JSON fields.
+ * Formats the keys and ranges of an audit record as JSON fields.
  *
- * Invariants: values are never looked at; at most MAX_LISTED are listed, the rest is counted (`more`).
+ * Invariants:
+ * - Values are never read.
+ * - At most `MAX_LISTED` keys and ranges are listed. The rest are counted in `more`.
  */
 import { USER_SPACE_END, userKey } from '../kv/model/keyspace.ts';
 import { jsonBytes } from './shown_text.ts';
@@ -14,7 +16,7 @@ export class ConcernedKeys {
   #listed = 0;
   #more = 0;
 
-  /** Stored keys. `end` undefined: the one key. */
+  /** Adds a range, or a single key if `end` is undefined. Both arguments are in stored form. */
   add(key: Uint8Array, end: Uint8Array | undefined): void {
     if (this.#listed === MAX_LISTED) {
       this.#more++;
@@ -25,7 +27,7 @@ export class ConcernedKeys {
     else this.#ranges += `${this.#ranges === '' ? '' : ','}{"from":${shownKey(key)}${endField(end)}}`;
   }
 
-  /** Each begins with a comma. */
+  /** Returns the JSON fields, each preceded by a comma. */
   fields(): string {
     const keys = this.#keys === '' ? '' : `,"keys":[${this.#keys}]`;
     const ranges = this.#ranges === '' ? '' : `,"ranges":[${this.#ranges}]`;
@@ -35,7 +37,7 @@ export class ConcernedKeys {
 
 const shownKey = (key: Uint8Array): string => jsonBytes(userKey(key));
 
-/** A range to the end of all keys has no `to`. */
+/** Omits `to` for a range that extends to the end of the key space. */
 function endField(end: Uint8Array): string {
   return end.length === 1 && end[0] === USER_SPACE_END[0] ? '' : `,"to":${shownKey(end)}`;
 }

@@ -1,4 +1,4 @@
-/** Results that say that somebody had no right to what was asked. */
+/** Result codes for authentication and authorization failures. */
 const DENIALS: ReadonlySet<unknown> = new Set([
   'AUTH_FAILED',
   'PERMISSION_DENIED',

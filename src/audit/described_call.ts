@@ -1,7 +1,9 @@
 /**
- * What a call of the service does, in the words of the audit log, and whom or what it concerns.
+ * Describes a service call for the audit log: the operation and the keys, users or members that it affects.
  *
- * Invariants: fields are picked one by one, so that no value, password or token is ever among them; operations have their names from a fixed list.
+ * Invariants:
+ * - Fields are selected explicitly, so values, passwords and tokens are never recorded.
+ * - Operation names come from a fixed list.
  */
 
 import type { Command, Operation, TxnBody } from '../kv/model/command.ts';
@@ -14,11 +16,15 @@ import { ConcernedKeys } from './concerned_keys.ts';
 import { jsonText, shownText } from './shown_text.ts';
 
 /**
- * always: writes, logins, administration. read: by setting. counted: too many to be recorded one by one. refusal: only if it was denied.
+ * When a call is recorded:
+ * - always: every time (writes, logins, administration).
+ * - read: if auditing of reads is enabled.
+ * - counted: only as a total, because it is too frequent.
+ * - refusal: only if it was denied.
  */
 export type Importance = 'always' | 'read' | 'counted' | 'refusal';
 
-/** By the service's names; one that is missing is administration. */
+/** Keyed by service operation name. Unlisted operations count as administration and are always recorded. */
 const IMPORTANCE: ReadonlyMap<string, Importance> = new Map(
   Object.entries({
     'auth.identify': 'refusal',
@@ -47,7 +53,7 @@ const IMPORTANCE: ReadonlyMap<string, Importance> = new Map(
   }),
 );
 
-/** Names that differ from those of the service. */
+/** Audit log names for the operations that the service names differently. */
 const NAMES: Readonly<Record<string, string>> = {
   'auth.authenticate': 'login',
   'auth.identify': 'token',
@@ -74,11 +80,11 @@ export const nameOf = (operation: string): string => NAMES[operation] ?? operati
 
 export interface Described {
   readonly operation: string;
-  /** JSON, each with a comma before it. */
+  /** JSON fields, each preceded by a comma. */
   readonly fields: string;
 }
 
-/** `answer`: what a write gave, if it gave anything. */
+/** @param answer The result of a write, if there is one. */
 export function describedCall(
   call: Pick<ServiceCall, 'operation' | 'request' | 'command'>,
   answer: unknown,
@@ -149,7 +155,10 @@ function describedWrite(command: Command | undefined, answer: unknown): Describe
   }
 }
 
-/** Of what was carried out, or of both branches where nothing was: what it writes first, then what it only looks at. */
+/**
+ * Describes the executed branch, or both branches if neither ran. Lists written keys first, then keys that
+ * are only read or compared.
+ */
 function describedTxn(txn: TxnBody, succeeded: unknown): Described {
   const keys = new ConcernedKeys();
   const seen = new ConcernedKeys();
@@ -213,7 +222,7 @@ const textField = (name: string, text: unknown): string =>
 const numberField = (name: string, value: unknown): string =>
   typeof value === 'number' && Number.isSafeInteger(value) ? `,"${name}":${value}` : '';
 
-/** As text: a lease has 64 bits. */
+/** Written as a string, because a 64-bit lease id does not fit a JSON number. */
 const leaseField = (lease: bigint): string => `,"lease":"${lease}"`;
 
 function prefixField(prefix: unknown): string {

@@ -1,7 +1,8 @@
 /**
- * Signs heads of the audit log, and checks what was signed.
+ * Signs and verifies the heads of the audit log's hash chain.
  *
- * Invariant: what is signed names the log format, the hash and the number of a record, so that a signature says nothing about anything else.
+ * Invariant: the signed text contains the log format and the record's hash and sequence number, so a
+ * signature cannot be reused for anything else.
  */
 import { createHash, createPrivateKey, createPublicKey, type KeyObject, sign, verify } from 'node:crypto';
 import { KvError } from '../errors.ts';
@@ -11,11 +12,11 @@ const KINDS: readonly (string | undefined)[] = ['ec', 'ed25519'];
 
 const signedText = (head: ChainedRecord): Buffer => Buffer.from(`kvorum audit head 1:${headText(head)}`);
 
-/** EC keys sign a hash, Ed25519 makes its own. */
+/** EC keys need a digest algorithm. Ed25519 hashes internally. */
 const digestOf = (key: KeyObject): string | null => (key.asymmetricKeyType === 'ec' ? 'sha256' : null);
 
 export class HeadSigner {
-  /** The beginning of the SHA-256 of the public key (SPKI in DER): which key it was. */
+  /** Identifies the key: a prefix of the SHA-256 of the public key (SPKI, DER). */
   readonly keyName: string;
   readonly #key: KeyObject;
 
@@ -34,7 +35,10 @@ export class HeadVerifier {
   readonly keyName: string;
   readonly #key: KeyObject;
 
-  /** A public key or a certificate, in PEM. @throws KvError INVALID_ARGUMENT */
+  /**
+   * @param pem A public key or a certificate.
+   * @throws KvError INVALID_ARGUMENT
+   */
   constructor(pem: string | Buffer, source: string) {
     this.#key = keyFrom(() => createPublicKey(pem), source, 'a public key', 'INVALID_ARGUMENT');
     this.keyName = keyNameOf(this.#key);
@@ -55,7 +59,7 @@ function keyFrom(
   try {
     key = read();
   } catch {
-    // What OpenSSL says of it helps nobody, and may show part of the file.
+    // Drop OpenSSL's error: it is unhelpful and may leak part of the file.
   }
   if (key !== undefined && KINDS.includes(key.asymmetricKeyType)) return key;
   throw new KvError(code, `${source} does not hold ${wanted} in PEM, EC or Ed25519, without a passphrase`);

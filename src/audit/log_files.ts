@@ -1,7 +1,8 @@
 /**
- * The files of an audit log: `audit-001.jsonl`, `audit-002.jsonl`, ... in one folder, and how each begins and ends.
+ * Lists the files of an audit log (`audit-001.jsonl`, `audit-002.jsonl`, ...) and reads their first and last
+ * records.
  *
- * Invariant: a file is read piece by piece, whatever its size.
+ * Invariant: files are read in chunks, regardless of their size.
  */
 import { join } from 'node:path';
 import { KvError } from '../errors.ts';
@@ -10,12 +11,15 @@ import { type ChainedRecord, MAX_LINE_BYTES, recordOf } from './chain.ts';
 
 const NAME = /^audit-(\d{3,9})\.jsonl$/;
 const LINE_END = 0x0a;
-/** What a crash may leave behind the last whole record is far less. */
+/** Far larger than any torn tail that a crash can leave. */
 const MAX_TORN_BYTES = 256 * 1024 * 1024;
 
 export const fileName = (number: number): string => `audit-${String(number).padStart(3, '0')}.jsonl`;
 
-/** Their numbers, in order. @throws DiskError */
+/**
+ * Returns the numbers of the log files in ascending order.
+ * @throws DiskError
+ */
 export async function filesIn(disk: Disk, directory: string): Promise<number[]> {
   return (await disk.list(directory))
     .flatMap((name) => NAME.exec(name)?.[1] ?? [])
@@ -26,12 +30,16 @@ export async function filesIn(disk: Disk, directory: string): Promise<number[]> 
 export interface LogFile {
   readonly number: number;
   readonly sizeBytes: number;
-  /** Of its first record. */
+  /** The sequence number of the file's first record. */
   readonly sequence: number;
   readonly timeMs: number;
 }
 
-/** undefined: a crash came before its first record was whole. One that begins with something else has the sequence 0 and the time 0. @throws DiskError */
+/**
+ * Reads a file's first record. Returns undefined if a crash left it incomplete. If the first line is not a
+ * record, the sequence and time are 0.
+ * @throws DiskError
+ */
 export async function readBeginning(disk: Disk, path: string, number: number): Promise<LogFile | undefined> {
   const file = await disk.open(path, 'read');
   try {
@@ -51,9 +59,9 @@ export async function readBeginning(disk: Disk, path: string, number: number): P
 }
 
 export interface LogEnd {
-  /** The last whole record; undefined: there is none. */
+  /** The last complete record, or undefined if there is none. */
   readonly record: ChainedRecord | undefined;
-  /** Where it ends; what follows is no record. */
+  /** The offset where that record ends. Any later bytes are a torn tail. */
   readonly endBytes: number;
   readonly torn: Buffer;
 }
@@ -79,7 +87,7 @@ export async function readEnd(disk: Disk, path: string): Promise<LogEnd> {
   }
 }
 
-/** `whole`: the bytes begin with a line. */
+/** @param whole True if `bytes` begins at the start of a line. */
 function endOfLastRecord(
   bytes: Buffer,
   whole: boolean,
@@ -95,7 +103,10 @@ function endOfLastRecord(
   return undefined;
 }
 
-/** The newest record in a folder. @throws DiskError, KvError NOT_FOUND, CORRUPT */
+/**
+ * Returns the newest record in a log directory.
+ * @throws DiskError, KvError NOT_FOUND, CORRUPT
+ */
 export async function readHead(disk: Disk, directory: string): Promise<ChainedRecord> {
   for (const number of (await filesIn(disk, directory)).reverse()) {
     const { record } = await readEnd(disk, join(directory, fileName(number)));

@@ -1,7 +1,9 @@
 /**
- * The lines of an audit log, over all its files, read piece by piece.
+ * Streams the lines of all files of an audit log.
  *
- * Invariant: memory for one piece and one line is all it takes, whatever the size of the log; what is longer than a line may be comes as lines that are no records.
+ * Invariants:
+ * - Memory use is bounded by one chunk plus one line, regardless of the log's size.
+ * - An overlong line is yielded as fragments that are not valid records.
  */
 import { join } from 'node:path';
 import type { Disk } from '../storage/disk/disk.ts';
@@ -13,15 +15,18 @@ const LINE_END = 0x0a;
 
 export interface LogLine {
   readonly file: string;
-  /** From 1. */
+  /** The 1-based line number. */
   readonly line: number;
-  /** Without its end. Good until the next piece is asked for. */
+  /** The line without its LF. Valid until the next chunk is read. */
   readonly bytes: Buffer;
-  /** False: the file ends within it. */
+  /** False if the line has no LF, because the file ends or the line is too long. */
   readonly isWhole: boolean;
 }
 
-/** Many at a time: waiting for each would take longer than checking it. @throws DiskError */
+/**
+ * Yields lines in batches, because awaiting each line would cost more than verifying it.
+ * @throws DiskError
+ */
 export async function* logLines(disk: Disk, directory: string): AsyncGenerator<readonly LogLine[]> {
   for (const number of await filesIn(disk, directory)) yield* linesOf(disk, directory, fileName(number));
 }

@@ -1,10 +1,16 @@
 /**
- * Writes the records of a queue to files: numbers and chains them, signs heads, begins new files and removes old ones.
+ * Writes queued audit records to files: numbers and chains them, signs heads, rotates files and removes old
+ * ones.
  *
- * Work is done in steps. A step that the disk refuses throws, changes nothing, and is done again by the next call, so no record is lost or written twice.
+ * The writer works in steps. On a disk error a step throws without changing state, and the next call retries
+ * it. No record is lost or written twice.
  *
- * Invariants: one writer a folder; a record is chained once, in the order of the queue; with a key no more than MAX_UNSIGNED_RECORDS records follow a signed head, and none that is more than
- * MAX_UNSIGNED_MS younger than the first of them; a file is removed only after a record that says so is on disk.
+ * Invariants:
+ * - A directory has one writer.
+ * - Each record is chained once, in queue order.
+ * - With a signing key, at most `MAX_UNSIGNED_RECORDS` records follow a signed head, and they span at most
+ *   `MAX_UNSIGNED_MS`.
+ * - A file is removed only after the record of its removal is on disk.
  */
 import { hash } from 'node:crypto';
 import { join } from 'node:path';
@@ -21,7 +27,7 @@ import { jsonText } from './shown_text.ts';
 export const MAX_UNSIGNED_RECORDS = 1_000;
 export const MAX_UNSIGNED_MS = 60_000;
 const DAY_MS = 86_400_000;
-/** Chained in one go: about a millisecond of work. */
+/** How much text is hashed in one step, about a millisecond of work. */
 const BATCH_CHARACTERS = 128 * 1024;
 const TORN_TEXT_LENGTH = 1_000;
 const FORMAT = 1;
@@ -33,7 +39,7 @@ export interface LogWriterOptions {
   readonly clock: Clock;
   readonly queue: RecordQueue;
   readonly signer: HeadSigner | undefined;
-  /** A file that was to be removed could not be; it is tried again when the next file begins. */
+  /** Called when an old file cannot be removed. The writer retries at the next rotation. */
   readonly onKept: (name: string, error: unknown) => void;
 }
 
@@ -43,25 +49,28 @@ export class LogWriter {
   readonly #options: LogWriterOptions;
   #lock: { release(): Promise<void> } | undefined;
   #isOpen = false;
-  /** Those that are complete, oldest first. */
+  /** The completed files, oldest first. */
   #earlier: LogFile[] = [];
   #file: DiskFile | undefined;
   #number = 1;
   #reason: Reason = 'start';
   #begun: Pick<LogFile, 'sequence' | 'timeMs'> = { sequence: 1, timeMs: 0 };
   #endBytes = 0;
-  /** The file has nothing of the queue yet: another one would not help. */
+  /** True until the current file gets its first queued record. Rotating before that would be pointless. */
   #isFresh = false;
   #head: ChainedRecord = { sequence: 0, hash: FIRST_HASH };
   #unwritten: Buffer | undefined;
   #torn: Buffer | undefined;
-  /** What an earlier process wrote is signed before anything is added. */
+  /** Set after reopening a log. The previous process's records are signed before new ones are added. */
   #isResuming = false;
   #unsynced = false;
   #unsigned = 0;
   #unsignedSinceMs = 0;
   #retentionDue = false;
-  /** Many records have the same time, and making its text takes as long as the rest of a line. */
+  /**
+   * Caches the formatted timestamp. Many records share one, and formatting it costs as much as the rest of a
+   * line.
+   */
   #shownMs = Number.NaN;
   #shownTime = '';
   #removing = false;
@@ -81,7 +90,10 @@ export class LogWriter {
     return this.#options.signer !== undefined && this.#unsigned > 0;
   }
 
-  /** Finds the end of what is there. @throws DiskError, KvError CORRUPT */
+  /**
+   * Locks the directory and finds the end of the existing log.
+   * @throws DiskError, KvError CORRUPT
+   */
   async open(): Promise<void> {
     if (this.#isOpen) return;
     const { disk, directory } = this.#options;
@@ -107,7 +119,7 @@ export class LogWriter {
       throw new KvError('CORRUPT', `${this.#path(last.number)} is no audit log: move its folder elsewhere`);
     this.#head = record;
     if (last.number < this.#number) {
-      // A crash came between the birth of a file and its first record: it is begun again.
+      // The process crashed between creating a file and writing its first record. Start that file again.
       this.#earlier.push(last);
       return;
     }
@@ -118,7 +130,11 @@ export class LogWriter {
     this.#isResuming = true;
   }
 
-  /** Does the next piece of work; false: there is none. `ending`: no more will come. @throws DiskError, KvError CORRUPT */
+  /**
+   * Performs the next step. Returns false if there is nothing to do.
+   * @param ending True if no more records will be queued.
+   * @throws DiskError, KvError CORRUPT
+   */
   async step(ending = false): Promise<boolean> {
     await this.open();
     if (this.#unwritten !== undefined) await this.#write(this.#unwritten);
@@ -131,14 +147,17 @@ export class LogWriter {
     return true;
   }
 
-  /** Has what was written survive a power failure. @throws DiskError: some of it may not */
+  /**
+   * Makes the written records durable.
+   * @throws DiskError if the sync fails, in which case some records may be lost
+   */
   async sync(): Promise<void> {
     if (this.#file === undefined || !this.#unsynced) return;
     try {
       await this.#file.sync();
       this.#unsynced = false;
     } catch (error) {
-      // A second sync would succeed whatever became of the data.
+      // Switch to a new file, because a retried fsync would succeed even if the data was lost.
       await this.#leaveFile('sync failed');
       throw error;
     }
@@ -169,7 +188,7 @@ export class LogWriter {
     if (head + repair !== '') this.#unwritten = Buffer.from(head + repair);
   }
 
-  /** Chains what waits, after a new file has been begun where that is due. */
+  /** Chains the next batch of queued records, or rotates the file first if that is due. */
   async #next(file: DiskFile): Promise<void> {
     const { queue, clock, settings } = this.#options;
     const nowMs = clock.wallMs();
@@ -251,7 +270,7 @@ export class LogWriter {
     const { disk, onKept } = this.#options;
     const name = fileName(this.#earlier[0]!.number);
     this.#removing = false;
-    // Unless what says so is on disk, nobody could tell the removal from somebody else's.
+    // Sync the removal record first. Without it, the removal would look like tampering.
     await this.sync();
     try {
       await disk.remove(join(this.#options.directory, name));
@@ -291,7 +310,7 @@ export class LogWriter {
     return line;
   }
 
-  /** What a crash left of a record is kept in the one that takes its place. */
+  /** Builds the record that replaces a torn tail and preserves its size, hash and first bytes. */
   #repairLine(torn: Buffer): string {
     const text = jsonText(torn.toString('utf8', 0, TORN_TEXT_LENGTH));
     const fields = `"event":"repaired","bytes":${torn.length},"sha256":"${hash('sha256', torn)}","text":${text}`;

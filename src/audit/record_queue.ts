@@ -1,18 +1,20 @@
 /**
- * Records that wait for the disk.
+ * A bounded queue of audit records that are not yet written.
  *
- * Invariants: they weigh at most `maxBytes`; what finds no room is left out and counted by its operation, and a record that says so takes its place as soon as there is room again, before anything
- * that came later.
+ * Invariants:
+ * - Queued records use at most `maxBytes`.
+ * - Records that do not fit are dropped and counted by operation.
+ * - As soon as space is free, a record with those counts is queued ahead of any later record.
  */
 
 export interface WaitingRecord {
-  /** Wall clock. */
+  /** Wall-clock time. */
   readonly timeMs: number;
-  /** JSON without its braces. */
+  /** A JSON object without its braces. */
   readonly fields: string;
 }
 
-/** What an object, its strings and the parts that they are made of take beside the characters. */
+/** Estimated heap overhead of a record object and its strings, excluding the characters. */
 const RECORD_OVERHEAD_BYTES = 512;
 
 class Gap {
@@ -30,7 +32,7 @@ class Gap {
     this.toMs = nowMs;
   }
 
-  /** `event`: what became of the calls. */
+  /** Formats the summary record. `event` says whether the calls went unrecorded or were rejected. */
   fields(event: 'omitted' | 'refused'): string {
     const calls = [...this.#calls.values()].reduce((sum, count) => sum + count, 0);
     const times = `"from":"${new Date(this.fromMs).toISOString()}","to":"${new Date(this.toMs).toISOString()}"`;
@@ -58,7 +60,7 @@ export class RecordQueue {
     return this.#at === this.#records.length && this.#omitted === undefined && this.#refused === undefined;
   }
 
-  /** False: there is no room, and the record is left out. */
+  /** Returns false if the queue is full and the record is dropped. */
   add(operation: string, record: WaitingRecord): boolean {
     const weight = weightOf(record);
     if (this.#bytes + weight > this.#maxBytes) {
@@ -67,20 +69,20 @@ export class RecordQueue {
       return false;
     }
     this.#sayGaps(record.timeMs);
-    // A text is made of many parts; looking at it joins them, which halves what the record costs while it waits.
+    // Reading a character makes V8 flatten the concatenated string, which halves the queued record's memory.
     record.fields.charCodeAt(0);
     this.#records.push(record);
     this.#bytes += weight;
     return true;
   }
 
-  /** A call was rejected because it could not be recorded. */
+  /** Counts a call that was rejected because it could not be recorded. */
   refused(operation: string, nowMs: number): void {
     this.#refused ??= new Gap(nowMs);
     this.#refused.count(operation, nowMs);
   }
 
-  /** The next records, of about so many characters at most. */
+  /** Dequeues records until their total length reaches `characters`. */
   take(characters: number, nowMs: number): WaitingRecord[] {
     if (this.#at === this.#records.length) this.#sayGaps(nowMs);
     const taken: WaitingRecord[] = [];
@@ -90,7 +92,7 @@ export class RecordQueue {
       left -= record.fields.length;
       this.#bytes -= weightOf(record);
     }
-    // Whole arrays are moved seldom, however long the queue is.
+    // Compact the array only rarely, to amortize the copy.
     if (this.#at > 1_000 && this.#at * 2 > this.#records.length) {
       this.#records = this.#records.slice(this.#at);
       this.#at = 0;
@@ -101,7 +103,10 @@ export class RecordQueue {
     return taken;
   }
 
-  /** Two records at most, whatever there is room for. */
+  /**
+   * Queues the summaries of dropped and rejected calls. These are at most two records, so they bypass the
+   * size limit.
+   */
   #sayGaps(nowMs: number): void {
     if (this.#omitted === undefined && this.#refused === undefined) return;
     const gaps = [this.#omitted?.fields('omitted'), this.#refused?.fields('refused')];

@@ -1,7 +1,9 @@
 /**
- * Records how watches end, and client certificates that name nobody: neither is a call that the pipeline sees.
+ * Audits two events that the middleware pipeline does not see: the end of a watch, and a client certificate
+ * that matches no user.
  *
- * Invariant: every watch that has begun is recorded as ended once; where reads are not recorded, only if it was ended because its user may not see the keys any more.
+ * Invariant: the end of each started watch is recorded once. If reads are not audited, it is recorded only
+ * when the user lost access to the keys.
  */
 import { KvError } from '../errors.ts';
 import type { AuthService, Service, WatchHandle, WatchSink } from '../service/service.ts';
@@ -18,7 +20,7 @@ export function withRecordedWatches(service: Service, options: Options): Service
     ...service,
     auth: withRecordedCertificates(service.auth, options),
     async watch(request, sink, call) {
-      // Made now: the request's bytes are good for this call only.
+      // Format the fields now, because the request's bytes are valid only during this call.
       const fields = `${whoFields(call ?? {})},"operation":"watchEnd"${describedCall({ operation: 'watch', request }, undefined).fields}`;
       const watch = new RecordedWatch(options, fields, sink);
       return watch.begun(await service.watch(request, watch, call));

@@ -1,27 +1,29 @@
 /**
- * Users' text as the audit log has it: keys, names, addresses.
+ * Encodes user-supplied keys, names and addresses for the audit log.
  *
- *     text                             UTF-8 without control characters, up to MAX_TEXT_BYTES
- *     base64:BYTES                     what is no such text, or begins with one of these two words itself
- *     cut:LENGTH:SHA256:BEGINNING      more bytes than that: how many, their hash, and how they begin, as one of the forms above
+ *     text                         UTF-8 without control characters, up to MAX_TEXT_BYTES
+ *     base64:BYTES                 other bytes, or text that starts with "base64:" or "cut:"
+ *     cut:LENGTH:SHA256:BEGINNING  longer input: its length, its hash, and a prefix in a form above
  *
- * Invariants: different bytes have different forms; none is longer than MAX_TEXT_BYTES * 2 characters as JSON.
+ * Invariants:
+ * - Different inputs have different encodings.
+ * - An encoding has at most `MAX_TEXT_BYTES` * 2 characters as JSON.
  */
 import { hash } from 'node:crypto';
 
 export const MAX_TEXT_BYTES = 256;
 const BEGINNING_BYTES = 128;
 
-/** What JSON may hold as it is: printable ASCII without quotes and backslashes. */
+/** Text that needs no JSON escaping: printable ASCII without quotes and backslashes. */
 const PLAIN = /^[ !#-[\]-~]*$/;
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
 const CONTROL = /[\0-\x1f\x7f-\x9f]/;
-/** Characters that are not seen, or change how others are: they are escaped in the file. */
+/** Invisible and bidirectional formatting characters, which are escaped in the log. */
 const HIDDEN = /[\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff]/g;
 const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const MARKED = /^(?:base64|cut):/;
 
-/** A text as a JSON string. */
+/** Encodes text as a JSON string literal. */
 export function jsonText(text: string): string {
   if (PLAIN.test(text)) return `"${text}"`;
   return JSON.stringify(text).replaceAll(
@@ -54,18 +56,18 @@ export function shownBytes(given: Uint8Array): string {
   return text === undefined || MARKED.test(text) ? `base64:${bytes.toString('base64')}` : text;
 }
 
-/** undefined: they are none, or have control characters. */
+/** Decodes UTF-8. Returns undefined if the bytes are invalid or contain control characters. */
 function textOf(bytes: Buffer): string | undefined {
   try {
     const text = strict.decode(bytes);
     return CONTROL.test(text) ? undefined : text;
   } catch {
-    // No UTF-8.
+    // The bytes are not valid UTF-8.
     return undefined;
   }
 }
 
-/** Ends between two characters where the bytes are text. */
+/** Returns a prefix of the bytes without splitting a UTF-8 character. */
 function beginningOf(bytes: Buffer): Buffer {
   let end = BEGINNING_BYTES;
   while (end > BEGINNING_BYTES - 3 && (bytes[end]! & 0xc0) === 0x80) end--;

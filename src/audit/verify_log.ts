@@ -1,8 +1,12 @@
 /**
- * Is an audit log what was written? Finds records that were changed, removed, put elsewhere or cut off, and says between which records it is sound.
+ * Verifies an audit log. Detects changed, removed, reordered and truncated records, and reports the intact
+ * ranges.
  *
- * Invariants: the log is read once, piece by piece; after a problem the next record that reads as one is taken for what it says, so that one change is one problem; at most MAX_PROBLEMS are kept, and all
- * are counted.
+ * Invariants:
+ * - The log is streamed in a single pass.
+ * - After a problem, verification resumes from the next parseable record, so one modification is reported
+ *   once.
+ * - All problems are counted, and at most `MAX_PROBLEMS` are listed.
  */
 import type { Disk } from '../storage/disk/disk.ts';
 import { type ChainedRecord, FIRST_HASH, hashAfter, headText, recordOf } from './chain.ts';
@@ -41,22 +45,25 @@ export interface Stretch {
 export interface VerifyResult {
   readonly sound: boolean;
   readonly records: number;
-  /** Without a problem in between. */
+  /** Ranges of consecutive records with no problem between them. */
   readonly stretches: readonly Stretch[];
   readonly problems: readonly Problem[];
   readonly problemCount: number;
-  /** What to note elsewhere; undefined: there is no record. */
+  /** The chain head, which the operator should store elsewhere. Undefined if the log has no records. */
   readonly head: string | undefined;
-  /** The newest record that a signature vouches for, where a key was given. */
+  /** The newest record covered by a valid signature. Set only if a key was supplied. */
   readonly signedUpTo: Place | undefined;
-  /** Whether the last record says that the node was stopped. If not, it runs, has crashed, or the end was cut off. */
+  /**
+   * Whether the log ends with a clean shutdown. If not, the node is running, it crashed, or the log was
+   * truncated.
+   */
   readonly endsWithStop: boolean;
 }
 
 export interface VerifyOptions {
-  /** Without any, signatures are not looked at. */
+  /** Public keys for verifying signatures. Without any, signatures are not checked. */
   readonly keys?: readonly HeadVerifier[] | undefined;
-  /** Heads that were noted elsewhere. */
+  /** Previously saved heads that the log must contain. */
   readonly heads?: readonly ChainedRecord[] | undefined;
 }
 
@@ -82,7 +89,7 @@ class Verification {
   #lastPlace: Place | undefined;
   #lastLine: Pick<LogLine, 'file' | 'line'> = { file: 'audit-001.jsonl', line: 0 };
   #lastEvent = '';
-  /** The log begins after this record; with nothing removed it is 0. */
+  /** The sequence number just before the first remaining record, or 0 if none was removed. */
   #before = 0;
   #beginning: Pick<LogLine, 'file' | 'line'> | undefined;
   readonly #removedUpTo = new Set<number>();
@@ -136,7 +143,7 @@ class Verification {
     };
   }
 
-  /** The first record of what is left names what it follows. */
+  /** Checks the first remaining record, which must contain the hash of its predecessor. */
   #begin(record: ChainedRecord, line: LogLine, previous: string | undefined): void {
     this.#before = record.sequence - 1;
     this.#beginning = line;
@@ -185,7 +192,10 @@ class Verification {
     if (event !== 'head') this.#lastEvent = event;
   }
 
-  /** A signature vouches for the record before it, and so for all before that. */
+  /**
+   * Verifies a signature record. It covers the preceding record and, through the hash chain, all earlier
+   * ones.
+   */
   #isSigned(line: LogLine, place: Place): boolean {
     const name = textIn(line.bytes, 'key');
     const key = this.#options.keys?.find(({ keyName }) => keyName === name);
@@ -207,7 +217,10 @@ class Verification {
     return true;
   }
 
-  /** A node signs often. Where a signature comes late, somebody may have made the records before it while the node was down, for the node to sign. */
+  /**
+   * Reports an overlong run of unsigned records. Nodes sign often, so an attacker may have forged the run
+   * while the node was down, to have it signed on restart.
+   */
   #judgeUnsigned(line: Pick<LogLine, 'file' | 'line'>): void {
     const [since, last] = [this.#unsignedSince, this.#lastPlace];
     if (since === undefined || last === undefined) return;
@@ -247,7 +260,10 @@ class Verification {
   }
 }
 
-/** Texts that the log writes itself stand before those of users, and have no escapes. */
+/**
+ * Extracts a string field without parsing JSON. The log's own fields precede user-supplied text and contain
+ * no escapes.
+ */
 function textIn(bytes: Buffer, name: string): string | undefined {
   return new RegExp(`"${name}":"([^"]*)"`).exec(bytes.toString('latin1'))?.[1];
 }

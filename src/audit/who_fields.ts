@@ -1,4 +1,4 @@
-/** Who has called, how that is known, and from where: as JSON fields. */
+/** Formats the caller's user name, authentication method and origin as JSON fields. */
 import type { Identity } from '../security/identity.ts';
 import type { Caller } from '../service/caller.ts';
 import { jsonText, shownText } from './shown_text.ts';
@@ -8,12 +8,15 @@ export interface Who {
   readonly caller?: Caller | undefined;
 }
 
-/** Each begins with a comma. `claimed`: the name that a login gave, whoever gave it. */
+/**
+ * Returns the JSON fields, each preceded by a comma.
+ * @param claimed The unverified user name from a login attempt.
+ */
 export function whoFields({ identity, caller }: Who, claimed?: unknown): string {
   let fields = '';
   if (typeof claimed === 'string') fields = textField('user', claimed);
   else if (identity !== undefined && identity.user !== '') {
-    // The identity of a certificate does not expire; that of a password comes with a token, which does.
+    // A certificate identity never expires, whereas a password login issues a token that does.
     const isCertificate = identity.expiresAtMs === 0 && caller?.certificateName === identity.user;
     fields = `${textField('user', identity.user)},"by":"${isCertificate ? 'certificate' : 'token'}"`;
   }

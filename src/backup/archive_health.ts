@@ -1,18 +1,18 @@
-/** Whether an archive can be relied on: how far it is behind, where it has gaps, who writes it. Pure. */
+/** Assesses an archive's health: its lag, its gaps and whether an archiver is running. Does no I/O. */
 import { shownTime } from '../foundation/durations.ts';
 import type { ArchiveStatus } from './archive/archive_lease.ts';
 import type { Coverage } from './archive/coverage.ts';
 
 export interface ArchiveHealth {
-  /** By the store's clock: everything that was written until then is archived; 0: nothing is. */
+  /** All writes up to this time on the store's clock are archived. 0 if nothing is archived. */
   readonly upToMs: number;
-  /** What is wrong; empty: nothing is. */
+  /** Descriptions of the problems found. Empty if the archive is healthy. */
   readonly problems: readonly string[];
 }
 
 export interface HealthOptions {
   readonly nowMs: number;
-  /** An archive that is further behind is a problem. */
+  /** A greater lag is reported as a problem. */
   readonly maxLagMs: number;
 }
 

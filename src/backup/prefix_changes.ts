@@ -1,11 +1,14 @@
 /**
- * How the keys of a prefix differ from what they were at a moment, key by key.
+ * Compares the current keys under a prefix with their state at a restore point.
  *
- * Keys that are missing now come back. Keys that have changed since, or did not exist then, stay as they are unless `mode` says otherwise: somebody may have written them on purpose.
+ * Missing keys are restored. Changed and added keys are left alone unless `mode` says otherwise, because
+ * those writes may be intentional.
  *
- * Keys that would have ended meanwhile do not come back: those that expired, and those of a lease that is gone. A lock without its lease would be held for ever.
+ * Keys that have since expired or lost their lease are not restored. A lock without its lease would be held
+ * forever.
  *
- * Invariant: both sides are read in key order and a page at a time; nothing is held but the keys compared.
+ * Invariant: both sides are streamed in key order, one page at a time. Only the keys being compared are
+ * retained.
  */
 import type { KeyEntry } from '../client/types/store_types.ts';
 import { compareKeys } from '../record.ts';
@@ -13,18 +16,21 @@ import { compareKeys } from '../record.ts';
 export type PastEntry = Pick<KeyEntry, 'key' | 'value' | 'lease' | 'expiresAtMs'>;
 
 /**
- * `missing`: only keys that are missing now come back. `replace`: and keys that have changed since get their old value. `exact`: and keys that did not exist then are deleted.
+ * Which changes a restore reverts:
+ * - `missing`: restores only deleted keys.
+ * - `replace`: also resets changed keys to their old values.
+ * - `exact`: also deletes keys created since the restore point.
  */
 export type RestoreMode = 'missing' | 'replace' | 'exact';
 
 export type ChangeKind =
-  /** Gone now. */
+  /** The key was deleted after the restore point. */
   | 'missing'
-  /** Has another value now. */
+  /** The key now has a different value. */
   | 'changed'
-  /** Did not exist then. */
+  /** The key did not exist at the restore point. */
   | 'added'
-  /** Gone now, and would have ended anyway. */
+  /** The key is gone, and its TTL or lease has ended anyway. */
   | 'ended'
   | 'same';
 
@@ -39,7 +45,7 @@ export interface ChangesOptions {
   readonly past: AsyncIterable<PastEntry>;
   readonly present: AsyncIterable<KeyEntry>;
   readonly nowMs: number;
-  /** Whether a lease is still there. */
+  /** Returns whether a lease still exists. */
   readonly hasLease: (id: bigint) => Promise<boolean>;
 }
 
@@ -81,7 +87,7 @@ async function hasEnded({ nowMs, hasLease }: ChangesOptions, past: PastEntry): P
   return past.lease !== undefined && !(await hasLease(past.lease));
 }
 
-/** Whether a change is undone. */
+/** Returns whether `mode` reverts this kind of change. */
 export function isUndone(kind: ChangeKind, mode: RestoreMode): boolean {
   if (kind === 'missing') return true;
   return (kind === 'changed' && mode !== 'missing') || (kind === 'added' && mode === 'exact');

@@ -1,8 +1,12 @@
 /**
- * Brings the keys of a prefix of a running cluster back to what they were at a moment (prefix_changes.ts), as any client would: with transactions, and with the rights of the user.
+ * Restores the keys under a prefix of a running cluster to an earlier point (prefix_changes.ts). Acts as an
+ * ordinary client, using transactions and the user's permissions.
  *
- * Invariants: a key is written only while it is as it was when it was compared: what others write meanwhile stays, and is counted; keys outside the prefix are not touched; after a run that was cut off the
- * next one finds the rest.
+ * Invariants:
+ * - A key is written only if it is unchanged since the comparison. Concurrent writes are preserved and
+ *   counted.
+ * - Keys outside the prefix are not touched.
+ * - Running an interrupted restore again completes it.
  */
 import type { KeyEntry, Store, TxnCompare, TxnOperation } from '../client/types/store_types.ts';
 import { KvError } from '../errors.ts';
@@ -24,7 +28,7 @@ export interface PrefixRestoreOptions {
   readonly store: Store;
   readonly clock: Clock;
   readonly prefix: string | Uint8Array;
-  /** The keys of the prefix at the moment, in order. Called once for each pass. */
+  /** Yields the keys under the prefix at the restore point, in order. Called once per pass. */
   readonly past: () => AsyncIterable<PastEntry>;
   readonly mode: RestoreMode;
 }
@@ -38,13 +42,13 @@ export interface PrefixDifference {
 export interface PrefixRestored {
   readonly restored: number;
   readonly deleted: number;
-  /** Keys that somebody else wrote while this ran: they stay as they are. */
+  /** The number of keys left alone because another client wrote them during the restore. */
   readonly skipped: number;
-  /** Of the last write; 0: there was none. */
+  /** The revision of the last write, or 0 if nothing was written. */
   readonly revision: number;
 }
 
-/** What has changed since the moment. Writes nothing. */
+/** Summarizes the changes since the restore point without writing anything. */
 export async function prefixDifference(options: PrefixRestoreOptions): Promise<PrefixDifference> {
   const counts = { missing: 0, changed: 0, added: 0, ended: 0, same: 0 };
   const examples: Record<ChangeKind, Uint8Array[]> = {
@@ -61,7 +65,10 @@ export async function prefixDifference(options: PrefixRestoreOptions): Promise<P
   return { counts, examples };
 }
 
-/** Undoes the changes that `mode` names. @throws KvError as any write: what was written until then stays, and the next call goes on */
+/**
+ * Reverts the changes that `mode` selects.
+ * @throws KvError if a write fails. Earlier writes remain, and the next call restores the rest.
+ */
 export async function restorePrefix(
   options: PrefixRestoreOptions,
   onProgress: (done: number) => void = () => undefined,
@@ -91,7 +98,7 @@ function changes({
       let isThere = leases.get(id);
       if (isThere === undefined) {
         isThere = (await store.leases.timeToLive(id)) !== undefined;
-        // Many keys have few leases; where it is otherwise, some are asked for again.
+        // Bound the cache. Keys usually share a few leases, and otherwise some are simply looked up again.
         if (leases.size >= MAX_KNOWN_LEASES) leases.clear();
         leases.set(id, isThere);
       }
@@ -133,11 +140,11 @@ class ChangeWriter {
     this.#waiting = [];
     this.#bytes = 0;
     if (undos.length === 0 || (await this.#write(undos))) return;
-    // One of them was written meanwhile.
+    // A key in the batch changed concurrently. Retry each key separately.
     for (const undo of undos) if (!(await this.#write([undo]))) this.#result.skipped++;
   }
 
-  /** False, and nothing was written: a key has changed meanwhile, or a lease has ended. */
+  /** Returns false and writes nothing if a key has changed or a lease has ended. */
   async #write(undos: readonly Undo[]): Promise<boolean> {
     const request = {
       compare: undos.map(({ compare }) => compare),
@@ -164,7 +171,7 @@ class ChangeWriter {
     return { compare, operation: { type: 'put', key, value: past.value, ...this.#lifeOf(past, present) } };
   }
 
-  /** A key that is there keeps its lease; one that comes back has that of before. */
+  /** An existing key keeps its current lease and expiry. A recreated key gets its old ones. */
   #lifeOf(
     { expiresAtMs, lease }: PastEntry,
     present: KeyEntry | undefined,

@@ -1,4 +1,7 @@
-/** Opens what is in an archive again, whole: every part, every record of snapshots, every entry of the log, and that they follow each other. */
+/**
+ * Verifies an archive by reading every snapshot part, record and log entry, and checks that adjacent segments
+ * share one history.
+ */
 import { KvError, messageOf } from '../errors.ts';
 import {
   type ArchivedSnapshot,
@@ -12,13 +15,17 @@ import { checkSnapshot } from './archive/snapshot_check.ts';
 
 export interface Checked {
   readonly name: string;
-  /** Records of a snapshot, entries of the log. */
+  /** The number of records in a snapshot, or of entries in a log segment. */
   readonly count: number;
-  /** What is wrong; undefined: nothing is. */
+  /** The problem found, or undefined if the object is intact. */
   readonly problem: string | undefined;
 }
 
-/** Gives each object once it was checked. @param newestOnly the newest snapshot and the log after it @throws KvError where the place can't be read, or the key is not the right one */
+/**
+ * Yields a result for each object as it is checked.
+ * @param newestOnly Check only the newest snapshot and the log after it.
+ * @throws KvError if the target is unreadable or the key is wrong
+ */
 export async function* verifyArchive(
   reader: ArchiveReader,
   newestOnly: boolean,

@@ -1,8 +1,10 @@
 /**
- * A certificate authority for development and small teams: itself, and the certificates that it issues.
+ * Creates a certificate authority (CA) and issues certificates, for development and small teams.
  *
- * Invariants: every certificate has a key of its own (ECDSA, P-256) and ends no later than its authority; an authority signs certificates and revocation lists and nothing else,
- * and no certificate that it issues can sign others.
+ * Invariants:
+ * - Every certificate has its own key (ECDSA P-256) and expires no later than its CA.
+ * - A CA signs only certificates and revocation lists.
+ * - Issued certificates cannot sign other certificates.
  */
 import {
   createHash,
@@ -37,11 +39,11 @@ import {
 } from './x509.ts';
 
 const DAY_MS = 86_400_000;
-/** Clocks of machines differ: what was just issued is valid on one that is behind. */
+/** Certificates are backdated by this much to tolerate clock skew. */
 export const BACKDATED_MS = 300_000;
 const AUTHORITY_DAYS = 3650;
 const CERTIFICATE_DAYS = 365;
-/** X.509 has no year with five digits. */
+/** Keeps the expiry within X.509's four-digit years. */
 const MAX_DAYS = 365_000;
 const LONGEST_SERIAL_BITS = 159n;
 
@@ -53,7 +55,7 @@ export interface CertificateAndKey {
 export interface AuthorityOptions {
   readonly name: string;
   readonly days?: number | undefined;
-  /** Milliseconds since 1970: now, by the caller's clock. */
+  /** The current Unix time in milliseconds. */
   readonly nowMs: number;
   readonly uris?: readonly string[];
 }
@@ -69,7 +71,7 @@ export interface CertificateOptions {
   readonly usage: CertificateUsage;
   readonly days?: number | undefined;
   readonly serial?: bigint;
-  /** Milliseconds since 1970: now, by the caller's clock. */
+  /** The current Unix time in milliseconds. */
   readonly nowMs: number;
 }
 
@@ -79,13 +81,16 @@ const USAGES: Readonly<Record<CertificateUsage, readonly string[]>> = {
   node: [OID.serverAuth, OID.clientAuth],
 };
 
-/** Bits of the extension keyUsage, and how many of its byte's last bits do not count. */
+/** Values of the keyUsage extension, each with its count of unused trailing bits. */
 const DIGITAL_SIGNATURE = bitString(Buffer.from([0x80]), 7);
 const SIGN_CERTIFICATES_AND_LISTS = bitString(Buffer.from([0x06]), 1);
 const IS_AUTHORITY = sequence(TRUE, integer(0n));
 const IS_NO_AUTHORITY = sequence();
 
-/** A new authority, which signs itself. @throws KvError INVALID_ARGUMENT */
+/**
+ * Creates a self-signed CA.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function makeAuthority({
   name,
   days = AUTHORITY_DAYS,
@@ -112,7 +117,7 @@ export function makeAuthority({
   });
 }
 
-/** @throws KvError INVALID_ARGUMENT for an option that is wrong, or an authority that has expired or cannot be used */
+/** @throws KvError INVALID_ARGUMENT if an option is invalid, or the CA is expired or unusable */
 export function issueCertificate(
   authority: CertificateAndKey,
   options: CertificateOptions,
@@ -146,13 +151,16 @@ export function issueCertificate(
 }
 
 export interface Issuer {
-  /** Its distinguished name, in DER. */
+  /** The issuer's DER-encoded distinguished name. */
   readonly name: Buffer;
   readonly key: KeyObject;
   readonly keyIdentifier: Buffer;
 }
 
-/** An authority as others sign with it. @throws KvError INVALID_ARGUMENT when it is none, or the key is another one's */
+/**
+ * Parses a CA's certificate and key for signing.
+ * @throws KvError INVALID_ARGUMENT if the certificate is not a CA or the key does not match
+ */
 export function issuerOf({ certificatePem, keyPem }: CertificateAndKey): Issuer & {
   readonly certificate: X509Certificate;
   readonly untilMs: number;
@@ -233,13 +241,16 @@ export function endOf(nowMs: number, days: number): number {
   throw new KvError('INVALID_ARGUMENT', `days is ${days}, allowed: more than 0, up to ${MAX_DAYS}`);
 }
 
-/** The first 20 bytes of the hash of the key's bits, as RFC 7093 has it. */
+/** Returns the RFC 7093 key identifier: the first 20 bytes of the SHA-256 of the public key bits. */
 function identifierOf(publicKey: KeyObject): Buffer {
   const [, bits] = elementsOf(elementsOf(publicKey.export({ type: 'spki', format: 'der' }))[0]!.content);
   return createHash('sha256').update(bits!.content.subarray(1)).digest().subarray(0, 20);
 }
 
-/** As random as the new key: nobody can foresee it. Its first bits are 01, so that it is positive and always as long. */
+/**
+ * Derives an unpredictable serial number from the new key. The top bits are 01, so it is positive and has a
+ * fixed length.
+ */
 function serialOf(publicKey: KeyObject): bigint {
   const hash = createHash('sha256')
     .update('serial')

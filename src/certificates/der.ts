@@ -1,7 +1,9 @@
 /**
- * DER, the bytes of certificates: as much of it as X.509 needs, written and read.
+ * Encodes and decodes the subset of DER that X.509 needs.
  *
- * Invariants: what is written has the one encoding that DER allows; whatever is read, no length points outside of the bytes given.
+ * Invariants:
+ * - The output is canonical DER.
+ * - The decoder checks every length against the bounds of its input.
  */
 import { KvError } from '../errors.ts';
 
@@ -19,11 +21,11 @@ export const TAG = {
   SET: 0x31,
 } as const;
 
-/** Tag of a field `[number]`: of plain bytes, or of further elements. */
+/** Returns the context-specific tag `[number]`, primitive or constructed. */
 export const contextTag = (number: number, constructed: boolean): number =>
   0x80 + (constructed ? 0x20 : 0) + number;
 
-/** Longest length field that is read: 4 bytes, 4 GiB. */
+/** The decoder accepts length fields of up to 4 bytes (4 GiB). */
 const MAX_LENGTH_BYTES = 4;
 
 export function element(tag: number, ...contents: readonly Uint8Array[]): Buffer {
@@ -38,16 +40,16 @@ export const sequence = (...items: readonly Uint8Array[]): Buffer => element(TAG
 export const octetString = (...contents: readonly Uint8Array[]): Buffer =>
   element(TAG.OCTET_STRING, ...contents);
 
-/** @param unusedBits how many bits at the end of the last byte do not count */
+/** @param unusedBits The number of padding bits in the last byte. */
 export const bitString = (bytes: Uint8Array, unusedBits = 0): Buffer =>
   element(TAG.BIT_STRING, Buffer.from([unusedBits]), bytes);
 
 export const TRUE = element(TAG.BOOLEAN, Buffer.from([0xff]));
 
-/** Not for negative numbers. */
+/** REQUIRES: `value` is not negative. */
 export function integer(value: bigint): Buffer {
   const bytes = bigEndian(value);
-  // A first bit that is set would make it negative.
+  // Prepend a zero byte if the top bit is set, which would otherwise mean a negative number.
   return bytes[0]! < 0x80 ? element(TAG.INTEGER, bytes) : element(TAG.INTEGER, Buffer.from([0]), bytes);
 }
 
@@ -69,7 +71,9 @@ function base128(value: number): number[] {
   return bytes;
 }
 
-/** Whole seconds. X.509 writes years before 2050 with two digits, later ones with four. */
+/**
+ * Encodes a time in whole seconds. X.509 uses two-digit years before 2050 and four-digit years from then on.
+ */
 export function time(timeMs: number): Buffer {
   const digits = `${new Date(timeMs).toISOString().slice(0, 19).replaceAll(/[-:T]/g, '')}Z`;
   return digits < '2050'
@@ -80,7 +84,7 @@ export function time(timeMs: number): Buffer {
 /** @throws KvError CORRUPT */
 export function timeOf({ tag, content }: Element): number {
   const digits = content.toString('latin1');
-  // Two digits stand for 1950 to 2049.
+  // Two-digit years mean 1950 to 2049.
   const full = tag === TAG.GENERALIZED_TIME ? digits : `${digits < '50' ? '20' : '19'}${digits}`;
   const timeMs = Date.parse(full.replace(/^(....)(..)(..)(..)(..)(..)Z$/, '$1-$2-$3T$4:$5:$6Z'));
   if (Number.isNaN(timeMs)) throw damaged();
@@ -90,11 +94,14 @@ export function timeOf({ tag, content }: Element): number {
 export interface Element {
   readonly tag: number;
   readonly content: Buffer;
-  /** Tag and length included. */
+  /** The complete encoding, including tag and length. */
   readonly whole: Buffer;
 }
 
-/** The elements that lie one after the other in some bytes. @throws KvError CORRUPT */
+/**
+ * Parses consecutive DER elements.
+ * @throws KvError CORRUPT
+ */
 export function elementsOf(bytes: Uint8Array): Element[] {
   const all = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
   const elements: Element[] = [];
@@ -111,7 +118,10 @@ export function elementsOf(bytes: Uint8Array): Element[] {
   return elements;
 }
 
-/** The elements within the one element that some bytes are. @throws KvError CORRUPT */
+/**
+ * Parses exactly one constructed element and returns its children.
+ * @throws KvError CORRUPT
+ */
 export function elementsWithin(bytes: Uint8Array): Element[] {
   const [outer, ...more] = elementsOf(bytes);
   if (outer === undefined || more.length > 0) throw damaged();

@@ -1,7 +1,8 @@
 /**
- * Whom a certificate is for: its common name, and the hosts and URIs of its subject alternative names.
+ * Encodes and parses a certificate's common name and subject alternative names (hosts and URIs).
  *
- * Invariant: what is read comes from the DER itself. Texts that show names (`X509Certificate.subjectAltName`) join them with commas, and a name may hold one.
+ * Invariant: names are parsed directly from DER. `X509Certificate.subjectAltName` joins them with commas, and
+ * a name may itself contain a comma.
  */
 import { isIP, isIPv4 } from 'node:net';
 import { domainToASCII } from 'node:url';
@@ -19,14 +20,14 @@ import {
 import { OID } from './object_ids.ts';
 import { extensionOf, fieldsOf } from './x509.ts';
 
-/** X.509 allows no longer common name. */
+/** The limit set by X.509. */
 const MAX_COMMON_NAME_LENGTH = 64;
 const MAX_HOST_LENGTH = 253;
-/** The last part is no number: that would be a mistyped IPv4 address. */
+/** Rejects a numeric last label, which indicates a mistyped IPv4 address. */
 const DNS_NAME = /^(?:\*\.)?(?:[a-z0-9_][a-z0-9_-]{0,62}\.)*(?!\d+$)[a-z0-9_][a-z0-9_-]{0,62}$/;
 const ASCII = /^[ -~]*$/;
 const URI = /^[a-z][a-z0-9+.-]*:[!-~]+$/i;
-/** Signs that would let one name pass for another where it is shown. */
+/** Control characters could make one name display as another. */
 const CONTROL = /\p{Cc}/u;
 
 const DNS = contextTag(2, false);
@@ -34,14 +35,17 @@ const URI_TAG = contextTag(6, false);
 const ADDRESS = contextTag(7, false);
 
 export interface CertificateNames {
-  /** undefined: the certificate has none, or more than one. */
+  /** Undefined unless the certificate has exactly one common name. */
   readonly commonName: string | undefined;
   /** DNS names and IP addresses. */
   readonly hosts: readonly string[];
   readonly uris: readonly string[];
 }
 
-/** @param certificate in DER (`X509Certificate.raw`) @throws KvError CORRUPT */
+/**
+ * @param certificate The DER bytes (`X509Certificate.raw`).
+ * @throws KvError CORRUPT
+ */
 export function namesOf(certificate: Uint8Array): CertificateNames {
   const extension = extensionOf(certificate, OID.subjectAltName);
   const names = extension === undefined ? [] : elementsWithin(extension);
@@ -55,7 +59,10 @@ export function namesOf(certificate: Uint8Array): CertificateNames {
   };
 }
 
-/** The subject or issuer of that common name alone. @throws KvError INVALID_ARGUMENT */
+/**
+ * Encodes a subject or issuer that consists only of a common name.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function distinguishedName(commonName: string): Buffer {
   const { length } = [...commonName];
   if (length === 0 || length > MAX_COMMON_NAME_LENGTH || CONTROL.test(commonName))
@@ -67,12 +74,15 @@ export function distinguishedName(commonName: string): Buffer {
   return sequence(element(TAG.SET, sequence(objectId(OID.commonName), text)));
 }
 
-/** The value of the extension subjectAltName. @throws KvError INVALID_ARGUMENT */
+/**
+ * Encodes the value of the subjectAltName extension.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function alternativeNames(hosts: readonly string[], uris: readonly string[]): Buffer {
   return sequence(...hosts.map(hostName), ...uris.map(uriName));
 }
 
-/** Whether a text can stand among the hosts of a certificate. */
+/** Returns whether `host` is a valid DNS name or IP address for a certificate. */
 export function isHost(host: string): boolean {
   return addressBytes(host) !== undefined || dnsNameOf(host) !== undefined;
 }
@@ -89,9 +99,12 @@ function hostName(host: string): Buffer {
   );
 }
 
-/** As certificates have it: small letters, no dot at the end, other alphabets in their ASCII form. */
+/**
+ * Normalizes a DNS name for a certificate: lowercase, Punycode, no trailing dot. Returns undefined if it is
+ * invalid.
+ */
 function dnsNameOf(host: string): string | undefined {
-  // Of what looks like a URL, domainToASCII would give the host alone.
+  // Skip `domainToASCII` for URL-like input, which it would silently reduce to the host part.
   const ascii = ASCII.test(host) || /[/?#%\\]/.test(host) ? host : domainToASCII(host);
   const name = ascii.toLowerCase().replace(/\.$/, '');
   return DNS_NAME.test(name) && name.length <= MAX_HOST_LENGTH ? name : undefined;
@@ -108,9 +121,9 @@ function uriName(uri: string): Buffer {
 
 function addressBytes(host: string): Buffer | undefined {
   if (isIPv4(host)) return Buffer.from(host.split('.').map(Number));
-  // An address with a zone (fe80::1%eth0) means something else on every machine.
+  // Reject addresses with a zone (fe80::1%eth0), which are specific to one machine.
   if (isIP(host) === 0 || host.includes('%')) return undefined;
-  // A URL writes IPv6 in groups of hexadecimal digits only, and at most one `::`.
+  // `URL` normalizes IPv6 to hexadecimal groups with at most one `::`.
   const [before = '', after] = new URL(`http://[${host}]`).hostname.slice(1, -1).split('::');
   const groups = (text = ''): string[] => (text === '' ? [] : text.split(':'));
   const [first, last] = [groups(before), groups(after)];

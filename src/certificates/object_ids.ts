@@ -1,4 +1,4 @@
-/** The numbers under which X.509 knows algorithms, names and extensions. */
+/** X.509 object identifiers (OIDs) for algorithms, name attributes and extensions. */
 export const OID = {
   ecdsaWithSha256: '1.2.840.10045.4.3.2',
   commonName: '2.5.4.3',

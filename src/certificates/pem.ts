@@ -1,4 +1,7 @@
-/** PEM: bytes of certificates, keys and revocation lists as text, one or more blocks in a file. */
+/**
+ * Encodes and parses PEM, the text format for certificates, keys and revocation lists. A file may hold
+ * several blocks.
+ */
 
 const LINE = /.{1,64}/g;
 const BLOCK = /-----BEGIN ([A-Z0-9 ]{1,64})-----([A-Za-z0-9+/=\s]*)-----END \1-----/g;
@@ -6,7 +9,7 @@ const BLOCK = /-----BEGIN ([A-Z0-9 ]{1,64})-----([A-Za-z0-9+/=\s]*)-----END \1--
 export interface PemBlock {
   /** `CERTIFICATE`, `X509 CRL`, `PRIVATE KEY`, ... */
   readonly label: string;
-  /** This block alone, as other programs read it. */
+  /** The normalized PEM text of this block only. */
   readonly pem: string;
   readonly der: Buffer;
 }
@@ -16,7 +19,10 @@ export function pemOf(label: string, der: Uint8Array): string {
   return `-----BEGIN ${label}-----\n${base64.match(LINE)?.join('\n') ?? ''}\n-----END ${label}-----\n`;
 }
 
-/** The blocks of a text, whatever stands between them. `node:tls` reads only the first revocation list of a text: it needs one text for each. */
+/**
+ * Splits text into PEM blocks, ignoring anything between them. `node:tls` needs this because it reads only
+ * the first revocation list in a string.
+ */
 export function pemBlocks(text: string): PemBlock[] {
   return [...text.matchAll(BLOCK)].map(([, label = '', base64 = '']) => {
     const der = Buffer.from(base64, 'base64');

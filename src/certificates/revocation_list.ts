@@ -1,8 +1,11 @@
 /**
- * Which certificates of an authority are no longer to be believed (X.509 v2 CRL).
+ * Issues and parses certificate revocation lists (X.509 v2 CRLs).
  *
- * Invariants: a list names only certificates of its own authority, each once; one that follows another keeps what that one named. Who checks a list refuses everybody once it has expired: it is valid as long as
- * its authority unless told otherwise.
+ * Invariants:
+ * - A CRL lists only certificates of its own CA, each once.
+ * - A new CRL keeps all entries of its predecessor.
+ * - By default a CRL is valid as long as its CA, because verifiers reject every certificate once the CRL
+ *   expires.
  */
 import { verify, X509Certificate } from 'node:crypto';
 import { KvError } from '../errors.ts';
@@ -28,13 +31,13 @@ export const REVOCATION_LIST = 'X509 CRL';
 
 export interface RevocationOptions {
   readonly days?: number | undefined;
-  /** Milliseconds since 1970: now, by the caller's clock. */
+  /** The current Unix time in milliseconds. */
   readonly nowMs: number;
-  /** The list before, in PEM: what it names stays revoked. */
+  /** The previous CRL in PEM. Its entries stay revoked. */
   readonly earlier?: string | undefined;
 }
 
-/** @throws KvError INVALID_ARGUMENT for a certificate or an earlier list of another authority */
+/** @throws KvError INVALID_ARGUMENT if a certificate or the previous CRL belongs to a different CA */
 export function issueRevocationList(
   authority: CertificateAndKey,
   revokedCertificatePems: readonly string[],
@@ -60,7 +63,7 @@ export function issueRevocationList(
   }
   const extensions = sequence(
     authorityKeyIdentifier(issuer.keyIdentifier),
-    // Numbers must grow from list to list, and time does.
+    // CRL numbers must increase, so use the timestamp.
     extension(OID.crlNumber, false, integer(BigInt(Math.trunc(nowMs)))),
   );
   const content = sequence(
@@ -69,14 +72,17 @@ export function issueRevocationList(
     issuer.name,
     time(nowMs - BACKDATED_MS),
     time(days === undefined ? issuer.untilMs : endOf(nowMs, days)),
-    // Nobody revoked: the field is left out, an empty one is not allowed.
+    // Omit the field if nothing is revoked, because X.509 forbids an empty list.
     ...(entries.size === 0 ? [] : [sequence(...entries.values())]),
     element(contextTag(0, true), extensions),
   );
   return pemOf(REVOCATION_LIST, signed(content, issuer.key));
 }
 
-/** Entries by their serial number. @throws KvError */
+/**
+ * Verifies a CRL's signature and returns its entries keyed by serial number.
+ * @throws KvError
+ */
 function entriesOf(pem: string, authority: X509Certificate): Map<string, Buffer> {
   const block = pemBlocks(pem).find(({ label }) => label === REVOCATION_LIST);
   if (block === undefined) throw damaged();
@@ -94,13 +100,16 @@ function entriesOf(pem: string, authority: X509Certificate): Map<string, Buffer>
 
 export interface RevocationList {
   readonly fromMs: number;
-  /** undefined: it does not say. */
+  /** The CRL's nextUpdate time, or undefined if it has none. */
   readonly untilMs: number | undefined;
-  /** Of the revoked certificates, in hexadecimal digits as `X509Certificate.serialNumber` has them. */
+  /** The revoked serial numbers, in the hexadecimal format of `X509Certificate.serialNumber`. */
   readonly serials: readonly string[];
 }
 
-/** What a list in DER says; its signature is not checked. @throws KvError CORRUPT */
+/**
+ * Parses a DER-encoded CRL without verifying its signature.
+ * @throws KvError CORRUPT
+ */
 export function readRevocationList(list: Uint8Array): RevocationList {
   const { times, entries } = partsOf(list);
   const [from, until] = times.map(timeOf);
@@ -112,7 +121,10 @@ export function readRevocationList(list: Uint8Array): RevocationList {
   return { fromMs: from, untilMs: until, serials };
 }
 
-/** The revoked ones are the only sequence behind the times; it is left out where there are none. */
+/**
+ * Extracts a CRL's times and entries. The entries are the only SEQUENCE after the times, and it is absent if
+ * there are none.
+ */
 function partsOf(list: Uint8Array): { times: Element[]; entries: Element[] } {
   const fields = elementsOf(elementsWithin(list)[0]?.content ?? Buffer.of());
   const isTime = ({ tag }: Element): boolean => tag === TAG.UTC_TIME || tag === TAG.GENERALIZED_TIME;

@@ -1,4 +1,7 @@
-/** The frame that certificates and revocation lists share: signature, extensions, and where a certificate's fields are. */
+/**
+ * X.509 structures that certificates and CRLs share (signature, extensions), and access to a certificate's
+ * fields.
+ */
 import { type KeyObject, sign } from 'node:crypto';
 import {
   bitString,
@@ -19,7 +22,7 @@ export const SIGNATURE_ALGORITHM = sequence(objectId(OID.ecdsaWithSha256));
 const EXTENSIONS = contextTag(3, true);
 const VERSION = contextTag(0, true);
 
-/** What was signed, the algorithm and the signature. */
+/** Signs `content` and returns the SEQUENCE of content, algorithm and signature. */
 export function signed(content: Buffer, key: KeyObject): Buffer {
   return sequence(content, SIGNATURE_ALGORITHM, bitString(sign('sha256', content, key)));
 }
@@ -28,7 +31,7 @@ export function extension(id: string, critical: boolean, value: Buffer): Buffer 
   return sequence(objectId(id), ...(critical ? [TRUE] : []), octetString(value));
 }
 
-/** By which a certificate or revocation list names the key that signed it. */
+/** Builds the extension that identifies the signing key of a certificate or CRL. */
 export const authorityKeyIdentifier = (keyIdentifier: Buffer): Buffer =>
   extension(
     OID.authorityKeyIdentifier,
@@ -48,7 +51,7 @@ export function fieldsOf(certificate: Uint8Array): CertificateFields {
   const content = elementsWithin(certificate)[0];
   if (content === undefined) throw damaged();
   const fields = elementsOf(content.content);
-  // Version 1 leaves the version out.
+  // Version 1 certificates have no version field.
   if (fields[0]?.tag === VERSION) fields.shift();
   const [serial, , , , subject, publicKey] = fields;
   if (serial === undefined || subject === undefined || publicKey === undefined) throw damaged();
@@ -61,7 +64,10 @@ export function fieldsOf(certificate: Uint8Array): CertificateFields {
   };
 }
 
-/** The value of an extension; undefined: the certificate does not have it. @throws KvError CORRUPT */
+/**
+ * Returns an extension's value, or undefined if the certificate lacks it.
+ * @throws KvError CORRUPT
+ */
 export function extensionOf(certificate: Uint8Array, id: string): Buffer | undefined {
   const wanted = objectId(id);
   for (const { content } of fieldsOf(certificate).extensions) {

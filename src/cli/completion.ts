@@ -1,8 +1,8 @@
-/** `kvorum completion`: what shells complete, made from the commands themselves. */
+/** `kvorum completion`: generates shell completion scripts from the command definitions. */
 import type { Command } from 'commander';
 import { KvError } from '../errors.ts';
 
-/** A place in the tree of commands, as the words that lead there. */
+/** A node of the command tree, identified by its subcommand path. */
 interface Place {
   /** `''`, `' member'`, `' member list'` */
   readonly path: string;
@@ -42,7 +42,7 @@ function placesOf(command: Command, path: string): Place[] {
   ];
 }
 
-/** For all three shells, within single quotes. */
+/** Single-quotes text in a way that is safe for bash, zsh and fish. */
 const quoted = (text: string): string => `'${text.replaceAll('\\', '').replaceAll("'", '’')}'`;
 const wordsOf = ({ choices }: Place): string => choices.map(({ word }) => word).join(' ');
 const deeper = (places: readonly Place[]): Place[] => places.filter(({ path }) => path !== '');

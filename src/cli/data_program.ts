@@ -1,4 +1,4 @@
-/** The program with only the commands on single keys. */
+/** A reduced CLI with only `get`, `put` and `del`. */
 import { addDataCommands } from './data/data_commands.ts';
 import { runProgram } from './program.ts';
 

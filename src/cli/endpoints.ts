@@ -1,5 +1,6 @@
 /**
- * Which nodes the command line talks to: `--endpoints`, else the environment's KVORUM_ENDPOINTS, else where `kvorum local` puts its nodes.
+ * Connects the CLI to a cluster. Endpoints come from `--endpoints`, then KVORUM_ENDPOINTS, then the default
+ * addresses of `kvorum local`.
  */
 
 import { type AdminClient, connectAdmin } from '../client/cluster/admin.ts';
@@ -16,7 +17,10 @@ import { CLIENT_VARIABLES } from './config/variables.ts';
 import { askPassword, canAsk } from './terminal/ask_password.ts';
 import { warnIfUnreachable } from './warn_if_unreachable.ts';
 
-/** Clients' port of the first local node; its peers' port is one higher; the next node's are PORT_STEP higher. */
+/**
+ * The client port of the first local node. Its peer port is one higher, and each further node adds
+ * `PORT_STEP`.
+ */
 export const FIRST_PORT = 7400;
 export const PORT_STEP = 10;
 const DEFAULT_ENDPOINTS = [0, 1, 2].map((i) => `127.0.0.1:${FIRST_PORT + i * PORT_STEP}`);
@@ -32,7 +36,10 @@ export interface GlobalOptions {
   readonly passwordFile?: string;
 }
 
-/** As they were given: perhaps with https://. @throws KvError INVALID_ARGUMENT */
+/**
+ * Returns the validated endpoints as written, including any https:// prefix.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function endpointsOf(options: GlobalOptions): string[] {
   const given = options.endpoints ?? process.env[CLIENT_VARIABLES.endpoints];
   if (given === undefined) return DEFAULT_ENDPOINTS;
@@ -41,10 +48,10 @@ export function endpointsOf(options: GlobalOptions): string[] {
   return endpoints;
 }
 
-/** Files for TLS; undefined: none are named. */
+/** Returns the TLS file options, or undefined if none is set. */
 export function tlsOf(options: GlobalOptions): TlsOptions | undefined {
   const [caFile, certFile, keyFile] = (['cacert', 'cert', 'key'] as const).map(
-    // An empty variable is not set.
+    // Treat an empty variable as unset.
     (name) => options[name] ?? (process.env[CLIENT_VARIABLES[name]] || undefined),
   );
   if ((caFile ?? certFile ?? keyFile) === undefined) return undefined;
@@ -57,8 +64,9 @@ export function timeoutOf(options: GlobalOptions): number | undefined {
 }
 
 /**
- * Who to be. `--user name:password` works, but other users of the machine can see it for a moment (hidden_arguments.ts).
- * @throws KvError INVALID_ARGUMENT; CONFIG_INVALID for a file that can't be read
+ * Resolves the user name and password. `--user name:password` works, but is briefly visible to other users of
+ * the machine (hidden_arguments.ts).
+ * @throws KvError INVALID_ARGUMENT, or CONFIG_INVALID if the password file is unreadable
  */
 export async function userOf(options: GlobalOptions): Promise<{ user?: string; password?: string }> {
   const given = options.user ?? process.env[CLIENT_VARIABLES.user];
@@ -127,7 +135,10 @@ export async function withAdmin<T>(
   }
 }
 
-/** To be called when somebody has answered. What programs read has one document for an error, and no notes. */
+/**
+ * Returns a function that cancels the warning, to be called once a node responds. There is no warning with
+ * `--json`, where the error output must be a single document.
+ */
 function warnUntilConnected(
   { json }: GlobalOptions,
   endpoints: readonly string[],

@@ -1,4 +1,4 @@
-/** Whether an address of this machine can be listened on. */
+/** Checks whether a local address is available for listening. */
 import { createServer } from 'node:net';
 import { KvError } from '../errors.ts';
 

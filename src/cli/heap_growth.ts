@@ -1,8 +1,8 @@
 /**
  * Tunes the garbage collector of a process that runs a node and nothing else.
  *
- * V8 counts short-lived network buffers against the growth limit of the heap. A node's heap is small, so under
- * load V8 would run several full collections a second.
+ * V8 counts short-lived network buffers against the growth limit of the heap. A node's heap is small, so
+ * under load V8 would run several full collections a second.
  */
 import { setFlagsFromString } from 'node:v8';
 

@@ -1,18 +1,19 @@
 /**
- * Hides passwords that stand among the arguments of a command from other users of the machine, who see all arguments in `ps`.
+ * Masks passwords in the command's arguments, which other users of the machine can see with `ps`.
  *
- * On Linux and macOS a process's title takes the place of its arguments. Others can still see them until the program has been loaded: a file, the environment or the prompt is better.
+ * On Linux and macOS, setting the process title overwrites the arguments. They stay visible until the program
+ * has loaded, so a file, the environment or the prompt is safer.
  */
 import { addressesWithoutCredentials, HIDDEN, withoutCredentials } from '../settings/hidden_credentials.ts';
 
-/** What is shown of the value of an option. */
+/** Maps each sensitive option to the function that redacts its value. */
 const SHOWN: Readonly<Record<string, (value: string) => string>> = {
   '--user': (value) => value.replace(/:.*$/s, `:${HIDDEN}`),
   '--password': () => HIDDEN,
   '--nats': addressesWithoutCredentials,
 };
 
-/** Arguments as others may see them. */
+/** Returns the arguments with secrets redacted. */
 export function hideSecrets(args: readonly string[]): string[] {
   return args.map((argument, at) => {
     const before = SHOWN[args[at - 1] ?? ''];
@@ -24,10 +25,13 @@ export function hideSecrets(args: readonly string[]): string[] {
   });
 }
 
-/** Leaves the title alone where there is nothing to hide: process managers know commands by it. */
+/**
+ * Changes the process title only if there is a secret to hide, because process managers identify commands by
+ * it.
+ */
 export function hideArguments(): void {
   const shown = hideSecrets(process.argv);
   if (shown.every((argument, at) => argument === process.argv[at])) return;
-  // No longer than the arguments were: what does not fit there is cut off.
+  // The title is truncated to the length of the original arguments.
   process.title = ['kvorum', ...shown.slice(2)].join(' ');
 }

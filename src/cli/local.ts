@@ -1,7 +1,8 @@
 /**
- * `kvorum local`: a cluster on this machine, each node a child process.
+ * `kvorum local`: runs a cluster on this machine, with each node as a child process.
  *
- * A node that dies is started again after a pause, so that killing one shows what a cluster does. Nodes end when this process ends, however it ends.
+ * A node that dies is restarted after a pause, so users can kill one to observe failover. The nodes exit when
+ * this process exits for any reason.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, mkdirSync, openSync } from 'node:fs';
@@ -19,16 +20,16 @@ import { OWN_NAME } from './own_name.ts';
 import { note, print, table } from './terminal/output.ts';
 
 const RESTART_PAUSE_MS = 3_000;
-/** A node that ends sooner than this after its start did not work: it is not started a third time in a row. */
+/** A node that exits within this time counts as a failed start. After two in a row it is not restarted. */
 const WORKED_MS = 10_000;
 const LEADER_WAIT_MS = 30_000;
 const STOP_WAIT_MS = 10_000;
 const MAX_NODES = 9;
-/** etcd's own port, and the step to the next node: etcd has its peers in between. */
+/** etcd's standard client port, and the step between nodes, which skips etcd's peer port. */
 const ETCD_PORT = 2379;
 const ETCD_PORT_STEP = 2;
 
-/** What can't be true of each node, or is not for it: not handed on. */
+/** Variables that child nodes do not inherit, because they are node-specific or meant for clients. */
 const OF_ONE_NODE = [
   ...Object.values(NODE_VARIABLES),
   // Nodes do not log in anywhere.
@@ -40,7 +41,7 @@ const OF_ONE_NODE = [
   'KVORUM_DOOR_PEER_ADVERTISE',
 ];
 
-/** As nodes make theirs. */
+/** The same permissions that nodes use for their directories. */
 const PRIVATE_DIRECTORY = { recursive: true, mode: 0o700 } as const;
 const AUDIT_VARIABLE = 'KVORUM_AUDIT_DIRECTORY';
 
@@ -58,9 +59,9 @@ interface LocalNode {
   readonly id: number;
   readonly client: string;
   readonly peer: string;
-  /** Where clients of etcd are to be served. */
+  /** The preferred port for etcd clients. */
   readonly etcdPort: number;
-  /** Where they are; undefined: the port was taken by others when the node was last started. */
+  /** The actual address for etcd clients, or undefined if the port was in use at the node's last start. */
   etcd: string | undefined;
   readonly data: string;
   child: ChildProcess | undefined;
@@ -134,7 +135,7 @@ class LocalCluster {
     });
     process.on('SIGINT', () => this.#stop());
     process.on('SIGTERM', () => this.#stop());
-    // Said here, before anything is started, and not in the nodes' logs.
+    // Report port conflicts here, before anything starts, rather than in the nodes' logs.
     for (const { client, peer } of this.#nodes) {
       await mustBeFree(client);
       if (this.#broker === undefined) await mustBeFree(peer);
@@ -148,11 +149,11 @@ class LocalCluster {
   }
 
   async #start(node: LocalNode): Promise<void> {
-    // Asked at every start: another cluster may have taken the port since, and a node must not fail for it.
+    // Check on every start: another cluster may have taken the port, and that must not make the node fail.
     const etcd = `127.0.0.1:${node.etcdPort}`;
     node.etcd = (await isFree(etcd)) ? etcd : undefined;
     if (this.#stopping) return;
-    // This program once more, as modules or as one file.
+    // Run the same entry script, which works for both the modular and the bundled build.
     const args = [process.argv[1]!, 'serve', '--data', node.data, '--listen', node.client];
     if (this.#broker === undefined) args.push('--peer-listen', node.peer);
     else args.push('--peer-listen', 'none', '--nats', this.#broker.address);
@@ -164,10 +165,10 @@ class LocalCluster {
     }
     mkdirSync(node.data, PRIVATE_DIRECTORY);
     const log = openSync(join(node.data, 'node.log'), 'a', 0o600);
-    // The channel tells the node when this process is gone.
+    // The child detects this process's exit through the IPC channel.
     const env = { ...process.env };
     for (const variable of OF_ONE_NODE) delete env[variable];
-    // Each node has a log of its own.
+    // Give each node its own audit log directory.
     const audit = env[AUDIT_VARIABLE] ?? '';
     if (audit !== '') env[AUDIT_VARIABLE] = join(audit, `node-${node.id}`);
     const child = spawn(process.execPath, args, { env, stdio: ['ignore', log, log, 'ipc'] });

@@ -1,4 +1,6 @@
-/** The NATS server of `kvorum local --transport nats`: a child process, started again when it dies. */
+/**
+ * Runs the NATS server for `kvorum local --transport nats` as a child process, and restarts it if it dies.
+ */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
@@ -9,20 +11,23 @@ import { note } from './terminal/output.ts';
 
 const NATS_ADDRESS = '127.0.0.1:4222';
 const RESTART_PAUSE_MS = 1_000;
-/** Where Debian puts servers, beside the places of the PATH. */
+/** Searched in addition to PATH, because Debian installs servers there. */
 const MORE_PLACES = ['/usr/local/sbin', '/usr/sbin'];
 
-/** Ends the server when the other end of descriptor 3 is gone: it must not outlive the process that started it, however that ends. */
+/**
+ * A shell wrapper that kills the server when the pipe on descriptor 3 closes, so it never outlives its
+ * parent.
+ */
 const WHILE_HEARD = '{ read _; kill $$; } <&3 3<&- & exec "$@" 3<&-';
 
 export class LocalBroker {
-  /** HOST:PORT; the server's usual one where that is free. */
+  /** HOST:PORT. Uses the default NATS port if it is free. */
   address = '';
   readonly #binary: string;
   #child: ChildProcess | undefined;
   #stopped = false;
 
-  /** @throws KvError UNSUPPORTED without a NATS server on this machine */
+  /** @throws KvError UNSUPPORTED if nats-server is not installed */
   constructor() {
     const places = [...(process.env['PATH'] ?? '').split(delimiter), ...MORE_PLACES];
     const found = places.map((place) => join(place, 'nats-server')).find(existsSync);
@@ -53,7 +58,7 @@ export class LocalBroker {
     const [host, port] = this.address.split(':') as [string, string];
     const child = spawn('/bin/sh', ['-c', WHILE_HEARD, 'sh', this.#binary, '-a', host, '-p', port], {
       stdio: ['ignore', 'ignore', 'ignore', 'pipe'],
-      // Ctrl-C is for the nodes, which need the server to hand leadership over.
+      // Shield the server from Ctrl-C, because the stopping nodes need it to transfer leadership.
       detached: true,
     });
     this.#child = child;

@@ -1,13 +1,16 @@
 #!/usr/bin/env node
-/** The command `kvorum`. Scripts run `get`, `put` and `del` in loops, so these start without the other commands. */
+/**
+ * The command `kvorum`. Scripts run `get`, `put` and `del` in loops, so these start without the other
+ * commands.
+ */
 import { hideArguments } from './hidden_arguments.ts';
 
 const DATA_COMMANDS: readonly string[] = ['get', 'put', 'del'];
-/** A global option. All but `--json` have a value, behind `=` or as the next word. */
+/** Matches a global option. All except `--json` take a value, after `=` or as the next argument. */
 const GLOBAL_OPTION = /^--(?!help)/;
 const VALUE_FOLLOWS = /^--(?!json)[^=]+$/;
 
-// First: until then other users can see passwords in `ps`.
+// This must run first, because passwords are visible in `ps` until it does.
 hideArguments();
 
 const words = process.argv.slice(2);

@@ -1,5 +1,8 @@
-/** How this command is called where it runs: a clone has a launcher of its own, which npm need not look for. */
+/**
+ * The command name to show in hints: `./kvorum` in a source checkout, which has its own launcher, and `npx
+ * kvorum` otherwise.
+ */
 import { existsSync } from 'node:fs';
 
-// `build/src/cli/` and `build/esm/cli/`, with the command in one file, lie equally deep.
+// The relative path works from both `build/src/cli/` and the bundle in `build/esm/cli/`.
 export const OWN_NAME = existsSync(new URL('../../../kvorum', import.meta.url)) ? './kvorum' : 'npx kvorum';

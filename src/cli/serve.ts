@@ -1,8 +1,8 @@
 /**
- * `kvorum serve`: one node in the foreground.
+ * `kvorum serve`: runs one node in the foreground.
  *
- * Ends on SIGINT and SIGTERM (leadership is handed over first; a second signal ends it at once), when its parent process goes away (under
- * `kvorum local`), and by itself, with status 1, when its disk fails.
+ * On SIGINT or SIGTERM the node transfers leadership and stops. A second signal exits immediately. The node
+ * also stops when its `kvorum local` parent exits. It exits with status 1 if its disk fails.
  */
 
 import { existsSync, readFileSync } from 'node:fs';
@@ -97,7 +97,7 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   );
   const { config, given } = await readSettings(options);
   await warnOfUnknownVariables();
-  // Loaded here: commands that only talk to a server should not wait for what one is made of.
+  // Imported lazily, so that client commands do not pay for loading the server.
   const [{ startServer }, { pinoLogger }, { allowHeapGrowth }] = await Promise.all([
     import('../server.ts'),
     import('../observability/pino_logger.ts'),
@@ -121,7 +121,8 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   };
   server = await startServer(serverOptions).catch((error: unknown) => {
     fail(error, false);
-    // At once: nothing half-started may keep the process, and with it the directory's lock.
+    // Exit immediately, so that half-started components cannot keep the process alive and the directory
+    // locked.
     process.exit(EXIT_FAILED);
   });
   print(
@@ -155,7 +156,7 @@ const joinAs = async (globals: GlobalOptions): Promise<ServerOptions['joinAs']> 
   tls: tlsOf(globals),
 });
 
-/** Loaded only where somebody asks for traces. */
+/** Loads tracing only if an OTEL_ variable is set. */
 async function tracingOf(variables: NodeJS.ProcessEnv): Promise<Tracing | undefined> {
   if (!Object.keys(variables).some((name) => name.startsWith('OTEL_'))) return undefined;
   const { startTracing } = await import('./start_tracing.ts');
@@ -163,12 +164,12 @@ async function tracingOf(variables: NodeJS.ProcessEnv): Promise<Tracing | undefi
   return startTracing(variables, [process.cwd(), ownFolder], (line) => note(`kvorum: ${line}`));
 }
 
-/** From the first moment: the first process of a container ignores signals that it has not asked for. */
+/** Must be called before startup, because PID 1 in a container ignores signals that have no handler. */
 function stopOnSignals(started: () => Server | undefined, tracing: () => Tracing | undefined): void {
   let stopping = false;
   const stop = (why: string): void => {
     const server = started();
-    // Nothing has been acknowledged yet.
+    // Exiting during startup is safe, because nothing has been acknowledged yet.
     if (server === undefined) process.exit(EXIT_FAILED);
     if (stopping) {
       if (why === 'disconnect') return;
@@ -184,7 +185,7 @@ function stopOnSignals(started: () => Server | undefined, tracing: () => Tracing
       },
     );
   };
-  // Under `kvorum local` Ctrl-C reaches this process too: there the parent says when to stop.
+  // Ignore Ctrl-C under `kvorum local`. The parent also receives it and coordinates the shutdown.
   process.on('SIGINT', () => {
     if (process.send === undefined) stop('SIGINT');
   });
@@ -208,7 +209,11 @@ function foundersOf(options: ServeOptions): ServerOptions['founders'] {
   return { id, members: membersIn(options.cluster) };
 }
 
-/** undefined: there is no such file, or nothing in it, and so this node was not told to join. @throws KvError CONFIG_INVALID */
+/**
+ * Returns the address in the join file. Returns undefined if the file is missing or empty, meaning that the
+ * node should not join.
+ * @throws KvError CONFIG_INVALID
+ */
 function joinFileAddress(file: string | undefined): string | undefined {
   if (file === undefined || !existsSync(file)) return undefined;
   const address = savedText(readFileSync(file)).trim();
@@ -221,10 +226,10 @@ function joinFileAddress(file: string | undefined): string | undefined {
   );
 }
 
-/** Members are separated by commas, and so are the addresses that one may have for peers. */
+/** Splits only at commas followed by `ID=`, because commas also separate one member's peer addresses. */
 export const membersIn = (list: string): Member[] => list.split(/,(?=\s*\d+=)/).map(parseMember);
 
-/** ID=PEERHOST:PORT/CLIENTHOST:PORT, or nats://NAME for peers */
+/** Parses ID=PEERHOST:PORT/CLIENTHOST:PORT. The peer address may also be nats://NAME. */
 export function parseMember(text: string): Member {
   const match = /^(\d+)=(\S+)\/([^/\s]+:\d+)$/.exec(text.trim());
   if (match === null || !isPeerAddress(match[2]!)) {

@@ -1,7 +1,8 @@
 /**
- * Traces of `kvorum serve`: starts the SDK of OpenTelemetry where its usual variables ask for traces.
+ * Starts the OpenTelemetry SDK for `kvorum serve` if the standard OTEL_ variables enable tracing.
  *
- * The SDK is no dependency: it is looked for from the working directory on, and then beside this package. Only traces are started: metrics are at `/metrics`, and the log is the log.
+ * The SDK is not a dependency. It is resolved from the working directory, then from this package. Only traces
+ * are exported: metrics stay at `/metrics`, and logs go to the normal logger.
  */
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
@@ -13,14 +14,14 @@ import { realPorts } from '../real_ports.ts';
 const SDK = '@opentelemetry/sdk-node';
 const API = '@opentelemetry/api';
 const INSTALL = `npm install ${API}@^1.9 ${SDK}@~0.223.2`;
-/** What a collector that is gone may cost at the end. */
+/** The longest that an unreachable collector can delay shutdown. */
 const FLUSH_MS = 2_000;
 
 type Variables = Readonly<Record<string, string | undefined>>;
 
 export interface Tracing {
   readonly tracer: Tracer;
-  /** Sends what is left, within a bound. */
+  /** Flushes the remaining spans, with a timeout. */
   stop(): Promise<void>;
 }
 
@@ -32,7 +33,10 @@ interface SdkModule {
   readonly NodeSDK: new (options: Readonly<Record<string, unknown>>) => Sdk;
 }
 
-/** As OpenTelemetry reads them: names of exporters and booleans in any case, empty ones as missing. */
+/**
+ * Follows OpenTelemetry's rules: exporter names and booleans are case-insensitive, and empty variables count
+ * as unset.
+ */
 export function wantsTraces(variables: Variables): boolean {
   const settingOf = (name: string): string => variables[name]?.trim().toLowerCase() ?? '';
   if (settingOf('OTEL_SDK_DISABLED') === 'true') return false;
@@ -43,7 +47,9 @@ export function wantsTraces(variables: Variables): boolean {
   );
 }
 
-/** undefined: nobody asks for traces, or they can't be had, which `note` is told in one line. */
+/**
+ * Returns undefined if tracing is not enabled or cannot start. A failure is reported to `note` in one line.
+ */
 export function startTracing(
   variables: Variables,
   folders: readonly string[],
@@ -56,11 +62,11 @@ export function startTracing(
     try {
       path = requireFrom.resolve(SDK);
     } catch {
-      // Not installed there.
+      // The SDK is not installed in this folder. Try the next.
       continue;
     }
     try {
-      // The copy of the API that the SDK itself uses.
+      // Load the same copy of the API that the SDK uses.
       const api: OpenTelemetry = createRequire(path)(API);
       const { NodeSDK }: SdkModule = createRequire(path)(path);
       const sdk = new NodeSDK({ ...nameOf(variables), metricReaders: [], logRecordProcessors: [] });

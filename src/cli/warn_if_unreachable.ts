@@ -1,14 +1,17 @@
-/** Says at once that nobody listens where a command looks for nodes. The command itself goes on trying: they may be starting. */
+/**
+ * Warns early if no node is listening at any endpoint. The command keeps retrying, because the nodes may
+ * still be starting.
+ */
 import { createConnection } from 'node:net';
 import { parseAddress } from '../foundation/address.ts';
 import { shownTime } from '../foundation/durations.ts';
 import { OWN_NAME } from './own_name.ts';
 import { note } from './terminal/output.ts';
 
-/** Most answers are there by then. */
+/** The delay before probing. Most responses arrive sooner. */
 const PATIENCE_MS = 60;
 
-/** Until the function that it gives is called. */
+/** Schedules the warning and returns a function that cancels it. */
 export function warnIfUnreachable(endpoints: readonly string[], forMs: number): () => void {
   let over = false;
   const timer = setTimeout(async () => {
@@ -25,7 +28,7 @@ export function warnIfUnreachable(endpoints: readonly string[], forMs: number): 
   };
 }
 
-/** Whoever does not say no may be there. */
+/** Returns false only if the connection is refused. After any other error a node may still be listening. */
 function isListening(endpoint: string): Promise<boolean> {
   const { host, port } = parseAddress(endpoint);
   return new Promise((resolve) => {

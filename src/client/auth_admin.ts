@@ -1,4 +1,4 @@
-/** Users, roles and rights as callers of the public API name them: the same for the embedded store and for a cluster. */
+/** The public API for users, roles and permissions, shared by the embedded store and the cluster client. */
 import { KvError } from '../errors.ts';
 import type { PermissionKind } from '../kv/model/auth_types.ts';
 import { userKey } from '../kv/model/keyspace.ts';
@@ -16,10 +16,13 @@ import type { GrantKeys, RoleInfo, StoreAuth } from './types/auth_types.ts';
 import type { AuthCalls, ChannelOptions } from './types/channel.ts';
 
 const NO_OPTIONS: ChannelOptions = {};
-/** What releases without actions answer. */
+/** The error text returned by releases that predate admin actions. */
 const NO_ACTIONS = 'the key is none of a user';
 
-/** Once rights are enforced, all but `status` and looking at oneself needs the action `users`, and what concerns the role root needs that role. */
+/**
+ * With authentication enabled, every call needs the `users` action, except `status` and reading the caller's
+ * own account. Changes that involve the root role require that role.
+ */
 export class AuthAdmin implements StoreAuth {
   readonly #calls: AuthCalls;
   readonly #maxKeyBytes: number;
@@ -29,7 +32,10 @@ export class AuthAdmin implements StoreAuth {
     this.#maxKeyBytes = maxKeyBytes;
   }
 
-  /** From now on nobody does anything without a right to it. @throws KvError ROOT_USER_NOT_FOUND, ROOT_ROLE_NOT_GRANTED */
+  /**
+   * Enables authentication and permission checks.
+   * @throws KvError ROOT_USER_NOT_FOUND, ROOT_ROLE_NOT_GRANTED
+   */
   enable(options: ChannelOptions = NO_OPTIONS): Promise<void> {
     return this.#calls.change({ type: 'enable' }, options);
   }
@@ -40,7 +46,10 @@ export class AuthAdmin implements StoreAuth {
     return this.#calls.status(options);
   }
 
-  /** Without a password the user exists and cannot authenticate. @throws KvError USER_EXISTS, USER_EMPTY, INVALID_ARGUMENT */
+  /**
+   * Adds a user. If `password` is undefined, password login is disabled for that user.
+   * @throws KvError USER_EXISTS, USER_EMPTY, INVALID_ARGUMENT
+   */
   addUser(user: string, password: string | undefined, options: ChannelOptions = NO_OPTIONS): Promise<void> {
     return this.#calls.change(
       { type: 'userAdd', user: text(user), password: optionalText(password) },
@@ -51,7 +60,10 @@ export class AuthAdmin implements StoreAuth {
   deleteUser(user: string, options: ChannelOptions = NO_OPTIONS): Promise<void> {
     return this.#calls.change({ type: 'userDelete', user: text(user) }, options);
   }
-  /** Whoever has authenticated with the password before has to do it anew. @throws KvError USER_NOT_FOUND */
+  /**
+   * Changes a password. Clients that used the old one must authenticate again.
+   * @throws KvError USER_NOT_FOUND
+   */
   changePassword(
     user: string,
     password: string | undefined,
@@ -84,7 +96,10 @@ export class AuthAdmin implements StoreAuth {
   deleteRole(role: string, options: ChannelOptions = NO_OPTIONS): Promise<void> {
     return this.#calls.change({ type: 'roleDelete', role: text(role) }, options);
   }
-  /** In place of what the role was granted on the very same keys. @throws KvError ROLE_NOT_FOUND, INVALID_AUTH_MANAGEMENT */
+  /**
+   * Grants a permission, replacing any grant that the role has on exactly the same keys.
+   * @throws KvError ROLE_NOT_FOUND, INVALID_AUTH_MANAGEMENT
+   */
   async grant(
     role: string,
     kind: PermissionKind,
@@ -98,7 +113,10 @@ export class AuthAdmin implements StoreAuth {
   async revoke(role: string, keys: GrantKeys, options: ChannelOptions = NO_OPTIONS): Promise<void> {
     await this.#calls.change({ type: 'roleRevoke', role: text(role), ...this.#stored(keys) }, options);
   }
-  /** Allows a part of the administration. @throws KvError ROLE_NOT_FOUND, INVALID_ARGUMENT, UNSUPPORTED (a node of an earlier release) */
+  /**
+   * Grants an administrative action to a role.
+   * @throws KvError ROLE_NOT_FOUND, INVALID_ARGUMENT, UNSUPPORTED (a node runs an older release)
+   */
   async grantAction(role: string, action: AdminAction, options: ChannelOptions = NO_OPTIONS): Promise<void> {
     const grant = actionGrant(parseAction(action));
     await this.#changeAction({ type: 'roleGrant', role: text(role), grant }, options);
@@ -125,7 +143,7 @@ export class AuthAdmin implements StoreAuth {
     return this.#calls.roles(options);
   }
 
-  /** A node that knows no actions takes them for misplaced keys. */
+  /** Older nodes reject an action as an invalid key. Translates that error to UNSUPPORTED. */
   async #changeAction(request: AuthRequest, options: ChannelOptions): Promise<void> {
     try {
       await this.#calls.change(request, options);

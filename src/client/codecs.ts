@@ -1,4 +1,4 @@
-/** Codecs for values: how a store with typed values turns them into bytes and back (`store.withCodec(jsonCodec<T>())`). */
+/** Codecs that convert typed values to and from bytes, as in `store.withCodec(jsonCodec<T>())`. */
 import { KvError } from '../errors.ts';
 import type { Codec } from './types/store_types.ts';
 
@@ -17,8 +17,8 @@ export const stringCodec: Codec<string> = {
 };
 
 /**
- * Values are what JSON can say. The type is the caller's word for what is stored; nothing checks it when a value is read.
- * @throws KvError INVALID_ARGUMENT for a value without a JSON form, or stored bytes that are not JSON.
+ * Stores values as JSON. The type `V` is not validated when a value is read.
+ * @throws KvError INVALID_ARGUMENT if a value is not serializable or the stored bytes are not JSON
  */
 export function jsonCodec<V>(): Codec<V> {
   return {

@@ -1,4 +1,4 @@
-/** Opens a store over a cluster. */
+/** Opens a `Store` that is backed by a remote cluster. */
 import type { NatsOptions } from '../nats/nats_options.ts';
 import type { Tracer } from '../observability/tracing/tracer.ts';
 import type { Ports } from '../ports.ts';
@@ -10,35 +10,41 @@ import { createStore } from './store.ts';
 import { tracedChannel } from './traced_channel.ts';
 import type { Store } from './types/store_types.ts';
 
-/** A cluster behind NATS servers: HOST:PORT or URL of some of them, and how to show who one is there. */
+/** Options for reaching a cluster through NATS: the servers (HOST:PORT or URL) and their credentials. */
 export interface NatsConnectOptions extends NatsOptions {
-  /** Its name in subjects: the setting `nats.cluster` of its nodes. Default: main. */
+  /** The cluster name in NATS subjects. Must match the nodes' `nats.cluster` setting. Defaults to `main`. */
   readonly cluster?: string | undefined;
 }
 
 export interface ConnectOptions {
-  /** HOST:PORT of some nodes, perhaps after https://; the others are learned from them. */
+  /** Seed nodes as HOST:PORT, optionally prefixed with https://. The client discovers the other nodes. */
   readonly endpoints?: readonly string[] | undefined;
-  /** In place of `endpoints`: reaches the nodes over NATS servers. Such a store keeps its process alive until it is closed. */
+  /**
+   * Connects through NATS instead of `endpoints`. Such a store keeps the process alive until it is closed.
+   */
   readonly nats?: NatsConnectOptions | undefined;
-  /** Connects over TLS; `true`: the authorities of Node.js are trusted. Endpoints with https:// imply it. */
+  /** Enables TLS. `true` trusts the default CAs of Node.js. An https:// endpoint implies TLS. */
   readonly tls?: boolean | TlsOptions | undefined;
-  /** For connecting, and for each call that names none. Default 5 seconds. */
+  /** The timeout for connecting, and the default timeout for calls. Defaults to 5 seconds. */
   readonly timeoutMs?: number | undefined;
-  /** Who to be, where rights are enforced. With `password`. */
+  /** The user to authenticate as. Requires `password`. */
   readonly user?: string | undefined;
   readonly password?: string | undefined;
-  /** In place of user and password: a token of a node, or of an outside issuer. A function is asked for one whenever a connection begins, and before its token ends. */
+  /**
+   * A token from a node or an external issuer, used instead of `user` and `password`. A function is called
+   * for each new connection and before the connection's token expires.
+   */
   readonly token?: string | (() => string | Promise<string>) | undefined;
-  /** Shown in the nodes' logs. */
+  /** The client name that appears in the nodes' logs. */
   readonly name?: string | undefined;
-  /** Tells a tracing library of every call, and the nodes of its span: `tracing()` of kvorum/otel. */
+  /** Traces every call and propagates its span to the nodes. Use `tracing()` from kvorum/otel. */
   readonly tracer?: Tracer | undefined;
 }
 
 /**
- * Connects to a cluster: resolves once one of the nodes has greeted.
- * @throws KvError UNAVAILABLE that says of each endpoint why it failed; CLUSTER_MISMATCH, UNSUPPORTED_VERSION, INVALID_ARGUMENT, AUTH_FAILED.
+ * Connects to a cluster. Resolves once any node completes the handshake.
+ * @throws KvError UNAVAILABLE (with each endpoint's reason), CLUSTER_MISMATCH, UNSUPPORTED_VERSION,
+ * INVALID_ARGUMENT, AUTH_FAILED
  */
 export async function connectWith(
   options: ConnectOptions,

@@ -1,12 +1,13 @@
 /**
- * Counters: whole numbers that stand as decimal text and that many add to at once.
+ * Atomic integer counters, stored as decimal text.
  *
- * Invariant: what is added while an addition to the same key is under way goes into the next one together: callers of one store never stand in each other's way.
+ * Invariant: increments that arrive while one is in flight for the same key are batched into the next
+ * transaction. Callers that share a store therefore never conflict.
  */
 import { invalidArgument } from '../errors.ts';
 import type { Key, KeyEntry, Store } from './types/store_types.ts';
 
-/** What counters need of a store. */
+/** The store methods that counters use. */
 export type CounterStore = Pick<Store, 'getEntry' | 'txn'>;
 
 interface Addition {
@@ -18,14 +19,14 @@ interface Addition {
 
 export class Counters {
   readonly #store: CounterStore;
-  /** By key, while something is added to it. */
+  /** Queued increments by key. A key is present while an increment is in flight for it. */
   readonly #waiting = new Map<string, Addition[]>();
 
   constructor(store: CounterStore) {
     this.#store = store;
   }
 
-  /** @throws KvError INVALID_ARGUMENT, and what a transaction throws */
+  /** @throws KvError INVALID_ARGUMENT, or any transaction error */
   add(key: Key, by: number, ttlMs: number | undefined): Promise<number> {
     if (!Number.isSafeInteger(by)) throw invalidArgument(`by is ${by}, allowed: whole numbers`);
     return new Promise((resolve, reject) => {
@@ -68,7 +69,7 @@ export class Counters {
         for (const [at, { resolve }] of possible.entries()) resolve(sums[at]!);
         return;
       }
-      // Somebody else was faster.
+      // Another client changed the key first. Retry with its current value.
       const [found] = results;
       entry = found?.type === 'get' ? found.entry : undefined;
     }
@@ -77,12 +78,15 @@ export class Counters {
 
 interface Sums {
   readonly possible: readonly Addition[];
-  /** After each of them. */
+  /** The counter's value after each accepted increment. */
   readonly sums: readonly number[];
   readonly ttlMs: number | undefined;
 }
 
-/** What can't be added is refused, each by itself. @throws KvError INVALID_ARGUMENT when the value is no number */
+/**
+ * Computes the running totals, rejecting invalid increments individually.
+ * @throws KvError INVALID_ARGUMENT if the stored value is not an integer
+ */
 function summedUp(key: Key, entry: KeyEntry | undefined, additions: readonly Addition[]): Sums {
   const possible: Addition[] = [];
   const sums: number[] = [];

@@ -1,4 +1,4 @@
-/** The upkeep of a store as callers of the public API ask for it: the same for the embedded store and for a cluster. */
+/** The public maintenance API, shared by the embedded store and the cluster client. */
 import { KvError } from '../errors.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import { storedPrefixOf } from './requests/key_range.ts';
@@ -59,7 +59,7 @@ export class MaintenanceAdmin implements StoreMaintenance {
     if (type !== 'nospace' && type !== 'corrupt')
       throw new KvError('INVALID_ARGUMENT', `the alarm is ${String(type)}, allowed: nospace, corrupt`);
     wholeNumber('member', member);
-    // What is raised by hand stays until somebody clears it.
+    // A manually raised alarm stays active until an operator clears it.
     const { alarms } = await this.#calls.changeAlarm(action, { type, member, byNode: false }, options);
     return alarms[0];
   }

@@ -1,7 +1,8 @@
 /**
  * Iterates over the items of a sequence of pages.
  *
- * It behaves like an async generator with two nested loops, but needs one promise for each item instead of three.
+ * It behaves like an async generator with two nested loops, but needs one promise for each item instead of
+ * three.
  */
 export class PageItems<Item, T> implements AsyncGenerator<T, void, undefined> {
   readonly #pages: AsyncGenerator<readonly Item[], void, undefined>;

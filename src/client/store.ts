@@ -1,7 +1,10 @@
 /**
- * The public store over any channel: checks and encodes what callers give, decodes what comes back.
+ * Implements the public `Store` over any channel: validates and encodes arguments, and decodes responses.
  *
- * Invariants: a call fails with a KvError only; limits are checked before anything is sent; `sequential` reads never go behind what this store has seen.
+ * Invariants:
+ * - Calls fail only with a KvError.
+ * - Limits are checked before anything is sent.
+ * - A `sequential` read never returns state older than this store has already seen.
  */
 
 import { KvError } from '../errors.ts';
@@ -74,10 +77,10 @@ import type {
 
 const NO_OPTIONS: CallOptions = {};
 const NONE: readonly never[] = [];
-/** What a get of a missing key gives: always the same. */
+/** A shared result for reads of missing keys, which saves an allocation. */
 const NO_VALUE: Promise<undefined> = Promise.resolve(undefined);
 
-/** A store of bytes over a channel. Closing it closes the channel. */
+/** Creates a byte-valued store over a channel. Closing the store closes the channel. */
 export function createStore(options: StoreOptions): Store {
   return new KvStore(new StoreCore(options), BYTES);
 }
@@ -153,7 +156,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     }
   }
 
-  /** The long way round. */
+  /** The slow path for a put with a lease, which builds a full command. */
   private async putLeased(key: Key, value: In, options: PutOptions): Promise<{ readonly revision: number }> {
     const operation = putOperation({ key, value, ...options }, this.form, this.core.limits);
     return this.putDone(await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options));

@@ -12,7 +12,7 @@ import { type SessionOptions, withSessions } from './retries/session_channel.ts'
 import type { Channel } from './types/channel.ts';
 import type { CallOptions } from './types/store_types.ts';
 
-/** Memory kept for the next command. */
+/** The largest encode buffer that is reused for the next command. */
 const MAX_REUSED_BUFFER_BYTES = 256 * 1024;
 
 export interface StoreOptions extends SessionOptions {
@@ -20,16 +20,15 @@ export interface StoreOptions extends SessionOptions {
   readonly limits: StoreLimits;
 }
 
-/** What a store shares with its forms for other types of values. */
 export class StoreCore {
   readonly channel: Channel;
   readonly limits: StoreLimits;
-  /** The largest revision that any answer showed. */
+  /** The highest revision seen in any response. */
   seenRevision = 0;
   readonly closeController = new AbortController();
   readonly ports: Ports;
   readonly keyBuffer = new KeyBuffer();
-  /** Made with the first increment. */
+  /** Created on the first increment. */
   counters: Counters | undefined;
   /** A remote channel keeps a command's bytes, so their buffer cannot be reused. */
   private readonly isRemote: boolean;
@@ -58,7 +57,7 @@ export class StoreCore {
     this.spareWriter = undefined;
     writeCommand(writer.reset(), command);
     const result = this.channel.write(writer.view(), options, command);
-    // With a promise the bytes may still be needed.
+    // Reuse the buffer only after a synchronous result, because a pending write may still read it.
     if (!(result instanceof Promise) && writer.sizeBytes <= MAX_REUSED_BUFFER_BYTES)
       this.spareWriter = writer;
     return result;

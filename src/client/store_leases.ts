@@ -1,4 +1,4 @@
-/** Leases of the public store: the same for the embedded store and for a cluster. */
+/** The public lease API, shared by the embedded store and the cluster client. */
 
 import { KvError } from '../errors.ts';
 import type { Command, CommandResult } from '../kv/model/command.ts';
@@ -16,7 +16,7 @@ import type { CallOptions } from './types/store_types.ts';
 
 const NO_OPTIONS: CallOptions = {};
 
-/** What leases need of their store. */
+/** The store internals that the lease client uses. */
 export interface LeaseSource {
   readonly channel: Channel;
   readonly ports: Ports;
@@ -42,7 +42,7 @@ export class LeaseClient implements StoreLeases {
     return { id: result.lease, ttlMs: result.ttlMs };
   }
 
-  /** A lease of one's own, kept alive from the start. */
+  /** Grants a lease and immediately starts keeping it alive. */
   async grantKept(options: GrantOptions): Promise<KeptLease> {
     const sentAtMs = this.#source.ports.clock.monotonicMs();
     return this.#keeper(await this.grant(options), sentAtMs);
@@ -99,7 +99,7 @@ export class LeaseClient implements StoreLeases {
     return new LeaseKeeper({
       calls: this.#calls(),
       ports,
-      // One of its own: many leases that listen to the same one look like a leak.
+      // Derive a signal, because many leases listening to the store's would trigger Node's leak warning.
       closed: AbortSignal.any([closeController.signal]),
       id,
       ttlMs,

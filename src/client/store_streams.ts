@@ -1,8 +1,10 @@
 /**
- * Scans and watches of the public store as async iterables.
+ * Implements the public store's scans and watches as async iterables.
  *
- * Invariants: all pages of a scan show one revision; at most one page is fetched ahead of its use; a watch ends quietly with its signal or the store's close, and
- * otherwise only by throwing.
+ * Invariants:
+ * - All pages of a scan are read at one revision.
+ * - At most one page is prefetched.
+ * - A watch ends normally when its signal aborts or the store closes. Any other end throws.
  */
 
 import { KvError } from '../errors.ts';
@@ -20,7 +22,7 @@ import type { ScanOptions, WatchOptions } from './types/store_types.ts';
 const PAGE_RECORDS = 1_000;
 const PAGE_BYTES = 1024 * 1024;
 
-/** What a stream needs of its store. */
+/** The store internals that scans and watches use. */
 export interface StreamSource {
   readonly channel: Channel;
   readonly limits: StoreLimits;
@@ -69,14 +71,17 @@ async function* scanPages(
     if (page.more && left > 0 && last !== undefined) {
       request = { ...followingPage(request, page, last.key), limit: Math.min(left, PAGE_RECORDS) };
       coming = source.channel.scan(request, options);
-      // Its failure is thrown when its turn comes; a consumer that stops before has no interest in it.
+      // Prevent an unhandled rejection if the consumer stops early. Otherwise the error is thrown when the
+      // page is awaited.
       if (coming instanceof Promise) coming.catch(() => {});
     }
     yield page.records;
   }
 }
 
-/** Later pages are of the first one's revision, which is fixed: any node that has applied it may give them. */
+/**
+ * Pins later pages to the first page's revision, so any node that has applied that revision can serve them.
+ */
 function followingPage(request: ScanPageRequest, page: ScanPageResponse, last: Uint8Array): ScanPageRequest {
   const level = request.level === 'linearizable' ? 'sequential' : request.level;
   const { revision } = page;
@@ -103,12 +108,12 @@ export async function* watchEvents<T>(
   if (watched === undefined) throw new KvError('INVALID_ARGUMENT', 'the watched range holds no key');
   const fromRevision = checkRevision(options.fromRevision, 'fromRevision');
   const { signal: closed } = source.closeController;
-  // One of its own: ten thousand watches that listen to the same one look like a leak.
+  // Derive a signal, because many watches listening to the store's would trigger Node's leak warning.
   const signal = AbortSignal.any(options.signal === undefined ? [closed] : [options.signal, closed]);
   if (signal.aborted) return;
   const { key: start, end = keyAfter(start) } = watched;
   const request = { start, end, fromRevision, prevKv: options.prevKv ?? false };
-  // A node that lags behind what this store has seen would show some of it again as new.
+  // Skip revisions that this store has already seen, which a lagging node would deliver as new.
   const seen = fromRevision === 0 ? source.seenRevision : 0;
   try {
     for await (const batch of source.channel.watch(request, { signal, timeoutMs: options.timeoutMs })) {

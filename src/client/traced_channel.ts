@@ -1,7 +1,10 @@
 /**
- * A channel that tells a tracing library of every read and write, and passes on the span for the node that answers.
+ * Wraps a channel to create a span for every read and write, and propagates the span to the serving node.
  *
- * Invariants: without a tracer the channel is handed on as it is; values stand in no span, keys only where the tracer asks for them; a span ends once, whatever becomes of its call.
+ * Invariants:
+ * - Without a tracer, the channel is returned unwrapped.
+ * - Spans never contain values, and contain keys only if the tracer opts in.
+ * - Each span ends exactly once, whatever the call's outcome.
  */
 import { KvError } from '../errors.ts';
 import type { Command } from '../kv/model/command.ts';
@@ -11,7 +14,7 @@ import type { MaybePromise } from '../record.ts';
 import { decodeCommand } from '../wire/commands/command_codec.ts';
 import type { Channel, ChannelOptions } from './types/channel.ts';
 
-/** Longer keys are cut. */
+/** Longer keys are truncated in span attributes. */
 const MAX_KEY_BYTES = 256;
 
 export function tracedChannel(channel: Channel, tracer: Tracer | undefined): Channel {
@@ -57,7 +60,7 @@ class TracedChannel implements Channel {
     return this.#traced('range', request.key, options, (traced) => this.#channel.range(request, traced));
   }
 
-  /** Lives as long as somebody reads it: there is no call that could have a span. */
+  /** Watches are not traced, because they are long-lived streams rather than calls. */
   watch(...call: Parameters<Channel['watch']>): ReturnType<Channel['watch']> {
     return this.#channel.watch(...call);
   }
@@ -102,7 +105,10 @@ class TracedChannel implements Channel {
   }
 }
 
-/** A write that was refused when it was applied is an answer here. */
+/**
+ * Ends a span. A write rejected at apply time arrives as a result, not an exception, and also marks the span
+ * as failed.
+ */
 function endWith(span: Span, answer: object): void {
   const isRefused = 'type' in answer && answer.type === 'failed' && 'code' in answer;
   span.end(isRefused ? String(answer.code) : undefined);

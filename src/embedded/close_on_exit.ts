@@ -6,7 +6,7 @@
 import { messageOf } from '../errors.ts';
 
 export interface OpenStore {
-  /** A call or a watch is pending. */
+  /** Returns true while a call or a watch is pending. */
   isBusy(): boolean;
   close(): Promise<void>;
 }

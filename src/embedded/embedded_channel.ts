@@ -1,7 +1,7 @@
 /**
- * The store's channel straight over a service in this process.
+ * Implements `Channel` by calling an in-process service directly.
  *
- * Invariant: what a read gives is a copy, since the engine's memory moves on.
+ * Invariant: reads return copies, because the engine reuses its memory.
  */
 
 import { BatchQueue, watchBatches } from '../api/watch_batches.ts';
@@ -42,10 +42,10 @@ export class EmbeddedChannel implements Channel {
   readonly #stop: () => Promise<void>;
   readonly #timers: Timers | undefined;
   readonly #watches = new Set<BatchQueue>();
-  /** Calls under way, but for reads and writes of keys. */
+  /** The number of calls in flight, excluding gets, scans and writes. */
   #asked = 0;
 
-  /** @param timers for the time-outs of calls that the service does not end in time by itself */
+  /** @param timers Used to enforce timeouts that the service does not enforce itself. */
   constructor(service: LocalService, stop: () => Promise<void>, timers?: Timers) {
     this.#service = service;
     this.#timers = timers;
@@ -93,7 +93,7 @@ export class EmbeddedChannel implements Channel {
     ttlMs: number,
     options: ChannelOptions,
   ): MaybePromise<CommandResult> | undefined {
-    // The ordinary way heeds the signal.
+    // Only the regular write path honours an abort signal.
     return options.signal === undefined ? this.#service.putAtOnce(key, value, ttlMs, options) : undefined;
   }
 
@@ -101,7 +101,7 @@ export class EmbeddedChannel implements Channel {
     if (!this.#service.readsAtOnce()) return NOT_AT_ONCE;
     const record = this.#service.latest(storedKey);
     if (record instanceof Promise) {
-      // Asked for again the ordinary way, which also tells what may have gone wrong.
+      // The caller repeats the read through `get`, which reports any error.
       record.catch(() => undefined);
       return NOT_AT_ONCE;
     }
@@ -155,7 +155,7 @@ export class EmbeddedChannel implements Channel {
     }
   }
 
-  /** Somebody waits for an answer, or for events. */
+  /** True while a call or a watch is pending. */
   get busy(): boolean {
     return this.#asked > 0 || this.#watches.size > 0;
   }
@@ -168,12 +168,12 @@ export class EmbeddedChannel implements Channel {
 
 const TRUSTED: CallOptions = Object.freeze({ identity: THE_CLUSTER });
 
-/** Whoever has the store open in this process may do everything. */
+/** In-process callers have full permissions. */
 function trusted(options: ChannelOptions): CallOptions {
   return options.timeoutMs === undefined ? TRUSTED : { timeoutMs: options.timeoutMs, identity: THE_CLUSTER };
 }
 
-/** Nothing but what the service does by itself: most calls. */
+/** Returns true for the common case with no signal or timeout to enforce. */
 function isPlain({ signal, timeoutMs }: ChannelOptions): boolean {
   return signal === undefined && timeoutMs === undefined;
 }
@@ -190,13 +190,13 @@ function ownedScan({ revision, records, more }: ScanPageResponse): ScanPageRespo
   return { revision, records: records.map((record) => ownedScanned(record, slab)), more };
 }
 
-/** A scanned record's key and value come from the same source, so the key tells for both. */
+/** A scanned record's key and value come from the same source, so checking the key covers both. */
 function ownedScanned(record: StoredRecord, slab: Slab | undefined): StoredRecord {
   if (!isLent(record.key)) return record;
   return slab === undefined ? copyRecord(record) : copyWith(record, slab.copyShared(record.value));
 }
 
-/** The key of an answer is the caller's, who may use its bytes again. */
+/** Always copies the key, because it aliases the request's buffer, which the caller may reuse. */
 function ownedAnswer(record: StoredRecord): StoredRecord {
   return isLent(record.value) ? copyRecord(record) : { ...record, key: new Uint8Array(record.key) };
 }

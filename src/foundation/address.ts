@@ -1,11 +1,11 @@
 /**
- * HOST:PORT as settings and members write it, and what such an address means: an IPv6 host stands in brackets.
+ * Parses and classifies HOST:PORT addresses. IPv6 hosts are written in brackets.
  *
- * Nodes reach each other over TCP or over a NATS server, so an address for peers names one or more places, best first: `HOST:PORT` (or `tcp://HOST:PORT`) and `nats://NAME`,
- * separated by commas. What is asked of an address here holds for such a list, too.
+ * Peers connect over TCP or NATS, so a peer address is a comma-separated list in order of preference. Each
+ * item is `HOST:PORT`, `tcp://HOST:PORT` or `nats://NAME`. The checks here also apply to such lists.
  *
- * A node that listens on a wildcard host (0.0.0.0, [::]) takes connections on every address of its machine, but nobody can connect to the wildcard from
- * another machine. So a wildcard is never told to others: `reachedBy` puts the host in its place by which a connection has come in.
+ * A wildcard host (0.0.0.0, [::]) listens on every interface but cannot be dialed from another machine, so it
+ * is never advertised. `reachedBy` replaces it with the local address on which a connection arrived.
  */
 import { KvError } from '../errors.ts';
 
@@ -14,13 +14,13 @@ export interface HostPort {
   readonly port: number;
 }
 
-/** Longest text that an error shows of what was given. */
+/** How much of an invalid input an error message quotes. */
 const MAX_SHOWN_LENGTH = 200;
 const PATTERN = /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:[\]]+)):(\d{1,5})$/;
 const IPV4_IN_IPV6 = /^\[::ffff:([0-9a-f]{1,4}):([0-9a-f]{1,4})\]$/;
 const TCP_SCHEME = 'tcp://';
 const NATS_SCHEME = 'nats://';
-/** One token of a subject. */
+/** Matches a single token of a NATS subject. */
 const NATS_NAME = /^[A-Za-z0-9_-]{1,64}$/;
 const LOOPBACK = /^(127\.\d+\.\d+\.\d+|\[::1\]|localhost|.*\.localhost)$/;
 
@@ -41,15 +41,18 @@ export function formatAddress(host: string, port: number): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
-/** Where nodes are found. */
+/** A parsed list of node endpoints. */
 export interface GivenEndpoints {
-  /** HOST:PORT. */
+  /** The addresses as HOST:PORT, without a scheme. */
   readonly addresses: readonly string[];
-  /** Whether they were written with https://; undefined: with nothing, or http:// says that there is no TLS. */
+  /** True for https://, false for http://, and undefined if no endpoint has a scheme. */
   readonly secure: boolean | undefined;
 }
 
-/** What somebody gave to find nodes by: HOST:PORT, perhaps after https:// or http://. @throws KvError INVALID_ARGUMENT that says how it is written */
+/**
+ * Parses a list of HOST:PORT endpoints, each with an optional https:// or http:// prefix.
+ * @throws KvError INVALID_ARGUMENT that shows the expected format
+ */
 export function parseEndpoints(given: unknown): GivenEndpoints {
   if (!Array.isArray(given) || given.length === 0) {
     const shown = (JSON.stringify(given) ?? 'missing').slice(0, MAX_SHOWN_LENGTH);
@@ -69,7 +72,10 @@ export function parseEndpoints(given: unknown): GivenEndpoints {
   return { addresses, secure: schemes.size === 0 ? undefined : schemes.has('https') };
 }
 
-/** One spelling for each host: lower case, no dot at the end, the short form of IPv6 (in brackets), IPv4 where IPv6 only wraps it. */
+/**
+ * Normalizes a host: lowercase, no trailing dot, IPv6 compressed and in brackets, and IPv4-mapped addresses
+ * as plain IPv4.
+ */
 function canonicalHost(host: string): string {
   const url = `http://${host.includes(':') ? `[${host}]` : host}`;
   const name = URL.canParse(url) ? new URL(url).hostname : host.toLowerCase();
@@ -79,7 +85,7 @@ function canonicalHost(host: string): string {
   return bits.flatMap((group) => [group >> 8, group & 255]).join('.');
 }
 
-/** The places that an address for peers names, best first: HOST:PORT or nats://NAME. */
+/** Splits a peer address into its HOST:PORT and nats://NAME items, in order of preference. */
 export function peerPlaces(address: string): readonly string[] {
   return address.split(',').map((text) => {
     const place = text.trim();
@@ -87,7 +93,7 @@ export function peerPlaces(address: string): readonly string[] {
   });
 }
 
-/** Whether others may be told to find a node there. */
+/** Returns whether `address` is a well-formed peer address without duplicate items. */
 export function isPeerAddress(address: string): boolean {
   const places = peerPlaces(address);
   const isPlace = (place: string): boolean =>
@@ -95,24 +101,27 @@ export function isPeerAddress(address: string): boolean {
   return places.every(isPlace) && new Set(places).size === places.length;
 }
 
-/** Whether a text may name a node or a cluster in subjects. */
+/** Returns whether `name` is a valid node or cluster name in NATS subjects. */
 export const isNatsName = (name: string): boolean => NATS_NAME.test(name);
 
 export const natsAddress = (name: string): string => `${NATS_SCHEME}${name}`;
 
-/** undefined: the place is none over NATS. */
+/** Returns the NAME of a nats://NAME address, or undefined for any other address. */
 export function natsNameOf(place: string): string | undefined {
   const name = place.slice(NATS_SCHEME.length);
   return place.startsWith(NATS_SCHEME) && isNatsName(name) ? name : undefined;
 }
 
-/** The canonical host; undefined for a text that is no address (a member may have no address for clients). */
+/**
+ * Returns the canonical host, or undefined if the text is not an address. A member's client address may be
+ * empty.
+ */
 function hostOf(address: string): string | undefined {
   const parts = partsOf(address);
   return parts === undefined ? undefined : canonicalHost(parts.host);
 }
 
-/** Whether a host stands for all addresses of a machine, so that others cannot connect to it. */
+/** Returns whether the address contains a wildcard host, which other machines cannot dial. */
 export function isWildcard(address: string): boolean {
   return peerPlaces(address).some((place) => {
     const host = hostOf(place);
@@ -120,12 +129,12 @@ export function isWildcard(address: string): boolean {
   });
 }
 
-/** Whether only the machine itself can connect to the address. */
+/** Returns whether the address is reachable only from the local machine. */
 export function isLoopback(address: string): boolean {
   return peerPlaces(address).every((place) => LOOPBACK.test(hostOf(place) ?? ''));
 }
 
-/** Whether two addresses are the same place by their spelling alone. `localhost` is the same as any loopback address. */
+/** Compares two addresses without a DNS lookup. `localhost` matches any loopback address. */
 export function isSameAddress(a: string, b: string): boolean {
   if (a === b) return true;
   if (partsOf(a)?.port !== partsOf(b)?.port) return false;
@@ -134,11 +143,11 @@ export function isSameAddress(a: string, b: string): boolean {
 }
 
 /**
- * The address as whoever came in by `host` can use it. Only a wildcard is replaced.
- * @param host the local end of the connection, as a socket names it; undefined: not known
+ * Replaces a wildcard host with `host`, so that the connected client can dial the address.
+ * @param host The socket's local address, or undefined if unknown.
  */
 export function reachedBy(address: string, host: string | undefined): string {
-  // A link-local address of IPv6 means something else on every machine.
+  // An IPv6 link-local address with a zone is meaningless on other machines.
   if (host === undefined || host.includes('%') || !isWildcard(address)) return address;
   const reached = (place: string): string =>
     isWildcard(place) ? `${canonicalHost(host)}:${parseAddress(place).port}` : place;

@@ -1,9 +1,9 @@
-/** Which of some known words somebody may have meant who typed another one. */
+/** Suggests the intended word for a misspelled one. */
 
-/** Words up to this length are taken to be meant only if one letter is wrong. */
+/** Words up to this length match with at most one edit. Longer words allow two. */
 const SHORT_WORD = 5;
 
-/** undefined: it resembles none of them. */
+/** Returns the first known word that is similar to the input, or undefined if there is none. */
 export function nearestOf(given: string, known: Iterable<string>): string | undefined {
   for (const word of known) if (isNearly(given, word)) return word;
   return undefined;
@@ -16,7 +16,10 @@ function isNearly(given: string, known: string): boolean {
   return Math.abs(a.length - b.length) <= most && changesBetween(a, b) <= most;
 }
 
-/** Letters that are added, left out, changed or swapped with their neighbour (optimal string alignment). */
+/**
+ * Counts insertions, deletions, substitutions and adjacent transpositions (optimal string alignment
+ * distance).
+ */
 function changesBetween(a: string, b: string): number {
   let before: number[] = [];
   let last = Array.from({ length: b.length + 1 }, (_, at) => at);

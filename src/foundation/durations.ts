@@ -1,4 +1,4 @@
-/** Durations as people type and read them: `5s`, `1.5h`, `500ms`. A bare number is milliseconds. */
+/** Parses and formats durations such as `5s`, `1.5h` and `500ms`. A bare number means milliseconds. */
 import { KvError } from '../errors.ts';
 
 const UNITS = { ms: 1, s: 1_000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 } as const;
@@ -10,7 +10,10 @@ const SHOWN = [
   ['s', UNITS.s],
 ] as const;
 
-/** Whole milliseconds. @throws KvError INVALID_ARGUMENT */
+/**
+ * Parses a duration and rounds it to whole milliseconds.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function millisecondsOf(name: string, text: string, least = 1): number {
   const [, digits = '', unit = 'ms'] = DURATION.exec(text.trim()) ?? [];
   const value = Math.round(Number(digits) * UNITS[unit.toLowerCase() as keyof typeof UNITS]);
@@ -21,7 +24,7 @@ export function millisecondsOf(name: string, text: string, least = 1): number {
   );
 }
 
-/** `5 s`, `1 h 30 min`: exactly, in as few words as it takes. */
+/** Formats a duration exactly, omitting zero units: `5 s`, `1 h 30 min`. */
 export function shownTime(ms: number): string {
   const parts: string[] = [];
   let left = ms;

@@ -23,7 +23,7 @@ export class PendingMap<Key, Value> {
   }
 
   set(key: Key, value: Value): void {
-    // Waiting for as many sets as there are entries keeps the copying linear.
+    // Copy only after at least as many sets as there are entries, which keeps the total copying cost linear.
     if (++this.#sets > MIN_SETS_PER_MAP + this.#map.size) {
       this.#map = new Map(this.#map);
       this.#sets = 0;
@@ -39,7 +39,10 @@ export class PendingMap<Key, Value> {
     this.#map = new Map();
   }
 
-  /** In the order of insertion. Skips entries that are deleted meanwhile, and may skip those that are added. */
+  /**
+   * Iterates in insertion order. Skips entries deleted during iteration, and may skip entries added during
+   * it.
+   */
   *[Symbol.iterator](): Generator<[Key, Value]> {
     for (const entry of this.#map) if (this.#map.has(entry[0])) yield entry;
   }

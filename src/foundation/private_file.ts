@@ -1,8 +1,10 @@
 /**
- * Refuses a private key that other users of the machine can read or change. Every reader of a key calls this before it opens the file.
+ * Rejects a private key file that other users can read or modify. Every key reader calls this before opening
+ * the file.
  *
- * A group may read a key of root's when this process is in that group: Kubernetes mounts secrets so, and Debian keeps keys so. Links are followed, as Kubernetes mounts secrets as links.
- * Windows has no such modes: nothing is checked there.
+ * A root-owned key may be group-readable if this process is in that group, as with Kubernetes secrets and
+ * Debian's key files. Symlinks are followed, because Kubernetes mounts secrets as links. Nothing is checked
+ * on Windows, which has no such modes.
  */
 import { statSync } from 'node:fs';
 import { KvError } from '../errors.ts';
@@ -18,7 +20,7 @@ export interface FileAccess {
   readonly gid: number;
 }
 
-/** Whose rights this process has. */
+/** The effective user and groups of this process. */
 export interface ProcessOwner {
   readonly uid: number;
   readonly gids: readonly number[];
@@ -32,7 +34,7 @@ export function checkPrivateFile(path: string): void {
   if (problem !== undefined) throw new KvError('CONFIG_INVALID', problem, { details: { file: path } });
 }
 
-/** What is wrong with the access to a private file, or undefined. */
+/** Describes what is wrong with a private file's permissions, or returns undefined if they are safe. */
 export function privateFileProblem(
   path: string,
   { mode, uid, gid }: FileAccess,
@@ -49,12 +51,12 @@ export function privateFileProblem(
   return `${path} is private, but other users can read or change it (mode ${shown}): run ${command}, or mount the secret with mode 0440`;
 }
 
-/** A path as a shell takes it. */
+/** Quotes a path for a POSIX shell if necessary. */
 export function shellWord(path: string): string {
   return /^[\w./:@%+=,][\w./:@%+=,-]*$/.test(path) ? path : `'${path.replaceAll("'", `'\\''`)}'`;
 }
 
-/** undefined on Windows. */
+/** Returns undefined on Windows. */
 function processOwner(): ProcessOwner | undefined {
   const { geteuid, getegid, getgroups } = process;
   if (geteuid === undefined || getegid === undefined || getgroups === undefined) return undefined;

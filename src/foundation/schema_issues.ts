@@ -1,9 +1,9 @@
-/** What a schema says against a value, in words: where it stands, what was given and what is allowed. */
+/** Formats a schema validation issue with its path, the actual value and the allowed values. */
 import type { z } from 'zod';
 
 const MAX_SHOWN_LENGTH = 200;
 
-/** @param whole what the value as a whole is called */
+/** @param whole The name to use for an issue about the root value. */
 export function describeIssue(issue: z.core.$ZodIssue, input: unknown, whole: string): string {
   let given: unknown = input;
   for (const step of issue.path) given = (given as Record<PropertyKey, unknown> | undefined)?.[step];
@@ -12,14 +12,15 @@ export function describeIssue(issue: z.core.$ZodIssue, input: unknown, whole: st
   return `${name} is ${showValue(given)}, allowed: ${allowed(issue)}`;
 }
 
-/** A value as a message shows it: JSON where it can be said in JSON, and never long. */
+/** Formats a value for an error message, as truncated JSON where possible. */
 function showValue(value: unknown): string {
   if (typeof value === 'number' || typeof value === 'bigint') return String(value);
   let text: string | undefined;
   try {
     text = JSON.stringify(value);
   } catch {
-    // A circle, numbers of any size, or nested too deep: what is wrong with it is the caller's to say.
+    // The value is circular, contains a BigInt or is nested too deeply. The caller reports the actual
+    // problem.
     text = `a value of type ${typeof value} that JSON cannot show`;
   }
   return clip(text ?? (value === undefined ? 'undefined' : `a ${typeof value}`), MAX_SHOWN_LENGTH);

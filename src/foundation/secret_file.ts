@@ -1,9 +1,9 @@
-/** Reads a password or token from a file as people and containers save it: with a byte order mark or without, and with one line end behind it. */
+/** Reads a password or token from a file, stripping any byte order mark and one trailing newline. */
 import { readFileSync } from 'node:fs';
 import { KvError } from '../errors.ts';
 import { savedText } from './text_file.ts';
 
-/** @throws KvError CONFIG_INVALID, which names the file and nothing of what is in it */
+/** @throws KvError CONFIG_INVALID, which names the file but never quotes its content */
 export function readSecretFile(path: string): string {
   let text: string;
   try {

@@ -1,14 +1,14 @@
 /**
  * Allocates small byte arrays from larger blocks, because an ArrayBuffer costs more than copying a kilobyte.
  *
- * Invariants: every array starts at a multiple of eight; memory is never handed out twice. An array that stays
- * referenced keeps its whole block alive.
+ * Invariants: every array starts at a multiple of eight; memory is never handed out twice. An array that
+ * stays referenced keeps its whole block alive.
  */
 import { copyBytes } from './copy_bytes.ts';
 
-/** For values that callers may keep for long. */
+/** The block size for values that callers may retain for a long time. */
 export const VALUE_SLAB_BYTES = 32 * 1024;
-/** For bytes that live as long as one request. */
+/** The block size for bytes that live only as long as one request. */
 export const REQUEST_SLAB_BYTES = 128 * 1024;
 
 export class Slab {

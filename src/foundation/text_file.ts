@@ -1,6 +1,6 @@
-/** Text as people save it: in UTF-8 or UTF-16, with or without a byte order mark. */
+/** Decodes text files in UTF-8 or UTF-16. */
 
-/** By its byte order mark, which is left out; without one it is UTF-8. */
+/** Detects the encoding from the byte order mark and strips the mark. Defaults to UTF-8. */
 export function savedText(bytes: Uint8Array): string {
   const [first, second] = bytes;
   if (first === 0xff && second === 0xfe) return new TextDecoder('utf-16le').decode(bytes);

@@ -1,2 +1,2 @@
-/** The program's version, as package.json has it (test/version.test.ts holds them together). */
+/** The package version. test/version.test.ts checks that it matches package.json. */
 export const VERSION = '0.2.0';

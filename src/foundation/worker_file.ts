@@ -1,14 +1,16 @@
 /**
- * The file of a thread: it lies beside the module that starts the thread, unless a bundler has put that module into another file.
+ * Locates a worker thread's script next to the module that starts it, and detects when a bundler has moved
+ * that module.
  *
- * A bundler leaves the address of the module as it was, where the program may run no more, or puts its own file there, or nothing.
+ * After bundling, `import.meta.url` may be the original path (which may no longer exist), the bundle's own
+ * path, or undefined.
  */
 import { existsSync } from 'node:fs';
 
 /**
- * @param moduleUrl `import.meta.url` of a module
- * @param moduleName how its file is called
- * @returns undefined: bundled
+ * @param moduleUrl The calling module's `import.meta.url`.
+ * @param moduleName The calling module's file name when it is not bundled.
+ * @returns The script's URL, or undefined if the module was bundled.
  */
 export function workerFile(moduleUrl: string | undefined, moduleName: string, name: string): URL | undefined {
   if (moduleUrl === undefined || !moduleUrl.startsWith('file:') || !moduleUrl.endsWith(`/${moduleName}`))

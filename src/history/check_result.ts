@@ -1,4 +1,4 @@
-/** What a check of a history gives. */
+/** Result types of a linearizability check. */
 
 import type { Violation } from './search/violation.ts';
 import type { TxnAnomaly } from './transactions/txn_anomaly.ts';
@@ -9,7 +9,7 @@ export type Verdict = 'linearizable' | 'not linearizable' | 'undecided';
 export interface Undecided {
   readonly key: string | number | undefined;
   readonly operations: number;
-  /** Operations of unknown outcome: what makes a search long. */
+  /** The number of operations with an unknown outcome, which dominates the search time. */
   readonly unknown: number;
   readonly reason: string;
 }
@@ -21,9 +21,9 @@ export interface CheckResult {
   /** How many keys (or other partitions) there are. */
   readonly partitions: number;
   readonly steps: number;
-  /** Not linearizable: the shortest part of the history that was found to show it. */
+  /** For a non-linearizable history, the shortest counterexample found. */
   readonly violation?: Violation | undefined;
-  /** Not linearizable, transactions: what was found. */
+  /** For a non-linearizable history of transactions, the anomalies found. */
   readonly anomalies?: readonly TxnAnomaly[] | undefined;
   readonly undecided?: readonly Undecided[] | undefined;
 }

@@ -1,8 +1,11 @@
 /**
- * Is a history linearizable? The entry to the checkers, for programs; `kvorum check-history` is it for people.
+ * Programmatic entry point of the linearizability checkers. The CLI equivalent is `kvorum check-history`.
  *
- * Invariants: pure (a clock only when one is given, for the time limit); `not linearizable` and `linearizable` are certain; what could not be decided within
- * the limits is `undecided`, which callers treat as a failure. Each partition is checked by itself; a violation in one decides, whatever the others would say.
+ * Invariants:
+ * - The check is pure. It reads a clock only if the caller passes one for the time limit.
+ * - The verdicts `linearizable` and `not linearizable` are definite. A search that hits a limit returns
+ *   `undecided`, which callers treat as a failure.
+ * - Partitions are checked independently. A violation in any one determines the verdict.
  */
 
 import type { CheckResult, Undecided, Verdict } from './check_result.ts';
@@ -16,25 +19,29 @@ import { explainViolation } from './search/violation.ts';
 import { checkTransactions } from './txn_check.ts';
 
 export interface CheckOptions {
-  /** The name of a model (register, cas-register, kv, txn), or one of your own. Without it: the narrowest that has all operations. */
+  /**
+   * A built-in model name (register, cas-register, kv, txn) or a custom model. Default: the narrowest model
+   * that supports all operations.
+   */
   readonly model?: string | Model | undefined;
-  /** How long to search, on the clock `now` (milliseconds); without `now` there is no limit of time. */
+  /** Search time limit in milliseconds, measured with `now`. Ignored without `now`. */
   readonly timeLimitMs?: number | undefined;
   readonly now?: (() => number) | undefined;
-  /** How long to search in steps, which are the same everywhere. Default 50 million. */
+  /** Search limit in steps, which do not depend on the machine. Default 50 million. */
   readonly maxSteps?: number | undefined;
-  /** How many configurations to hold at once. Default 2 million. */
+  /** Maximum number of configurations in memory at once. Default 2 million. */
   readonly maxConfigurations?: number | undefined;
 }
 
 const DEFAULT_MAX_STEPS = 50_000_000;
 const DEFAULT_MAX_CONFIGURATIONS = 2_000_000;
-/** What each partition gets before any gets more: a hard one does not keep the others from being looked at. */
+/** Step budget per partition in the first round, so that a hard partition cannot starve the others. */
 const FIRST_ROUND_STEPS = 200_000;
 
 /**
  * Checks a history, given as events or as operations.
- * @throws KvError INVALID_ARGUMENT when it is not a history, or has operations that the model has not
+ * @throws KvError INVALID_ARGUMENT if the history is malformed or has operations that the model does not
+ * support
  */
 export function checkHistory(
   history: readonly HistoryEvent[] | readonly Operation[],
@@ -84,7 +91,7 @@ export function checkModel(operations: readonly Operation[], model: Model, limit
   return { ...base, verdict: 'undecided', steps, undecided };
 }
 
-/** The verdict over one partition; `budget.exhausted` says why there is none. */
+/** Checks one partition. If the verdict is `undecided`, `budget.exhausted` holds the reason. */
 export function checkPartition(operations: readonly Operation[], model: Model, budget: Budget): Verdict {
   const compiled = compile(model, operations);
   const distinct = checkDistinct(compiled);
@@ -102,7 +109,7 @@ function undecidedOf(part: readonly Operation[], budget: Budget, limits: Limits)
   };
 }
 
-/** The operations of each partition; the smallest first, as they may decide soonest. */
+/** Groups operations by partition. The smallest come first, because they tend to yield a verdict soonest. */
 function partitionsOf(operations: readonly Operation[], model: Model): Operation[][] {
   const parts = new Map<string, Operation[]>();
   for (const operation of operations) {

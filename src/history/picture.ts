@@ -1,7 +1,11 @@
 /**
- * A violation as one self-contained HTML page: a lane for each process, a bar for each operation, the order that explains the most, and where it ends.
+ * Renders a violation as a self-contained HTML page. It shows a lane per process, a bar per operation, the
+ * longest valid linearization and the point where it fails.
  *
- * Invariants: no script, nothing from elsewhere; every text that comes from a history is escaped; works in light and dark.
+ * Invariants:
+ * - The page has no scripts or external resources.
+ * - All text from the history is escaped.
+ * - The page supports light and dark color schemes.
  */
 import type { Operation } from './model/history.ts';
 import { linesText, type Scene, type SceneOperation } from './scene.ts';
@@ -15,7 +19,7 @@ const MAX_UNIT = 150;
 const LETTER = 7.2;
 const LABEL_LETTERS = 28;
 
-/** The page for a scene. */
+/** Renders a scene as an HTML page. */
 export function pictureHtml(scene: Scene): string {
   return `<!doctype html>
 <html lang="en">

@@ -1,4 +1,4 @@
-/** The result of a check for people: the scene of a violation, and the lines that the command prints. */
+/** Formats the result of a check: builds the diagram of a violation and the text that the CLI prints. */
 import type { CheckResult } from './check_result.ts';
 import type { Operation } from './model/history.ts';
 import { canonical, isList } from './model/json_value.ts';
@@ -6,7 +6,10 @@ import { MODELS, type Model, TXN } from './model/models.ts';
 import { linesText, type Scene, sceneOf, sceneText } from './scene.ts';
 import { microText } from './transactions/txn_history.ts';
 
-/** The scene of a violation; undefined when there is none. @param model the model that was checked, when it is one of your own */
+/**
+ * Builds the scene for a result's violation. Returns undefined if there is no violation.
+ * @param model the custom model used for the check, if any
+ */
 export function sceneOfResult(result: CheckResult, model?: Model): Scene | undefined {
   const { violation } = result;
   if (violation !== undefined) {
@@ -52,7 +55,7 @@ function who(operation: Operation): string {
   return `process ${operation.process}${lines === '' ? '' : ` (${lines})`}`;
 }
 
-/** An operation of which no model says how to show it. */
+/** Returns the default label of an operation, used if the model has no `describe`. */
 export function describePlainly({ f, input, output }: Operation): string {
   const value = output ?? input;
   if (value === undefined) return f;
@@ -60,7 +63,7 @@ export function describePlainly({ f, input, output }: Operation): string {
   return `${f} ${canonical(value)}`;
 }
 
-/** What a check found, for a person. */
+/** Formats the result of a check as human-readable text. */
 export function resultText(result: CheckResult, model?: Model): string {
   const { verdict, operations, partitions, undecided = [] } = result;
   const size = `${operations} operations, ${partitions} ${partitions === 1 ? 'part' : 'keys'}, model ${result.model}`;

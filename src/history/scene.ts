@@ -1,15 +1,21 @@
-/** What a picture of a violation shows, in text and in HTML alike: operations on an axis on which only their order counts. */
+/**
+ * A scene is the content of a violation diagram, shared by the text and HTML renderers. Its time axis shows
+ * only the order of events, not durations.
+ */
 import { isUnknown } from './model/compiled.ts';
 import type { Operation } from './model/history.ts';
 
 export interface SceneOperation {
   readonly operation: Operation;
   readonly label: string;
-  /** Its place in the order that explains the most, from 1; undefined: it is not in it. */
+  /** 1-based position in the longest valid linearization, or undefined if the operation is not part of it. */
   readonly place?: number | undefined;
-  /** What can't be explained. */
+  /** True if the operation cannot be linearized. */
   readonly stuck: boolean;
-  /** Positions of its beginning and end among those of all that is shown; no end: it may be under way for ever. */
+  /**
+   * Positions of the invocation and return among all displayed events. `to` is undefined if the outcome is
+   * unknown.
+   */
   readonly from: number;
   readonly to: number | undefined;
 }
@@ -22,12 +28,12 @@ export interface SceneArrow {
 
 export interface Scene {
   readonly title: string;
-  /** What is wrong, a sentence a line. */
+  /** Description of the violation, one sentence per line. */
   readonly sentences: readonly string[];
-  /** In the order in which they began. */
+  /** Sorted by invocation time. */
   readonly operations: readonly SceneOperation[];
   readonly arrows: readonly SceneArrow[];
-  /** How many positions there are. */
+  /** Number of positions on the time axis. */
   readonly positions: number;
 }
 
@@ -72,7 +78,7 @@ export function sceneOf(parts: SceneParts): Scene {
   };
 }
 
-/** Where an operation stands in the file. */
+/** Formats an operation's line numbers in the history file. */
 export function linesText({ invokeLine, returnLine }: Operation): string {
   if (invokeLine === undefined) return '';
   if (returnLine === undefined || returnLine === invokeLine) return `line ${invokeLine}`;
@@ -82,7 +88,7 @@ export function linesText({ invokeLine, returnLine }: Operation): string {
 const TEXT_COLUMNS = 56;
 const TEXT_OPERATIONS = 60;
 
-/** The scene in plain text: an operation a line, its bar where it stood in time. */
+/** Renders a scene as plain text, with one line and one timeline bar per operation. */
 export function sceneText(scene: Scene): string {
   const shown = scene.operations.slice(-TEXT_OPERATIONS);
   const first = Math.min(...shown.map(({ from }) => from));

@@ -1,10 +1,12 @@
 /**
- * Are the transactions of a history strictly serializable: as if each had happened at one moment between its beginning and its end?
+ * Checks strict serializability: each transaction must appear to take effect atomically between its
+ * invocation and its return.
  *
- * - Lists with appends of distinct elements: decided exactly, from the order that the reads show (list_append.ts).
- * - Registers: what is certainly wrong is found at once (register_txn.ts). The rest is searched, for each set of keys that transactions tie together, as operations on one
- *   state of all keys: exact, and bounded by the limits. Where every transaction that ended `ok` carries the store's `revision`, the search follows that order, and takes time in
- *   proportion to the history.
+ * - List appends with distinct elements are decided exactly, from the order that reads reveal
+ *   (list_append.ts).
+ * - For registers, register_txn.ts first finds the definite anomalies. An exact search, bounded by the
+ *   limits, then checks each connected set of keys as one state. If every `ok` transaction has a `revision`,
+ *   the search follows revision order and takes linear time.
  */
 
 import type { CheckResult, Undecided } from './check_result.ts';
@@ -20,7 +22,10 @@ import { certainAnomalies } from './transactions/register_txn.ts';
 import type { TxnAnomaly } from './transactions/txn_anomaly.ts';
 import { type Txn, transactionsOf, txnModel } from './transactions/txn_history.ts';
 
-/** Checks operations of the model txn. @throws KvError INVALID_ARGUMENT when they are none */
+/**
+ * Checks operations against the `txn` model.
+ * @throws KvError INVALID_ARGUMENT if they are not transactions
+ */
 export function checkTransactions(operations: readonly Operation[], limits: Limits): CheckResult {
   const txns = transactionsOf(operations);
   const parts = connected(mattering(txns));
@@ -39,7 +44,9 @@ function violated(base: Base, anomalies: readonly TxnAnomaly[]): CheckResult {
   return { ...base, verdict: 'not linearizable', steps: base.operations, anomalies };
 }
 
-/** Transactions without what they do to lists: what is certainly wrong with that part is certainly wrong. */
+/**
+ * Strips the operations on list keys. A definite anomaly in the remainder is also one in the full history.
+ */
 function registersOnly(txns: readonly Txn[]): Txn[] {
   const lists = new Set<string>();
   for (const { micros } of txns) for (const { kind, key } of micros) if (kind === 'append') lists.add(key);
@@ -47,8 +54,8 @@ function registersOnly(txns: readonly Txn[]): Txn[] {
 }
 
 /**
- * The transactions that can matter. One of unknown outcome of which nobody read anything can be left out: no read stands after it that would
- * have shown it.
+ * Returns the transactions that can affect the verdict. One of unknown outcome is dropped if no read observed
+ * its writes.
  */
 function mattering(txns: readonly Txn[]): Txn[] {
   const seen = new Set<string>();
@@ -69,7 +76,7 @@ function mattering(txns: readonly Txn[]): Txn[] {
   );
 }
 
-/** The transactions of each set of keys that no transaction ties to another key. */
+/** Groups transactions into connected components by shared keys, smallest first. */
 function connected(txns: readonly Txn[]): Txn[][] {
   const parent = new Map<string, string>();
   const find = (key: string): string => {
@@ -120,8 +127,9 @@ function searched(base: Base, parts: readonly (readonly Txn[])[], limits: Limits
 }
 
 /**
- * The transactions one after the other, in the order of their revisions: each gets times of its own that leave no choice. Those of unknown outcome
- * may begin after the last one that had ended before they began. Undefined unless all that ended `ok` have a revision.
+ * Assigns synthetic times that force the transactions into revision order. One of unknown outcome starts
+ * after the last transaction that returned before its invocation. Returns undefined unless every `ok`
+ * transaction has a revision.
  */
 function byRevision(txns: readonly Txn[]): Txn[] | undefined {
   const ended = txns.filter(({ operation }) => operation.outcome === 'ok');

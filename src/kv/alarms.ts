@@ -1,15 +1,18 @@
 /**
- * Alarms: what is wrong with the cluster, as replicated state, and what is refused while it is.
+ * The replicated table of cluster alarms, and the commands that each alarm blocks.
  *
- * NOSPACE refuses what could make the store larger, CORRUPT whatever changes keys or drops history: nodes whose stores differ would drift further apart. Reads go on.
+ * NOSPACE rejects commands that could grow the store. CORRUPT rejects commands that change keys or drop
+ * history, because diverged nodes would drift further apart. Reads are always allowed.
  *
- * Invariants: an alarm is identified by (type, member) and there once; listed by type and member; at most MAX_ALARMS.
+ * Invariants:
+ * - Alarms are unique and sorted by (type, member).
+ * - There are at most `MAX_ALARMS`.
  */
 import type { Command, Operation } from './model/command.ts';
 import type { Alarm, AlarmType } from './model/maintenance_command.ts';
 import type { Refusal } from './model/refusal.ts';
 
-/** Part of the state's definition: the same on every node. */
+/** Affects the replicated state, so it must be equal on all nodes. */
 export const MAX_ALARMS = 1_000;
 
 export class AlarmTable {
@@ -25,17 +28,20 @@ export class AlarmTable {
     return this.alarms.some((alarm) => alarm.type === type);
   }
 
-  /** Gives the alarm as it is now; undefined: there are MAX_ALARMS. */
+  /** Raises an alarm and returns the stored entry, or undefined if the table is full. */
   raise(alarm: Alarm): Alarm | undefined {
     const known = this.alarms.find((other) => isSame(other, alarm));
-    // Once somebody has raised it, the node does not take it back.
+    // A manually raised alarm stays manual, so that the node cannot clear it automatically.
     if (known !== undefined && (alarm.byNode || !known.byNode)) return known;
     if (known === undefined && this.alarms.length >= MAX_ALARMS) return undefined;
     this.set([...this.alarms.filter((other) => !isSame(other, alarm)), alarm]);
     return alarm;
   }
 
-  /** Gives the alarm that was there. `byNode`: only one that was raised that way. */
+  /**
+   * Clears an alarm and returns the removed entry, if any. A `byNode` request clears only an alarm that a
+   * node raised.
+   */
   clear(alarm: Alarm): Alarm | undefined {
     const known = this.alarms.find((other) => isSame(other, alarm));
     if (known === undefined || (alarm.byNode && !known.byNode)) return undefined;
@@ -43,7 +49,7 @@ export class AlarmTable {
     return known;
   }
 
-  /** Why a command may not be carried out; undefined: it may. */
+  /** Returns a refusal if an active alarm blocks the command, otherwise undefined. */
   refuses(command: Command): Refusal | undefined {
     if (this.alarms.length === 0) return undefined;
     if (this.corrupt && changesKeys(command)) return CORRUPT;
@@ -62,7 +68,7 @@ export class AlarmTable {
   }
 }
 
-/** By type, then by member. */
+/** Orders alarms by type, then by member. */
 export function compareAlarms(a: Alarm, b: Alarm): number {
   if (a.type !== b.type) return a.type === 'nospace' ? -1 : 1;
   return a.member - b.member;

@@ -1,20 +1,21 @@
 /**
- * How far history may be compacted by itself.
+ * Chooses the target revision for automatic history compaction.
  *
- * By revisions (the newest `historyRevisions` stay) or, where hours are set, by age alone (what was written within them stays); in both cases no more is kept than there is room for.
- * Compaction costs the tree a pass: it waits until a tenth of what is kept can go at once.
+ * Retention is by count (the newest `historyRevisions`) or, if `historyHours` is set, by age only. A size
+ * limit overrides both. Compaction costs a pass over the LSM tree, so it waits until it can drop a tenth of
+ * the retained revision count.
  */
 
 const HOUR_MS = 3_600_000;
-/** Of what is kept. */
+/** A compaction must drop at least the retained revision count divided by this. */
 const SHARE = 10;
 
 export interface CompactionRules {
   /** Revisions to keep; 0 keeps all. */
   readonly historyRevisions: number;
-  /** Hours to keep; 0: by revisions. */
+  /** Hours of history to keep. 0 selects retention by revision count. */
   readonly historyHours: number;
-  /** Bytes of history to keep at most, whatever the other rules say; undefined: see history_bound.ts. */
+  /** Maximum history size in bytes. Overrides the other rules. See history_bound.ts for the default. */
   readonly historyBytes?: number | undefined;
 }
 
@@ -26,8 +27,10 @@ export interface CompactableStore {
 }
 
 /**
- * The revision to compact at; 0: nothing to do. `lowestPin`: the lowest revision that somebody still reads. `shortOfRoom`: all history may go, if the rules let any go.
- * `lowestInRoom`: from there on history is as large as it may be.
+ * Returns the revision to compact to, or 0 if no compaction is due.
+ * @param shortOfRoom allows dropping all history, unless automatic compaction is disabled
+ * @param lowestPin the lowest revision that a reader still uses
+ * @param lowestInRoom the oldest revision that fits within the history size limit
  */
 export function compactTarget(
   store: CompactableStore,
@@ -43,7 +46,7 @@ export function compactTarget(
   return target - store.compactRevision >= Math.max(1, (store.revision - oldest) / SHARE) ? target : 0;
 }
 
-/** History is compacted by hand only. */
+/** Whether automatic compaction is disabled. */
 export function keepsAll({ historyRevisions, historyHours, historyBytes }: CompactionRules): boolean {
   return historyRevisions === 0 && historyHours === 0 && historyBytes === undefined;
 }

@@ -1,10 +1,11 @@
 /**
- * The index of keys that expire: rows of the system space, ordered by the time at which their key expires.
+ * The expiry index: rows in the system keyspace, sorted by the expiry time of their key.
  *
  *     0x00 't' expiresAtMs:u64be storedKey -> (empty)
  *
- * Invariant: a live row exists exactly for every live key with expiresAtMs > 0; it is written with the revision and subRevision of the write that set
- * the expiry and gets a tombstone with the write that changes or removes it.
+ * Invariant: a key has a live row exactly when it is live and has `expiresAtMs > 0`. The row carries the
+ * revision and subRevision of the write that set the expiry. A write that changes or removes the expiry
+ * tombstones the row.
  */
 import type { KeyRange } from '../record.ts';
 import { SPACE_SYSTEM } from './model/keyspace.ts';
@@ -24,7 +25,7 @@ function writeHeader(row: Uint8Array, expiresAtMs: number): void {
   }
 }
 
-/** The index row of a stored key. */
+/** Builds the key of the expiry index row for a stored key. */
 export function expiryRowKey(expiresAtMs: number, key: Uint8Array): Uint8Array {
   const row = new Uint8Array(HEADER_BYTES + key.length);
   writeHeader(row, expiresAtMs);
@@ -32,7 +33,7 @@ export function expiryRowKey(expiresAtMs: number, key: Uint8Array): Uint8Array {
   return row;
 }
 
-/** The rows of all keys whose expiry is at or before `nowMs`: scan it for what is due, soonest first. */
+/** Returns the index range of keys that expire at or before `nowMs`. A scan yields the earliest first. */
 export function dueKeysRange(nowMs: number): KeyRange {
   const start = Uint8Array.of(SPACE_SYSTEM, ROW_TAG);
   const end = new Uint8Array(HEADER_BYTES);
@@ -40,12 +41,12 @@ export function dueKeysRange(nowMs: number): KeyRange {
   return { start, end };
 }
 
-/** The rows of all keys that expire: its first one tells when there will be work next. */
+/** Returns the range of the whole expiry index. Its first row is the next key to expire. */
 export function allExpiryRows(): KeyRange {
   return { start: Uint8Array.of(SPACE_SYSTEM, ROW_TAG), end: Uint8Array.of(SPACE_SYSTEM, ROW_TAG + 1) };
 }
 
-/** What an index row says; undefined for a key that is no such row. `key` is a copy. */
+/** Decodes an expiry index row, or returns undefined if `row` is not one. The returned `key` is a copy. */
 export function parseExpiryRow(row: Uint8Array): { expiresAtMs: number; key: Uint8Array } | undefined {
   if (row.length <= HEADER_BYTES || row[0] !== SPACE_SYSTEM || row[1] !== ROW_TAG) return undefined;
   let expiresAtMs = 0;

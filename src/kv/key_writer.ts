@@ -1,8 +1,11 @@
 /**
- * Writes versions of keys at the revision of the command under way, with the index rows and events that belong to them.
+ * Writes key versions at the current command's revision, together with their index rows and watch events.
  *
- * Invariants: whatever writes or removes a user's key goes through here; a version, its index rows and its event carry one revision and one subRevision; events are
- * handed over once per command, by ascending subRevision; records in results and events are copies.
+ * Invariants:
+ * - Every write or delete of a user key goes through this class.
+ * - A version, its index rows and its event share one revision and subRevision.
+ * - Events are published once per command, in subRevision order.
+ * - Records in results and events are copies.
  */
 
 import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../record.ts';
@@ -16,21 +19,27 @@ import { MAX_WRITE_AMPLIFICATION_BYTES } from './model/limits.ts';
 import { EMPTY_BYTES } from './model/records.ts';
 import { type QuotaTable, quotaBytes } from './quotas.ts';
 
-/** The revision of a store that nothing was written to (etcd's first, too). */
+/** The revision of a new, empty store, as in etcd. */
 export const FIRST_REVISION = 1;
 
 export class KeyWriter {
-  /** Called after each command that changed user keys, with its events by ascending subRevision. Must not throw. Unset: no events are built. */
+  /**
+   * Receives the events of each command that changed user keys, in subRevision order. Must not throw. If
+   * unset, no events are built.
+   */
   onEvents: ((revision: number, events: KvEvent[]) => void) | undefined = undefined;
   /** Whether events carry the version that was replaced. */
   eventsWithPrevious = false;
-  /** Whether anybody watches a key: events of other keys are not built. Unset: all are. */
+  /**
+   * Returns whether a key is watched. Events are built only for watched keys, or for all keys if this is
+   * unset.
+   */
   watches: ((key: Uint8Array) => boolean) | undefined = undefined;
-  /** Of the last command that wrote; the one under way has raised it before it writes. */
+  /** The revision of the latest write. A command increments it before writing. */
   revision: number = FIRST_REVISION;
   /** The store's clock: the largest entry time so far, wall-clock milliseconds. */
   timeMs = 0;
-  /** Of MAX_WRITE_AMPLIFICATION_BYTES, what the entry under way has left. */
+  /** Remaining `MAX_WRITE_AMPLIFICATION_BYTES` budget of the log entry being applied. */
   spareBytes = MAX_WRITE_AMPLIFICATION_BYTES;
 
   private readonly engine: KvEngine;
@@ -44,12 +53,15 @@ export class KeyWriter {
     this.quotas = quotas;
   }
 
-  /** Whether somebody wants the versions that are replaced. */
+  /** Whether the event listener needs previous versions. */
   get previousWanted(): boolean {
     return this.onEvents !== undefined && this.eventsWithPrevious;
   }
 
-  /** Writes a version at the current revision; gives the one it replaces where that is wanted. REQUIRES: the lease exists, or is 0n. */
+  /**
+   * Writes a version at the current revision. Returns the previous version if `prevKv` is set.
+   * REQUIRES: the lease exists or is 0n.
+   */
   put(
     key: Uint8Array,
     value: Uint8Array,
@@ -98,11 +110,11 @@ export class KeyWriter {
     return prevKv ? previous : undefined;
   }
 
-  /** Writes the key's value again with another expiry. False, and nothing written, when there is no such key. */
+  /** Rewrites a key's value with a new expiry. Returns false without writing if the key does not exist. */
   touch(operation: TouchOp, sub: number): boolean {
     const old = liveRecord(this.engine.latest(operation.key));
     if (old === undefined) return false;
-    // The value is a view of the memory that is about to be written to.
+    // Copy the value: it is a view of memory that the put is about to modify.
     const value = new Uint8Array(old.value);
     this.put(operation.key, value, operation.ttlMs, this.leaseOf(old), false, sub);
     return true;
@@ -112,7 +124,7 @@ export class KeyWriter {
   remove(victim: StoredRecord, sub: number): void {
     const revision = this.revision;
     if (this.quotas.active && this.quotas.covers(victim.key)) {
-      // The victim may have come without its value.
+      // Reread the record, because `victim` may have been copied without its value.
       const record = this.engine.latest(victim.key) as StoredRecord;
       this.quotas.note(victim.key, -quotaBytes(victim.key, record.value), -1);
     }
@@ -134,7 +146,7 @@ export class KeyWriter {
     this.events.push({ type: 'delete', record, previous: this.eventsWithPrevious ? victim : undefined });
   }
 
-  /** Hands over the events of the command that has ended. */
+  /** Passes the completed command's events to `onEvents`. */
   publish(): void {
     if (this.events.length === 0) return;
     const events = this.events;
@@ -142,12 +154,12 @@ export class KeyWriter {
     this.onEvents?.(this.revision, events);
   }
 
-  /** Of a command that was broken off. */
+  /** Discards the events of an aborted command. */
   forgetEvents(): void {
     this.events = [];
   }
 
-  /** The lease that a live record is attached to. A store from before there were leases may hold records with numbers that are none. */
+  /** Returns a live record's lease ID, or 0n. Stores that predate leases may hold IDs that match no lease. */
   leaseOf(record: StoredRecord): bigint {
     return record.lease !== 0n && this.leases.get(record.lease) === undefined ? 0n : record.lease;
   }

@@ -1,15 +1,17 @@
 /**
- * The leases of the store: replicated state, the same on every node at the same index.
+ * The replicated lease table, identical on all nodes at the same log index.
  *
- * A lease is a time to live that several keys share. It ends when the store's time has passed its end and the leader's command has been applied
- * (leases.ts), or when it is revoked; until then a renewal, which is a command as well, gives it its whole time anew. Ends are points of the store's time and part of the
- * state: a change of leaders or a restart changes nothing about them.
+ * A lease is a TTL shared by several keys. It ends when it is revoked, or when store time has passed its
+ * expiry and the leader's expire command is applied (leases.ts). Until then, a renew command resets the full
+ * TTL. Expiry times are replicated in store time, so leader changes and restarts do not affect them.
  *
- * Invariants: ids are signed numbers of 64 bits, none is 0; ids that are given here are never given twice; leases are kept and captured in the order in which they were granted,
- * so that equal states have equal bytes; `keys` is the number of live rows of a lease (lease_rows.ts).
+ * Invariants:
+ * - IDs are non-zero signed 64-bit integers. A generated ID is never generated again.
+ * - Leases are stored and captured in grant order, so equal states encode to equal bytes.
+ * - `keys` is the number of a lease's live index rows (lease_rows.ts).
  *
- * What is due is found by a heap with one place per lease: a renewal leaves it where it is, and only a lease whose old end has come is looked at again. That order is
- * no part of the state.
+ * A heap with one entry per lease finds the expired ones. A renewal does not move the entry; it is
+ * rescheduled when its old expiry arrives. The heap is not replicated state.
  */
 
 import {
@@ -20,31 +22,35 @@ import {
   NO_LEASES,
 } from './model/lease_state.ts';
 
-/** The first id given is one above. Far from what people make up, and 16 digits in hexadecimal, as ids of etcd have. */
+/**
+ * Generated IDs start just above this. It is far from hand-picked IDs and has 16 hex digits, like etcd's IDs.
+ */
 const FIRST_ID = 0x4b00_0000_0000_0000n;
 
 export interface Lease {
   readonly id: bigint;
-  /** Granted, and what a renewal gives anew. */
+  /** The granted TTL. Each renewal restarts it. */
   readonly ttlMs: number;
-  /** In the store's time. */
+  /** Expiry time on the store's clock. */
   expiresAtMs: number;
-  /** Keys that are attached. */
+  /** Number of attached keys. */
   keys: number;
-  /** When the heap will show it; at or before expiresAtMs. */
+  /** Heap key: when to check this lease next. Never later than `expiresAtMs`. */
   checkAtMs: number;
-  /** Of its row in the encoded state. */
+  /** Index of the lease's row in the encoded state. */
   place: number;
 }
 
-/** Places of the heap, and rows, that may belong to leases which are gone, besides as many as there are leases. */
+/** Stale heap entries or rows may outnumber the live leases by this many before they are cleaned up. */
 const SPARE_PLACES = 1_024;
 
 export class LeaseTable {
   private readonly leases = new Map<bigint, Lease>();
-  /** A binary heap by checkAtMs; a lease that is gone is dropped when it comes to the top. */
+  /** Binary min-heap on `checkAtMs`. Removed leases are dropped lazily when they reach the top. */
   private heap: Lease[] = [];
-  /** What `capture` gives, kept up to date: with many leases there would be no time to write it then. */
+  /**
+   * The encoded state for `capture`. Updated incrementally, because encoding many leases at once is too slow.
+   */
   private readonly rows = new EncodedLeases();
   private given = 0;
 
@@ -56,12 +62,12 @@ export class LeaseTable {
     return this.leases.get(id);
   }
 
-  /** In the order of granting. */
+  /** Returns all lease IDs in grant order. */
   ids(): bigint[] {
     return [...this.leases.keys()];
   }
 
-  /** An id that no lease has, nor any that was chosen here before. */
+  /** Generates an ID that is not in use and was never generated before. */
   chooseId(): bigint {
     for (;;) {
       this.given++;
@@ -70,7 +76,7 @@ export class LeaseTable {
     }
   }
 
-  /** REQUIRES: no lease has this id, which is not 0. */
+  /** REQUIRES: `id` is non-zero and not in use. */
   grant(id: bigint, ttlMs: number, nowMs: number): Lease {
     const expiresAtMs = Math.min(nowMs + ttlMs, Number.MAX_SAFE_INTEGER);
     const place = this.rows.add(id, ttlMs, expiresAtMs, 0);
@@ -80,7 +86,7 @@ export class LeaseTable {
     return lease;
   }
 
-  /** Its whole time anew; false when there is no such lease. */
+  /** Resets a lease to its full TTL. Returns false if the lease does not exist. */
   renew(id: bigint, nowMs: number): boolean {
     const lease = this.leases.get(id);
     if (lease === undefined) return false;
@@ -89,7 +95,10 @@ export class LeaseTable {
     return true;
   }
 
-  /** As many keys more are attached to a lease; or, below 0, fewer. REQUIRES: it is one of this table's. */
+  /**
+   * Adds `more`, which may be negative, to a lease's key count.
+   * REQUIRES: the lease belongs to this table.
+   */
   countKeys(lease: Lease, more: number): void {
     lease.keys += more;
     this.rows.setKeys(lease.place, lease.keys);
@@ -104,7 +113,7 @@ export class LeaseTable {
     if (this.heap.length > 2 * this.leases.size + SPARE_PLACES) this.rebuild();
   }
 
-  /** Leases whose end has come, at most `most`; they are due again until they are removed or renewed. */
+  /** Returns up to `most` expired leases. Later calls return them again until they are removed or renewed. */
   due(nowMs: number, most: number): Lease[] {
     const due: Lease[] = [];
     while (due.length < most) {
@@ -123,7 +132,9 @@ export class LeaseTable {
     return due;
   }
 
-  /** undefined: there is nothing to say. Shares nothing that later changes write to. */
+  /**
+   * Returns a snapshot that later changes do not affect, or undefined if the table is in its initial state.
+   */
   capture(): LeasesState | undefined {
     if (this.leases.size === 0 && this.given === 0) return undefined;
     return { given: this.given, rows: this.rows.capture() };
@@ -142,7 +153,7 @@ export class LeaseTable {
     this.rebuild();
   }
 
-  /** The map lists leases in the order of granting, as their rows lie. */
+  /** Compacts the rows and renumbers the leases. The map and the rows are both in grant order. */
   private closeGaps(): void {
     this.rows.compact();
     let place = 0;
@@ -174,7 +185,7 @@ export class LeaseTable {
     if (this.heap.length > 0) this.sink(0, last);
   }
 
-  /** Puts a lease where `at` is, or below. */
+  /** Inserts a lease at heap index `from` and sifts it down. */
   private sink(from: number, lease: Lease): void {
     const { heap } = this;
     let at = from;

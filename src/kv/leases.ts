@@ -1,8 +1,10 @@
 /**
- * What the commands of leases do, and what a put with a lease must meet.
+ * Applies lease commands and validates puts that attach a key to a lease.
  *
- * Invariants: all that is read is read before the first write, so a damaged block leaves nothing half done; the keys of a lease go at one revision, which a lease
- * without keys does not need; an end is decided by the store's time, which entries carry, on every node alike.
+ * Invariants:
+ * - All reads precede the first write, so a corrupt block cannot leave a command half applied.
+ * - A lease's keys are deleted at one revision. Ending a lease without keys consumes no revision.
+ * - Expiry uses store time, which comes from log entries, so all nodes agree on it.
  */
 
 import { copyRecord, copyWithoutValue, liveRecord, type StoredRecord } from '../record.ts';
@@ -27,7 +29,7 @@ import { failed } from './sessions.ts';
 /** The largest time to live, as in etcd: 9,000,000,000 s. */
 export const MAX_LEASE_TTL_MS = 9_000_000_000_000;
 
-/** However many keys a lease may have. */
+/** Lower bound of the size limit for leased keys, regardless of `maxLeaseKeys`. */
 const MIN_ATTACHED_KEY_BYTES = 1_024;
 
 export class Leases {
@@ -41,7 +43,7 @@ export class Leases {
     this.table = table;
   }
 
-  /** A time to live below the least one is raised to it. */
+  /** Grants a lease. A TTL below `minLeaseTtlMs` is raised to that minimum. */
   grant(command: LeaseGrantCommand, { maxLeases, minLeaseTtlMs }: StateMachineLimits): CommandResult {
     const { revision, timeMs } = this.writer;
     if (command.ttlMs > MAX_LEASE_TTL_MS) {
@@ -75,7 +77,10 @@ export class Leases {
     return { type: 'done', revision };
   }
 
-  /** Those whose time has come; one that was renewed since the leader looked stays, and so does, until it is asked for again, one for which the entry has no room. */
+  /**
+   * Ends the listed leases that have expired. Skips a lease that was renewed after the leader's check. A
+   * lease that exceeds the entry's write budget waits for a later expire command.
+   */
   expire(command: LeaseExpireCommand): CommandResult {
     const nowMs = this.writer.timeMs;
     const ended: bigint[] = [];
@@ -92,7 +97,10 @@ export class Leases {
     return { type: 'done', revision: this.writer.revision };
   }
 
-  /** The stored keys of a lease: views, valid for this turn. REQUIRES: its rows loaded. */
+  /**
+   * Returns a lease's stored keys as views, valid only in the current event loop turn.
+   * REQUIRES: the lease's index rows are loaded.
+   */
   namesOf(id: bigint): Uint8Array[] {
     const most = this.table.get(id)?.keys ?? 0;
     const names: Uint8Array[] = [];
@@ -111,7 +119,10 @@ export class Leases {
     return names;
   }
 
-  /** Copies of the live keys of a lease. REQUIRES: loaded (`namingRows`). */
+  /**
+   * Returns copies of a lease's live records.
+   * REQUIRES: they are loaded (see `namingRows`).
+   */
   keysOf(id: bigint, withValues: boolean): StoredRecord[] {
     const copy = withValues ? copyRecord : copyWithoutValue;
     return this.namesOf(id).flatMap((key) => {
@@ -121,8 +132,9 @@ export class Leases {
   }
 
   /**
-   * What ends with a lease, if the entry of the log has room for it (MAX_WRITE_AMPLIFICATION_BYTES): undefined where it has not. One that has written nothing of the kind yet has room for any lease, since what is attached
-   * to one is bounded.
+   * Returns the records to delete with a lease, or undefined if they exceed the log entry's remaining
+   * `MAX_WRITE_AMPLIFICATION_BYTES` budget. An untouched budget admits any lease, because lease size is
+   * bounded.
    */
   private victimsOf(id: bigint): StoredRecord[] | undefined {
     const { writer } = this;
@@ -150,7 +162,10 @@ export class Leases {
   }
 }
 
-/** Stored keys that may be attached to a lease: as many of them as it may have, with all their rows, go in one entry of the log. */
+/**
+ * Returns the maximum stored size of a leased key, chosen so that one log entry can delete a full lease with
+ * all its index rows.
+ */
 export function maxAttachedKeyBytes(maxLeaseKeys: number): number {
   return Math.max(
     MIN_ATTACHED_KEY_BYTES,
@@ -163,13 +178,14 @@ export function leaseNotFound(id: bigint): Refusal {
 }
 
 /**
- * Whether the puts of one command may attach their keys. REQUIRES: each key is asked for once (writes of one transaction never meet), and loaded.
+ * Checks whether the puts of one command may attach their keys to leases.
+ * REQUIRES: each key is loaded and checked only once. The writes of a transaction never overlap.
  */
 export class Attachments {
   private readonly table: LeaseTable;
   private readonly engine: KvEngine;
   private readonly maxKeys: number;
-  /** Keys that the puts so far add, by lease. */
+  /** Number of keys that the puts checked so far add to each lease. */
   private readonly added = new Map<bigint, number>();
 
   constructor(table: LeaseTable, engine: KvEngine, maxKeys: number) {
@@ -178,7 +194,7 @@ export class Attachments {
     this.maxKeys = maxKeys;
   }
 
-  /** undefined: it may. */
+  /** Returns a refusal if the put may not attach its key, otherwise undefined. */
   refuse({ key, lease: id }: Pick<PutOp, 'key' | 'lease'>): Refusal | undefined {
     if (id === 0n) return undefined;
     const lease = this.table.get(id);

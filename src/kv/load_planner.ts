@@ -1,8 +1,9 @@
 /**
- * What a command will read, so that the shell can bring it into memory before the command is applied.
+ * Computes what a command will read, so that the node can prefetch it before applying the command.
  *
- * Invariant: names at least everything that StateMachine.apply asks the engine for, in whatever branch it takes. How far into a range it will look, and whether at values, is what
- * may be expected: earlier commands of the same entry can change it, and what was not brought is then read in apply.
+ * Invariant: the plan covers every key and range that `StateMachine.apply` reads, in any branch. Range limits
+ * and the need for values are estimates, because earlier commands in the same entry can change them. Apply
+ * itself reads any data that was not prefetched.
  */
 import type { KeyVersion, LoadRange, LoadRequest } from '../storage/engine/engine_port.ts';
 import type { Command, DeleteOp, Operation, PlainCommand, RangeOp, TxnBody } from './model/command.ts';
@@ -13,21 +14,24 @@ const NOTHING: LoadRequest = { keys: [], ranges: [] };
 const NO_RANGES: readonly LoadRange[] = [];
 
 export class LoadPlanner {
-  /** The request for a single key, used again for every such command: plain puts are the hot path. */
+  /** Reused for every single-key request, because plain puts are the hot path. */
   private readonly oneKey: Uint8Array[] = [new Uint8Array(0)];
   private readonly oneKeyRequest: LoadRequest = { keys: this.oneKey, ranges: NO_RANGES };
-  /** Keys that are read of a range, at most. */
+  /** Maximum number of keys to load per range. */
   private mostKeys = 0;
   private readonly removedValuesWanted: () => boolean;
 
-  /** `removedValuesWanted`: whether values of removed keys are needed for other reasons than the client's. */
+  /** @param removedValuesWanted whether the values of deleted keys are needed even without `prevKv` */
   constructor(removedValuesWanted: () => boolean) {
     this.removedValuesWanted = removedValuesWanted;
   }
 
-  /** `maxKeys`: what the command may look at or remove in ranges. The answer is valid until the next call. */
+  /**
+   * Returns a command's load request, valid until the next call.
+   * @param maxKeys the maximum number of keys that the command may scan or delete in ranges
+   */
   plan(command: Command, maxKeys: number): LoadRequest {
-    // One more shows that there are too many.
+    // Load one extra key to detect that the limit is exceeded.
     this.mostKeys = maxKeys + 1;
     switch (command.type) {
       case 'write': {
@@ -58,7 +62,7 @@ export class LoadPlanner {
     }
   }
 
-  /** Both branches, and those of all transactions in them. */
+  /** Adds the compares and both branches, including nested transactions. */
   private addTxn({ compares, success, failure }: TxnBody, request: Growing): void {
     for (const { key, end, target } of compares) {
       const keysOnly = target !== 'value';
@@ -110,7 +114,10 @@ export class LoadPlanner {
   }
 }
 
-/** A user who attaches a key needs rights to all other keys of its lease (auth_check.ts). */
+/**
+ * Adds the index rows of the leases that a command uses. Attaching a key needs permission on all other keys
+ * of the lease (auth_check.ts).
+ */
 function withLeases(request: LoadRequest, command: PlainCommand): LoadRequest {
   const leases =
     command.type === 'write'
@@ -122,7 +129,7 @@ function withLeases(request: LoadRequest, command: PlainCommand): LoadRequest {
   return { ...request, ranges: [...request.ranges, ...leases.map(rowsOfLease)] };
 }
 
-/** The leases that puts name, however deep. */
+/** Returns the lease IDs of all puts, including those in nested transactions. */
 function leasesOf(operations: readonly Operation[]): bigint[] {
   return operations.flatMap((one) => {
     if (one.type === 'txn') return leasesOf([...one.success, ...one.failure]);

@@ -1,21 +1,23 @@
 /**
- * Things that belong to prefixes of keys, and which of them a key or a range falls under.
+ * Index of entries by key prefix. Finds the entries that cover a key or overlap a range.
  *
- * Invariants: entries lie by prefix, each prefix once; the parent of an entry is the one with the longest other prefix that its own begins with.
+ * Invariants:
+ * - Entries are unique and sorted by prefix.
+ * - An entry's parent is the entry with the longest proper prefix of its own prefix.
  */
 import { compareKeys } from '../record.ts';
 
 export interface PrefixEntry<T> {
   readonly prefix: Uint8Array;
-  /** Kept by the index. */
+  /** Maintained by the index. */
   parent: T | undefined;
 }
 
 export class PrefixIndex<T extends PrefixEntry<T>> {
-  /** In order. */
+  /** Sorted by prefix. */
   readonly entries: readonly T[];
 
-  /** REQUIRES: no prefix twice. */
+  /** REQUIRES: the prefixes are unique. */
   constructor(entries: readonly T[]) {
     this.entries = entries.toSorted((a, b) => compareKeys(a.prefix, b.prefix));
     const around: T[] = [];
@@ -32,8 +34,10 @@ export class PrefixIndex<T extends PrefixEntry<T>> {
   }
 
   /**
-   * The entry with the longest prefix that a key begins with; the others are its parents. Every prefix between that one and the key begins with it, too, so it is found going up from the last that
-   * does not lie after the key.
+   * Returns the entry with the longest prefix of `key`. Its ancestors are the other matches.
+   *
+   * Every prefix that sorts between the match and `key` starts with the match. The search can therefore walk
+   * up from the last entry at or before `key`.
    */
   deepest(key: Uint8Array): T | undefined {
     let entry = this.entries[this.notAfter(key)];
@@ -41,7 +45,7 @@ export class PrefixIndex<T extends PrefixEntry<T>> {
     return entry;
   }
 
-  /** Adds to `found` every entry that some key of [start, end) could fall under. */
+  /** Adds every entry whose prefix overlaps [start, end) to `found`. */
   addAndFindConflict(start: Uint8Array, end: Uint8Array, found: Set<T>): void {
     for (let entry = this.deepest(start); entry !== undefined; entry = entry.parent) found.add(entry);
     for (let at = this.notAfter(start) + 1; at < this.entries.length; at++) {
@@ -51,7 +55,7 @@ export class PrefixIndex<T extends PrefixEntry<T>> {
     }
   }
 
-  /** The place of the last prefix that does not lie after `key`; -1: none. */
+  /** Returns the index of the last prefix at or before `key`, or -1. */
   private notAfter(key: Uint8Array): number {
     let low = 0;
     let high = this.entries.length;

@@ -1,27 +1,35 @@
 /**
- * Quotas: how many bytes and keys may lie under a prefix, and how many there are; replicated state.
+ * Replicated per-prefix quotas: byte and key limits, and current usage.
  *
- * A quota begins at the revision at which it is set. What lay under the prefix then is counted by the leader, at its leisure and at exactly that revision, and comes back as a command; what was
- * written since is noted here, and the two together are what there is. From then on the quota is enforced, and every write keeps the numbers exact.
+ * After a quota is set, the leader counts the usage at that revision in the background and proposes the
+ * result. Meanwhile this table tracks the changes since that revision. When the count arrives, the table adds
+ * the two and starts enforcing the quota.
  *
- * Bytes are those of keys (as users see them) and values; keys that are there, not their history.
+ * Usage counts the user keys and values of live keys, not their history.
  *
- * Invariants: quotas lie by prefix, each prefix once; `bytes` and `keys` of a counted quota are exactly those of the live keys under its prefix; those of a quota that is being counted are the
- * differences since `countingFrom`, a revision that is not compacted; a write that makes nothing grow is never refused; all of it follows from the commands alone.
+ * Invariants:
+ * - Quotas are unique and sorted by prefix.
+ * - After the count, `bytes` and `keys` exactly match the live keys under the prefix.
+ * - During the count, they are deltas since `countingFrom`, which is never a compacted revision.
+ * - A write that does not increase usage is never rejected.
+ * - The state depends only on the commands.
  */
 
 import type { QuotaLimits } from './model/quota_command.ts';
 import type { Refusal } from './model/refusal.ts';
 import { PrefixIndex } from './prefix_index.ts';
 
-/** Part of the state's definition: the same on every node. */
+/** Affects the replicated state, so it must be equal on all nodes. */
 export const MAX_QUOTAS = 1_000;
 
-/** What a quota looks like in a captured state, and to those who list it. */
+/** A quota as it appears in snapshots and listings. */
 export interface QuotaState extends QuotaLimits {
-  /** A stored key: with its space byte. */
+  /** A stored key, including the keyspace byte. */
   readonly prefix: Uint8Array;
-  /** 0: counted. Otherwise the revision whose content has still to be counted; `bytes` and `keys` are then what was added since, and may be negative. */
+  /**
+   * The revision at which usage must still be counted, or 0 once it is counted. Until then, `bytes` and
+   * `keys` are deltas since that revision and may be negative.
+   */
   readonly countingFrom: number;
   readonly bytes: number;
   readonly keys: number;
@@ -40,16 +48,21 @@ interface Quota extends QuotaState {
 export class QuotaTable {
   private index = new PrefixIndex<Quota>([]);
 
-  /** Whether there are any: nothing else here need be asked otherwise. */
+  /** Whether any quota exists. If not, callers can skip all quota checks. */
   get active(): boolean {
     return this.index.entries.length > 0;
   }
-  /** By prefix; to be looked at in this turn: numbers go on changing. Another array whenever a quota is set or removed. */
+  /**
+   * The quotas sorted by prefix. Read them synchronously, because usage is updated in place. The array is
+   * replaced whenever a quota is set or removed.
+   */
   get list(): readonly QuotaState[] {
     return this.index.entries;
   }
 
-  /** Sets the limits of a prefix; what is known of its usage stays known. `revision`: the store's. */
+  /**
+   * Creates a quota, or updates its limits and keeps its usage. `revision` is the store's current revision.
+   */
   set(prefix: Uint8Array, limits: QuotaLimits, revision: number): Refusal | undefined {
     const { maxBytes, maxKeys, maxRequestsPerSecond } = limits;
     const { entries } = this.index;
@@ -65,7 +78,7 @@ export class QuotaTable {
     known.maxBytes = maxBytes;
     known.maxKeys = maxKeys;
     known.maxRequestsPerSecond = maxRequestsPerSecond;
-    // Whoever looks finds another list, and so the change.
+    // Replace the array, because callers detect changes by its identity.
     this.index = new PrefixIndex(entries);
     return undefined;
   }
@@ -78,7 +91,9 @@ export class QuotaTable {
     return undefined;
   }
 
-  /** What lay under a prefix at a revision, counted. Of use only to the quota that waits for exactly that. */
+  /**
+   * Applies the leader's usage count. Ignored unless the quota is waiting for a count at exactly `revision`.
+   */
   counted(prefix: Uint8Array, revision: number, bytes: number, keys: number): void {
     const quota = this.index.find(prefix);
     if (quota === undefined || quota.countingFrom !== revision) return;
@@ -87,7 +102,7 @@ export class QuotaTable {
     quota.keys += keys;
   }
 
-  /** History below `compactRevision` goes, and with it what was still to be counted there: that begins anew at the store's revision. */
+  /** Restarts pending counts at the current `revision` if compaction has removed the revision they need. */
   compacted(compactRevision: number, revision: number): void {
     for (const quota of this.index.entries) {
       if (quota.countingFrom === 0 || quota.countingFrom >= compactRevision) continue;
@@ -97,7 +112,7 @@ export class QuotaTable {
     }
   }
 
-  /** A key was written or removed: by how much its prefixes have grown. */
+  /** Adds the usage change of a write or delete to every quota that covers `key`. */
   note(key: Uint8Array, bytes: number, keys: number): void {
     for (let quota = this.index.deepest(key); quota !== undefined; quota = quota.parent) {
       quota.bytes += bytes;
@@ -109,7 +124,10 @@ export class QuotaTable {
     return this.index.deepest(key) !== undefined;
   }
 
-  /** Why a write may not be carried out that makes the prefixes of one key grow by so much; undefined: it may. */
+  /**
+   * Returns a refusal if adding `bytes` and `keys` would exceed a quota that covers `key`, otherwise
+   * undefined.
+   */
   refuses(key: Uint8Array, bytes: number, keys: number): Refusal | undefined {
     for (let quota = this.index.deepest(key); quota !== undefined; quota = quota.parent) {
       const refusal = refusalOf(quota, bytes, keys);
@@ -118,7 +136,7 @@ export class QuotaTable {
     return undefined;
   }
 
-  /** For a command that writes several keys: asked once all of them are known. */
+  /** Returns an accumulator for checking all writes of a multi-key command together. */
   growth(): Growth {
     return new Growth(this.index);
   }
@@ -132,7 +150,10 @@ export class QuotaTable {
   }
 }
 
-/** By how much the quotas that a command touches would grow. REQUIRES: no quota is set or removed meanwhile. */
+/**
+ * Accumulates a command's usage change per quota.
+ * REQUIRES: no quota is set or removed while it is in use.
+ */
 export class Growth {
   private readonly index: PrefixIndex<Quota>;
   private readonly sums = new Map<Quota, { bytes: number; keys: number }>();
@@ -153,7 +174,7 @@ export class Growth {
     }
   }
 
-  /** Why the command may not be carried out; undefined: it may. */
+  /** Returns a refusal if the accumulated change exceeds a quota, otherwise undefined. */
   refusal(): Refusal | undefined {
     for (const [quota, { bytes, keys }] of this.sums) {
       const refusal = refusalOf(quota, bytes, keys);
@@ -163,7 +184,7 @@ export class Growth {
   }
 }
 
-/** The bytes of a key and its value as quotas count them. */
+/** Returns the quota usage of a key and its value, excluding the keyspace byte. */
 export function quotaBytes(storedKey: Uint8Array, value: Uint8Array): number {
   return storedKey.length - 1 + value.length;
 }
@@ -187,7 +208,7 @@ function exceeded(prefix: Uint8Array, allowed: string, facts: string): Refusal {
 
 const SHOWN_BYTES = 64;
 
-/** A prefix in a message: as it is where it is plain ASCII, not at any length. */
+/** Formats a prefix for messages. Escapes bytes other than plain ASCII and truncates long prefixes. */
 export function shownPrefix(stored: Uint8Array): string {
   let text = '';
   for (const byte of stored.subarray(1, 1 + SHOWN_BYTES)) {

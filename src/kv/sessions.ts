@@ -1,11 +1,15 @@
 /**
- * Client sessions: a write happens once, however often its client sends it (Raft thesis 6.3, with several requests outstanding at a time).
+ * Client sessions, which deduplicate retried writes (Raft thesis 6.3, with concurrent requests).
  *
- * A client numbers its writes from 1 and says with each of them below which number it has all answers. The table keeps, per session,
- * the results from that number on; a repeated number gets its first result and is not applied again.
+ * A client numbers its writes from 1. Each write carries `acknowledgedBelow`, the sequence below which the
+ * client has all responses. The table caches each session's results from there on. A duplicate returns the
+ * cached result and is not applied again.
  *
- * Invariants: a sequence is applied at most once; what cannot be told any more (below `acknowledgedBelow`, unknown session) is refused, never
- * applied; everything here follows from the commands alone, so it is the same on every node; sessions, results per session and bytes of results are bounded.
+ * Invariants:
+ * - A sequence is applied at most once.
+ * - A write that cannot be deduplicated (below `acknowledgedBelow`, or in an unknown session) is rejected.
+ * - The state depends only on the commands, so it is equal on all nodes.
+ * - Sessions, results per session and cached bytes are bounded.
  */
 import type { CommandResult, FailedResult, OperationResult, TxnResult, WriteId } from './model/command.ts';
 import { MAX_SESSION_RESULTS, type SessionLimits } from './model/limits.ts';
@@ -15,52 +19,61 @@ export interface SessionState {
   readonly id: number;
   readonly acknowledgedBelow: number;
   readonly lastActiveMs: number;
-  /** By ascending sequence. */
+  /** Sorted by ascending sequence. */
   readonly results: readonly { readonly sequence: number; readonly result: CommandResult }[];
 }
 
 /**
- * A result that weighs more is not kept: its repetition is refused as SESSION_EXPIRED. The largest transaction fits (MAX_TXN_OPERATIONS, 4 bytes each), unless it gives
- * back records.
+ * Larger results are not cached, and a retry gets SESSION_EXPIRED. The largest transaction fits
+ * (`MAX_TXN_OPERATIONS` at 4 bytes each) unless it returns records.
  */
 export const MAX_KEPT_RESULT_BYTES = 512 * 1024;
-/** Bytes of results kept over all sessions. */
+/** Maximum size of cached results across all sessions. */
 export const MAX_KEPT_TOTAL_BYTES = 64 * 1024 * 1024;
 
 const INITIAL_SLOTS = 16;
 const PACKED_PUT = -1;
 const PACKED_TOUCHED = -2;
 const PACKED_UNTOUCHED = -3;
-/** A nested transaction that succeeded; less 2 for each of its results, which follow. */
+/**
+ * A nested transaction that succeeded is encoded as this value minus twice its result count. Its results
+ * follow.
+ */
 const PACKED_THEN = -4;
-/** One that did not; less 2 for each result. */
+/** Like `PACKED_THEN`, for a nested transaction whose compares failed. */
 const PACKED_ELSE = -5;
 
-/** A transaction's result without records, one small number per operation: batches are common, and 10,000 objects each would be dear. */
+/**
+ * Compact form of a transaction result without records: one integer per operation. Batches are common, and
+ * caching 10,000 objects for each would be expensive.
+ */
 interface PackedTxn {
   readonly type: 'packedTxn';
   readonly revision: number;
   readonly succeeded: boolean;
-  /** A PACKED_ number, or the count of a delete. */
+  /** Each code is a `PACKED_` constant or, for a delete, the number of deleted keys. */
   readonly codes: Int32Array;
 }
 type KeptResult = PackedTxn | CommandResult;
 
-/** A ring of results: the slot of a sequence is its low bits, which are unique within a window no wider than the ring. */
+/**
+ * Caches results in a ring buffer indexed by the low bits of the sequence. The ring is at least as large as
+ * the unacknowledged window, so slots never collide.
+ */
 interface Session {
   readonly id: number;
   acknowledgedBelow: number;
   lastActiveMs: number;
-  /** Sequence held by a slot; 0 for none. */
+  /** The sequence stored in each slot, or 0 for an empty slot. */
   sequences: Float64Array;
   revisions: Float64Array;
-  /** undefined: a plain put, whose result is its revision. */
+  /** Each slot's result. Undefined for a plain put, which needs only its entry in `revisions`. */
   others: (KeptResult | undefined)[];
 }
 
 export class SessionTable {
   private readonly sessions = new Map<number, Session>();
-  /** The session that `begin` found last: saves `record` the look-up. */
+  /** The session from the last `begin` call. Saves a lookup in `record`. */
   private current: Session | undefined;
   private keptBytes = 0;
   private lastId = 0;
@@ -72,12 +85,15 @@ export class SessionTable {
     return this.sessions.size;
   }
 
-  /** The largest id ever given. */
+  /** The largest session ID assigned so far. */
   get lastSessionId(): number {
     return this.lastId;
   }
 
-  /** Opens a session; 0 when there are too many and none is idle. Ids grow with the log index and are never reused. */
+  /**
+   * Opens a session and returns its ID, or 0 if the table is full and no session is idle. IDs grow with the
+   * log index and are never reused.
+   */
   open(index: number, nowMs: number, { maxSessions, sessionIdleMs }: SessionLimits): number {
     if (this.sessions.size >= maxSessions) this.dropIdle(nowMs, sessionIdleMs);
     if (this.sessions.size >= maxSessions) return 0;
@@ -96,8 +112,9 @@ export class SessionTable {
   }
 
   /**
-   * What a write must be answered without being applied: its first result, or a refusal. undefined: apply it and call `record`.
-   * REQUIRES: id.session is not 0.
+   * Deduplicates a write. Returns its cached result or a failure, or undefined if the caller must apply the
+   * write and call `record`.
+   * REQUIRES: `id.session` is not 0.
    */
   begin(id: WriteId, nowMs: number, revision: number): CommandResult | undefined {
     const session = this.current?.id === id.session ? this.current : this.sessions.get(id.session);
@@ -117,7 +134,10 @@ export class SessionTable {
     return undefined;
   }
 
-  /** Keeps the result of the write that `begin` let through. REQUIRES: called right after it. */
+  /**
+   * Caches the result of a newly applied write.
+   * REQUIRES: the preceding `begin` call was for this write and returned undefined.
+   */
   record(id: WriteId, result: CommandResult): void {
     const session = this.current as Session;
     if (id.sequence - session.acknowledgedBelow >= session.sequences.length) grow(session, id.sequence);
@@ -169,7 +189,8 @@ export class SessionTable {
   private forget(session: Session, below: number): void {
     const slots = session.sequences.length;
     const mask = slots - 1;
-    // The whole window fits in the ring: never more steps than slots. Counted, because a sequence near 2^53 cannot be stepped past it.
+    // The window fits in the ring, so one pass over the slots is enough. Count steps instead of sequences,
+    // which cannot be incremented past 2^53.
     const first = session.acknowledgedBelow & mask;
     const steps = Math.min(below - session.acknowledgedBelow, slots);
     for (let step = 0; step < steps; step++) {
@@ -207,7 +228,7 @@ function newSession(id: number, acknowledgedBelow: number, lastActiveMs: number)
   };
 }
 
-/** Widens the ring until it holds the window up to `sequence`. */
+/** Grows the ring buffer until it covers the window up to `sequence`. */
 function grow(session: Session, sequence: number): void {
   let slots = session.sequences.length;
   while (sequence - session.acknowledgedBelow >= slots) slots *= 2;
@@ -242,7 +263,10 @@ export function failed(code: FailedResult['code'], message: string, revision: nu
   return { type: 'failed', revision, code, message };
 }
 
-/** undefined: it holds records. The revisions of the results follow from the transaction's, as transactions.ts gives them. */
+/**
+ * Packs a transaction result, or returns it unchanged if it contains records. Per-operation revisions are
+ * omitted, because they can be derived from the transaction's (see transactions.ts).
+ */
 function packTxn(result: TxnResult): PackedTxn | TxnResult {
   const { revision, succeeded, results } = result;
   let codes = new Int32Array(results.length);
@@ -292,7 +316,7 @@ function unpackTxn({ revision, succeeded, codes }: PackedTxn): TxnResult {
 class Unpacker {
   private readonly codes: Int32Array;
   private readonly after: number;
-  /** The store's as the operations saw it: until the first write the one before. */
+  /** Revision of the next result. It is the pre-transaction revision until the first write. */
   private revision: number;
   private at = 0;
 
@@ -302,7 +326,7 @@ class Unpacker {
     this.revision = codes.some(isWrite) ? after - 1 : after;
   }
 
-  /** The next results. */
+  /** Unpacks up to `count` results. */
   take(count: number): OperationResult[] {
     const results: OperationResult[] = [];
     while (results.length < count && this.at < this.codes.length) results.push(this.next());
@@ -340,7 +364,8 @@ function keptBytesOf(result: KeptResult): number {
     case 'range':
       return result.records.reduce((sum, record) => sum + recordBytes(record), base);
     case 'failed':
-      // Bounded by their number. Weightless, so that the sum never depends on the order in which a restore brings results back.
+      // Failures are bounded by count only. Size 0 keeps the total independent of the order in which results
+      // are restored.
       return 0;
     default:
       return base;

@@ -1,9 +1,13 @@
 /**
- * The replicated state machine: commands in log order in, results and events out.
+ * The replicated state machine. It applies commands in log order and produces results and watch events. The
+ * node calls `engine.load(machine.reads(command))` before `apply`.
  *
- * Invariants: the same commands with the same contexts give the same state and the same results on every node; a command that is refused changes
- * nothing but session bookkeeping; the revision grows by one per command that writes, and never otherwise; everything is checked before the
- * first write; records in results and events are copies. The shell calls `engine.load(machine.reads(command))` before `apply`.
+ * Invariants:
+ * - The same commands and contexts produce the same state and results on every node.
+ * - A rejected command changes only session bookkeeping.
+ * - The revision increments once per command that writes, and never otherwise.
+ * - All checks precede the first write.
+ * - Records in results and events are copies.
  */
 
 import { copyRecord, copyWithoutValue, liveRecord } from '../record.ts';
@@ -44,42 +48,42 @@ import { Transactions } from './transactions.ts';
 
 export interface StateMachineOptions {
   readonly engine: KvEngine;
-  /** This node's settings. They only bear on log entries of earlier builds (limitsOfOldEntries). */
+  /** This node's settings. Used only for log entries from older builds (see `limitsOfOldEntries`). */
   readonly limits: StateMachineLimits;
 }
 
-/** All that is not in the engine. Byte form: wire/state_codec.ts. */
+/** The replicated state that lives outside the storage engine. Encoded by wire/state_codec.ts. */
 export interface KvState {
   readonly revision: number;
   readonly compactRevision: number;
   readonly timeMs: number;
   readonly lastSessionId: number;
   readonly sessions: readonly SessionState[];
-  /** Missing: no users, no roles, rights are not enforced. */
+  /** Omitted if there are no users or roles and auth is disabled. */
   readonly auth?: AuthState | undefined;
-  /** Missing: none. */
+  /** Omitted if there is no lease state. */
   readonly leases?: LeasesState | undefined;
-  /** Parts that are empty are left out. */
+  /** This and the following fields are omitted when empty. */
   readonly alarms?: readonly Alarm[];
   readonly times?: TimeRows;
   readonly quotas?: readonly QuotaState[];
 }
 
-/** Commands that a session repeats safely. */
+/** Commands whose retries a session deduplicates. */
 type OnceCommand = WriteCommand | TxnCommand | LeaseGrantCommand | LeaseRevokeCommand;
 
 export class StateMachine {
-  /** Who hears of changes is set here (watches.ts). */
+  /** Exposed so that watches.ts can register its event listener. */
   readonly writer: KeyWriter;
   readonly auth: AuthTable;
-  /** To be read only. */
+  /** Callers must not modify this table. */
   readonly leases = new LeaseTable();
   readonly alarms = new AlarmTable();
-  /** To be read only. */
+  /** Callers must not modify this table. */
   readonly quotas = new QuotaTable();
 
   private readonly engine: KvEngine;
-  /** Of entries that name none. */
+  /** Limits for log entries that carry none. */
   private readonly oldLimits: StateMachineLimits;
   private readonly transactions: Transactions;
   private readonly sessions = new SessionTable();
@@ -88,7 +92,7 @@ export class StateMachine {
   private readonly leaseKeys: LeaseKeys = (lease) => this.leaseCommands.namesOf(lease);
   private readonly times = new TimeIndex();
   private compactedAt = 0;
-  /** Of the last entry that a command came from. */
+  /** Log index of the most recently applied command. */
   private entryIndex = 0;
 
   constructor(options: StateMachineOptions) {
@@ -107,15 +111,15 @@ export class StateMachine {
     this.auth = new AuthTable((session) => this.sessions.has(session));
   }
 
-  /** Of the last command that wrote. */
+  /** The revision of the latest write. */
   get revision(): number {
     return this.writer.revision;
   }
-  /** Reads below it are refused; 0 when nothing was compacted yet. */
+  /** Reads below this revision are rejected. 0 before the first compaction. */
   get compactRevision(): number {
     return this.compactedAt;
   }
-  /** The oldest revision whose events are all here: the compacted one, or the one after it. */
+  /** The oldest revision with a complete set of events: the compact revision or the next one. */
   get oldestWatchable(): number {
     const { compactedAt } = this;
     return this.engine.removedRevision === compactedAt - 1 ? compactedAt : compactedAt + 1;
@@ -124,7 +128,10 @@ export class StateMachine {
   get timeMs(): number {
     return this.writer.timeMs;
   }
-  /** The newest revision known to be no newer than a wall-clock time; undefined: nothing is known of that time any more. */
+  /**
+   * Returns the newest revision known to be written by a wall-clock time, or undefined if the time index does
+   * not reach back that far.
+   */
   revisionAt(timeMs: number): number | undefined {
     return this.times.at(timeMs);
   }
@@ -132,14 +139,18 @@ export class StateMachine {
     return this.sessions.size;
   }
 
-  /** What a command reads, and how much of it is needed as the state is now. `limits`: as in ApplyContext. The answer is reused: valid until the next call. */
+  /**
+   * Returns the data to prefetch for a command, given the current state. `limits` is as in `ApplyContext`.
+   * The result is reused and valid only until the next call.
+   */
   reads(command: Command, limits: StateMachineLimits = this.oldLimits): LoadRequest {
     return this.loads.plan(command, limits.maxDeleteRangeKeys);
   }
 
   /**
-   * Carries out one command. REQUIRES: what `reads` names is loaded; commands come in log order. Never throws on what a client sent. What the engine throws (a block
-   * that cannot be read) leaves the revision as it was: nobody has been told of another one, and watchers resume from it.
+   * Applies one command. Invalid client input never throws. If the engine throws on an unreadable block, the
+   * revision is rolled back: no client has seen the new one, and watchers resume from the old one.
+   * REQUIRES: the data listed by `reads` is loaded, and commands arrive in log order.
    */
   apply(context: ApplyContext, command: Command): CommandResult {
     const before = this.writer.revision;
@@ -166,7 +177,10 @@ export class StateMachine {
     return this.carryOutPlain(context, command);
   }
 
-  /** The right to a command is decided here, by the state that it meets: what the proposing node found was about an earlier one. */
+  /**
+   * Authorizes and applies a user's command. Permissions may have changed since the proposing node checked
+   * them.
+   */
   private asUser(context: ApplyContext, { user, generation, command }: AsUserCommand): CommandResult {
     if (!this.auth.enabled || user === '') return this.carryOutPlain(context, command);
     if (this.auth.user(user)?.generation !== generation) return this.refuse(STALE_AUTH);
@@ -213,7 +227,7 @@ export class StateMachine {
     }
   }
 
-  /** The state as of the last command; shares nothing that later commands change. */
+  /** Returns a snapshot of the state that later commands do not affect. */
   captureState(): KvState {
     const times = this.times.capture();
     return {
@@ -230,7 +244,7 @@ export class StateMachine {
     };
   }
 
-  /** Takes over a captured state. The engine must hold the data of the same moment. */
+  /** Restores a captured state. The engine must hold the data from the same point in the log. */
   restore(state: KvState): void {
     this.writer.revision = state.revision;
     this.compactedAt = state.compactRevision;
@@ -278,12 +292,15 @@ export class StateMachine {
     return { type: 'session', revision, session };
   }
 
-  /** Keys are removed by a command of the log, not by reading a clock: every node removes them at the same revision. */
+  /**
+   * Deletes expired keys. Expiry goes through the log instead of local clocks, so all nodes delete at the
+   * same revision.
+   */
   private expire(command: ExpireCommand): CommandResult {
     const withValues = this.writer.previousWanted;
     let sub = 0;
     for (const key of command.keys) {
-      // A key named twice is a tombstone the second time.
+      // A duplicate key is already a tombstone on its second occurrence.
       const record = liveRecord(this.engine.latest(key));
       if (record === undefined || record.expiresAtMs === 0 || record.expiresAtMs > this.writer.timeMs)
         continue;
@@ -299,7 +316,7 @@ export class StateMachine {
     if (revision > current) {
       return failed('FUTURE_REVISION', `revision ${revision} is above the current one, ${current}`, current);
     }
-    // As in etcd: where nothing was compacted yet, revision 0 is no mistake.
+    // As in etcd, compacting to revision 0 succeeds if nothing is compacted yet.
     if (revision === 0 && this.compactedAt === 0) return { type: 'done', revision: current };
     if (revision <= this.compactedAt) {
       return failed('COMPACTED', `revision ${revision} is compacted already (${this.compactedAt})`, current);
@@ -349,7 +366,7 @@ const AUTH_REQUIRED: Refusal = {
   code: 'AUTH_STALE',
   message: 'rights came to be enforced meanwhile; try again',
 };
-/** What nodes propose for the cluster and no client can send: needs no name where rights are enforced. */
+/** Commands that only nodes can propose. They need no user, even when auth is enabled. */
 const INTERNAL_COMMANDS: ReadonlySet<Command['type']> = new Set([
   'expire',
   'leaseRenew',

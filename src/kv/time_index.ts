@@ -1,21 +1,25 @@
 /**
- * Which revision the store was at when: for reads at a wall-clock time, and for keeping history by hours.
+ * Maps wall-clock time to revisions, for point-in-time reads and time-based retention.
  *
- * A row (ms, revision) says: at `ms` the store was at `revision`. While a second of the store's clock lasts, its row follows the newest revision; so there is one row for each second in
- * which something was written. Past MAX_TIMES rows some of them go: what lies an hour back is then known to a few seconds, and so on in proportion.
+ * A row (ms, revision) records that the store was at `revision` at time `ms`. Each second of store time with
+ * a write has one row, holding that second's last revision. Beyond `MAX_TIMES` rows, the index is downsampled
+ * in proportion to age: resolution is a few seconds at one hour back.
  *
- * Invariants: revisions ascend strictly and times do not go back; the last row is the newest revision; what `at` gives was never newer than the time asked for, and older only by what was written
- * in less than the distance of two rows. A function of the commands alone.
+ * Invariants:
+ * - Revisions strictly increase, and times never decrease.
+ * - The last row holds the latest revision.
+ * - `at` never returns a revision newer than the requested time, and lags it by less than one row interval.
+ * - The state depends only on the commands.
  */
 import { FIRST_REVISION } from './key_writer.ts';
 
 const ROW_MS = 1_000;
-/** Part of the state's definition: the same on every node. */
+/** Affects the replicated state, so it must be equal on all nodes. */
 export const MAX_TIMES = 32_768;
-/** A gap between rows is at least this part of their age. */
+/** After downsampling, the gap between rows is at least their age divided by this. */
 const STEPS = 2_048;
 
-/** Two columns of the same length. */
+/** The rows as two parallel arrays. */
 export interface TimeRows {
   readonly ms: readonly number[];
   readonly revisions: readonly number[];
@@ -26,7 +30,10 @@ export class TimeIndex {
   private revisions: number[] = [FIRST_REVISION];
   private lastSecond = 0;
 
-  /** The store has come to `revision` at `ms`. REQUIRES: both are not below those of the last call. */
+  /**
+   * Records that the store reached `revision` at time `ms`.
+   * REQUIRES: neither argument decreases between calls.
+   */
   note(ms: number, revision: number): void {
     const second = Math.floor(ms / ROW_MS);
     const last = this.ms.length - 1;
@@ -41,7 +48,10 @@ export class TimeIndex {
     if (this.ms.length > MAX_TIMES) this.thin();
   }
 
-  /** The newest revision known to be no newer than `ms`; undefined: nothing is known of that time. */
+  /**
+   * Returns the newest revision recorded at or before `ms`, or undefined if the index does not reach back
+   * that far.
+   */
   at(ms: number): number | undefined {
     let low = 0;
     let high = this.ms.length;
@@ -53,7 +63,7 @@ export class TimeIndex {
     return low === 0 ? undefined : this.revisions[low - 1];
   }
 
-  /** What lies below `revision` cannot be read any more. */
+  /** Drops the rows below `revision`, which compaction has made unreadable. */
   prune(revision: number): void {
     const kept = this.revisions.findIndex((one) => one >= revision);
     if (kept <= 0) return;
@@ -61,13 +71,16 @@ export class TimeIndex {
     this.revisions.splice(0, kept);
   }
 
-  /** undefined: only what goes without saying. */
+  /** Returns a copy of the rows, or undefined if only the initial row exists. */
   capture(): TimeRows | undefined {
     if (this.ms.length === 1 && this.revisions[0] === FIRST_REVISION) return undefined;
     return { ms: [...this.ms], revisions: [...this.revisions] };
   }
 
-  /** `timeMs`, `revision`: of the state that the rows belong to. A state from before there were rows tells at least where the store was at its end. */
+  /**
+   * Restores captured rows. A state that predates this index has none, so its `timeMs` and `revision` become
+   * the only row.
+   */
   restore(rows: TimeRows | undefined, timeMs: number, revision: number): void {
     const atFirst = revision === FIRST_REVISION;
     this.ms = rows === undefined ? [atFirst ? 0 : timeMs] : [...rows.ms];
@@ -75,7 +88,7 @@ export class TimeIndex {
     this.lastSecond = Math.floor((this.ms.at(-1) as number) / ROW_MS);
   }
 
-  /** Leaves gaps in proportion to the age: some ten thousand rows for a year. */
+  /** Downsamples the rows so that gaps grow with age. A year takes on the order of ten thousand rows. */
   private thin(): void {
     const newestMs = this.ms.at(-1) as number;
     const ms: number[] = [];

@@ -1,8 +1,10 @@
 /**
- * Carries out the writes of the log: single operations and transactions.
+ * Executes single writes and transactions from the log.
  *
- * Invariants: everything is checked before the first write (txn_plan.ts), so that a command takes effect whole or not at all; the revision grows by one per command that
- * writes, and never otherwise; the versions that one command writes are numbered by subRevision in the order of its operations, nested ones in their place.
+ * Invariants:
+ * - All checks precede the first write (txn_plan.ts), so each command is atomic.
+ * - The revision increments once per command that writes, and never otherwise.
+ * - A command's writes get subRevisions in execution order, including those in nested transactions.
  */
 
 import { copyRecord, copyWithoutValue, liveRecord, type StoredRecord } from '../record.ts';
@@ -48,7 +50,7 @@ export interface TransactionsOptions {
   readonly writer: KeyWriter;
   readonly leases: LeaseTable;
   readonly quotas: QuotaTable;
-  /** Reads below it are refused. */
+  /** Returns the revision below which reads are rejected. */
   readonly compactRevision: () => number;
 }
 
@@ -65,7 +67,7 @@ export class Transactions {
     this.writer = options.writer;
   }
 
-  /** A single operation. */
+  /** Executes a single operation outside a transaction. */
   write(operation: WriteCommand['operation'], limits: StateMachineLimits): CommandResult {
     const refusal = refuseOperation(operation);
     if (refusal !== undefined) return this.refuse(refusal);
@@ -85,7 +87,8 @@ export class Transactions {
       writer.publish();
       return { type: 'put', revision, previous };
     }
-    // As etcd has it: a put by itself is told of a missing lease before a missing key, one in a transaction after it.
+    // As in etcd, a standalone put reports a missing lease before a missing key. In a transaction the order
+    // is reversed.
     if (operation.type === 'put' && operation.lease !== 0n) {
       const { lease } = operation;
       if (this.options.leases.get(lease) === undefined) return this.refuse(leaseNotFound(lease));
@@ -135,7 +138,7 @@ export class Transactions {
     };
   }
 
-  /** A single operation with the checks of a transaction. */
+  /** Executes a single operation through the transaction planner. */
   private only(operation: WriteCommand['operation'], limits: StateMachineLimits): CommandResult {
     const decision: Decision = { succeeded: true, operations: [operation], nested: [] };
     const plan = planDecision(decision, this.context(limits));
@@ -160,7 +163,7 @@ export class Transactions {
     };
   }
 
-  /** Carries out a plan that was checked whole: nothing here may fail. */
+  /** Executes a fully validated plan. This step must not fail. */
   private execute(plan: TxnPlan, meeting: WriteConflict): TxnResult {
     const { engine, writer } = this;
     const before = writer.revision;
@@ -176,18 +179,18 @@ export class Transactions {
   }
 }
 
-/** One transaction on its way through its operations. */
+/** Executes the operations of one planned transaction. */
 class Execution {
   private readonly engine: KvEngine;
   private readonly writer: KeyWriter;
   private readonly plan: TxnPlan;
   private readonly before: number;
   private readonly deletesMeet: boolean;
-  /** The next write's. */
+  /** The subRevision of the next write. */
   private sub = 0;
   private nextDelete = 0;
   private nextRange = 0;
-  /** Where deletes meet: what the earlier ones have removed. Nothing else can have. */
+  /** Versions that earlier deletes removed. Only needed when deletes overlap. */
   private readonly removed = new VersionSet();
 
   constructor(engine: KvEngine, writer: KeyWriter, plan: TxnPlan, before: number, meeting: WriteConflict) {
@@ -222,7 +225,7 @@ class Execution {
     return { type: 'txn', revision: this.writer.revision, succeeded, results };
   }
 
-  /** What the store's revision looks like from here: the new one once something is written. */
+  /** The revision that the current operation sees: the old one until the first write, then the new one. */
   private get revision(): number {
     return this.sub > 0 ? this.writer.revision : this.before;
   }
@@ -232,9 +235,9 @@ class Execution {
     const { key, ttlMs, prevKv, ignoreValue, ignoreLease } = operation;
     let { value, lease } = operation;
     if (ignoreValue || ignoreLease) {
-      // Found by the plan; no other operation of the transaction writes it.
+      // The planner verified that the key exists, and no other operation in the transaction writes it.
       const old = this.engine.latest(key) as StoredRecord;
-      // A view of the memory that is about to be written to.
+      // Copy the value: it is a view of memory that the put is about to modify.
       if (ignoreValue) value = new Uint8Array(old.value);
       if (ignoreLease) lease = writer.leaseOf(old);
     }
@@ -256,12 +259,12 @@ class Execution {
     return { type: 'delete', revision: this.revision, deleted: victims.length, previous };
   }
 
-  /** Sees what earlier operations of this transaction wrote, as in etcd. */
+  /** Reads a range, including this transaction's earlier writes, as in etcd. */
   private range(operation: RangeOp): RangeResult {
     const { plan, engine } = this;
     const known = plan.ranges[this.nextRange++];
     const newest = this.revision;
-    // One of the past may be told after a write, and then tells of it.
+    // A historical read that follows a write still reports the new store revision.
     if (known !== undefined) return known.revision === newest ? known : { ...known, revision: newest };
     const maxBytes = operation.limit === 0 ? Number.POSITIVE_INFINITY : plan.resultBytesLeft;
     const result = readRange(operation, engine, newest, maxBytes);

@@ -1,8 +1,8 @@
 /**
- * All that can go wrong with operations, found out before the first of them writes: afterwards executing them cannot fail half-way.
+ * Plans and validates a transaction before its first write, so that execution cannot fail halfway.
  *
- * Invariant: what is decided here depends on the operations, the entry's limits and the replicated state only, never on what a single node happens to be
- * doing (who watches, what is cached).
+ * Invariant: the outcome depends only on the operations, the entry's limits and the replicated state, never
+ * on local state such as watchers or caches.
  */
 
 import { copyRecord, copyWithoutValue, liveRecord, type StoredRecord } from '../record.ts';
@@ -33,7 +33,7 @@ import { RangeCollector } from './ranges/range_collector.ts';
 import { lookAtRange, PutWeights } from './ranges/txn_ranges.ts';
 import { walkRange } from './ranges/walk.ts';
 
-/** A transaction whose branch is chosen, and those of the transactions in it. */
+/** The branch chosen for a transaction and for its nested transactions. */
 export interface Decision {
   readonly succeeded: boolean;
   readonly operations: readonly Operation[];
@@ -42,18 +42,18 @@ export interface Decision {
 }
 export interface TxnPlan {
   readonly decision: Decision;
-  /** One for each delete, in the order of execution: copies of what it will remove. */
+  /** Copies of the records that each delete will remove, in execution order. */
   readonly victims: (readonly StoredRecord[])[];
-  /** One for each range, in the order of execution: its result as of the revision before; undefined where it must be read in its turn. */
+  /** Each range's precomputed result, in execution order. Undefined if it must be read during execution. */
   readonly ranges: (RangeResult | undefined)[];
-  /** Whether anything will be written, and so whether the revision grows. */
+  /** Whether the transaction writes and therefore increments the revision. */
   writes: boolean;
-  /** Bytes of records that ranges with a limit may still put into the result. */
+  /** Remaining result size budget for ranges with a limit. */
   resultBytesLeft: number;
-  /** See MAX_WRITE_AMPLIFICATION_BYTES. */
+  /** Remaining `MAX_WRITE_AMPLIFICATION_BYTES` budget. */
   spareBytesLeft: number;
 }
-/** Whether puts may attach their keys to leases (leases.ts). Asked once per put of a plan. */
+/** Checks whether a put may attach its key to a lease (leases.ts). Called once per put. */
 export interface AttachmentRules {
   refuse(put: PutOp): Refusal | undefined;
 }
@@ -62,11 +62,11 @@ export interface PlanContext {
   readonly limits: StateMachineLimits;
   readonly revision: number;
   readonly compactRevision: number;
-  /** Victims are copied with their values whether or not the client asked for them. */
+  /** Whether to copy the values of deleted records even without `prevKv`. */
   readonly valuesWanted: boolean;
-  /** What comparisons and ranges may still look at. */
+  /** Remaining scan budget for compares and ranges. */
   readonly looks: LooksLeft;
-  /** What may be written beyond what commands carry: MAX_WRITE_AMPLIFICATION_BYTES, less what the entry's earlier commands took. */
+  /** `MAX_WRITE_AMPLIFICATION_BYTES` minus the amount used by the entry's earlier commands. */
   readonly spareBytes: number;
   readonly attachments: AttachmentRules;
   readonly quotas: QuotaTable;
@@ -74,14 +74,14 @@ export interface PlanContext {
 
 const NONE: readonly Decision[] = [];
 
-/** Sizes of one operation. Keys are stored keys: one byte longer than what the limit speaks of. */
+/** Checks an operation's key and value size. The key limit excludes the keyspace byte. */
 export function refuseOperation(operation: Exclude<Operation, TxnOp>): Refusal | undefined {
   if (operation.key.length > MAX_KEY_BYTES + 1) return KEY_TOO_LARGE;
   if (operation.type === 'put' && operation.value.length > MAX_VALUE_BYTES) return VALUE_TOO_LARGE;
   return undefined;
 }
 
-/** Counts, depth and sizes of a transaction, all branches. */
+/** Checks a transaction's operation count, depth and sizes in all branches. */
 export function refuseTxn(txn: TxnBody): Refusal | undefined {
   return refuseBody(txn, { operations: MAX_TXN_OPERATIONS }, MAX_TXN_DEPTH);
 }
@@ -109,8 +109,8 @@ function refuseOperations(
 }
 
 /**
- * Chooses the branches of a transaction and, within those, of the ones nested in it. All comparisons see the store as it is before the whole, as in etcd; those of
- * branches that are not taken are not looked at.
+ * Chooses the branch of a transaction and of those nested in that branch. As in etcd, all compares see the
+ * state from before the top-level transaction.
  */
 export function decide(txn: TxnBody, context: PlanContext): Decision | Refusal {
   let succeeded = true;
@@ -135,8 +135,9 @@ export function decide(txn: TxnBody, context: PlanContext): Decision | Refusal {
 }
 
 /**
- * Looks up what the operations will remove, reads the ranges that lie before the first write, and checks revisions and sizes. A put never meets another write of its
- * transaction on a key (write_conflict.ts), so what it finds now is what it will find in its turn; where deletes meet, the later one finds less.
+ * Collects the records to delete, reads the ranges before the first write, and checks revisions and sizes. A
+ * put never overlaps another write (write_conflict.ts), so execution sees the same record. Of two overlapping
+ * deletes, the later removes fewer keys than planned.
  */
 export function planDecision(decision: Decision, context: PlanContext): TxnPlan | Refusal {
   const planner = new Planner(decision, context);
@@ -148,13 +149,13 @@ class Planner {
   readonly plan: TxnPlan;
   private readonly context: PlanContext;
   private firstRefusal: Refusal | undefined;
-  /** As in etcd, what is wrong with a put is told before what is wrong with a range. */
+  /** Held separately because, as in etcd, put errors take precedence over range errors. */
   private rangeRefusal: Refusal | undefined;
   private victimsLeft: number;
   private puts: PutWeights | undefined;
-  /** undefined: there are no quotas. */
+  /** Undefined if there are no quotas. */
   private readonly growth: Growth | undefined;
-  /** The versions that deletes have found: where another finds them again they are gone by then. */
+  /** Versions already planned for deletion, so that overlapping deletes count each one once. */
   private readonly removed = new VersionSet();
 
   constructor(decision: Decision, context: PlanContext) {
@@ -243,7 +244,7 @@ class Planner {
     this.plan.victims.push(victims);
   }
 
-  /** Takes note of a record that will be removed. */
+  /** Adds a record to the planned deletions. */
   private victim(record: StoredRecord, prevKv: boolean, withValues: boolean, victims: StoredRecord[]): void {
     if (this.growth !== undefined) this.shrink(this.growth, record);
     if (prevKv && !this.takeBytes(recordBytes(record))) {
@@ -257,13 +258,13 @@ class Planner {
     if (this.removed.add(record)) growth.add(record.key, -quotaBytes(record.key, record.value), -1);
   }
 
-  /** Reads the range even where it must be read again later: what is there now bounds what will be there then, together with what is put meanwhile. */
+  /** Reads the range even if execution must reread it: its current size plus the puts bounds the result. */
   private range(operation: RangeOp): void {
-    // What is refused already shows nothing: no more is kept for it.
+    // The transaction is already rejected, so collect no more results.
     if (this.rangeRefusal !== undefined) return;
     const { plan, context } = this;
     const refusal = refuseRevision(operation.revision, context);
-    // With a limit it is read in its turn; here it is only seen that it looks at no more keys than it may.
+    // A range with a limit is read during execution. Only check its scan budget here.
     const bytesLeft = Math.max(0, plan.resultBytesLeft);
     const collector = operation.limit > 0 ? undefined : new RangeCollector(operation, bytesLeft);
     if (refusal === undefined) this.look(operation, collector);
@@ -285,7 +286,7 @@ class Planner {
     plan.ranges.push(changed ? undefined : result);
   }
 
-  /** Counts the keys that a range looks at, unless it names one key. */
+  /** Scans a range and charges the scan budget. Single-key reads are free. */
   private look(operation: RangeOp, collector: RangeCollector | undefined): void {
     const { engine, revision, looks } = this.context;
     const seen = lookAtRange(operation, engine, revision, looks.keys, collector);
@@ -297,7 +298,7 @@ class Planner {
     return this.puts.within(operation);
   }
 
-  /** Of a record that gets a tombstone, or is written again with so many bytes of its value: either way its rows in the indexes follow. */
+  /** Charges the write budget for deleting or rewriting a record and its index rows. False if exceeded. */
   private takeSpare(record: StoredRecord, valueBytes: number): boolean {
     this.plan.spareBytesLeft -= tombstoneBytes(record) + valueBytes;
     if (this.plan.spareBytesLeft < 0) this.firstRefusal ??= WRITES_TOO_MUCH;
@@ -310,7 +311,7 @@ class Planner {
   }
 }
 
-/** By how much a put makes its prefixes grow. */
+/** Adds a put's change in quota usage to `growth`. */
 function addPut(growth: Growth, engine: KvEngine, { key, value }: PutOp): void {
   const old = liveRecord(engine.latest(key));
   if (old === undefined) growth.add(key, quotaBytes(key, value), 1);
@@ -323,11 +324,11 @@ function putsOf({ operations, nested }: Decision, puts: PutOp[]): PutOp[] {
   return puts;
 }
 
-/** Versions of keys, each of which is written and removed once. */
+/** A set of key versions, identified by modRevision and subRevision. */
 export class VersionSet {
   private readonly known = new Set<string>();
 
-  /** False when it is in already. */
+  /** Returns false if the version is already in the set. */
   add({ modRevision, subRevision }: StoredRecord): boolean {
     const version = `${modRevision}.${subRevision}`;
     if (this.known.has(version)) return false;

@@ -1,36 +1,42 @@
 /**
- * Finds out whether the writes of one transaction meet on a key. Decided from the operations alone, never from what the store holds, so that the
- * same request is refused or taken in every state.
+ * Detects overlapping writes within a transaction. The check ignores the store's contents, so a request is
+ * accepted or rejected the same way in every state.
  *
- * Writes that can run together are those of one list and of the transactions nested in it; the two branches of a transaction never run together. A put (or touch) that meets
- * another write is refused; deletes may meet (the later one finds less). etcd decides alike but for two gaps: it does not see a put before a delete in a later
- * nested transaction, nor a put within a delete of everything from a key on.
+ * Writes can conflict within a branch, including its nested transactions, but not across the two branches of
+ * one transaction. A put or touch that overlaps another write is rejected. Deletes may overlap each other;
+ * the later one removes fewer keys.
+ *
+ * etcd applies the same rule but misses two cases: a put followed by a delete in a later nested transaction,
+ * and a put inside an open-ended delete range.
  */
 
 import { compareKeys, keyAfter } from '../record.ts';
 import type { Operation, TxnBody } from './model/command.ts';
 import { equalKeys, hashKey } from './model/key_order.ts';
 
-/** Below this many writes comparing all pairs is cheapest. */
+/** Up to this many writes, comparing all pairs is cheapest. */
 const FEW = 16;
 
-/** 'deletes': some deletes share a key or a possible key, and that is all. 'writes': a put or touch shares one with another write. */
+/** 'deletes' means that only deletes overlap. 'writes' means that a put or touch overlaps another write. */
 export type WriteConflict = 'disjoint' | 'deletes' | 'writes';
 
 interface Interval {
   readonly start: Uint8Array;
   readonly end: Uint8Array;
   readonly isDelete: boolean;
-  /** Position of its operation in the list looked at: what one nested transaction writes was compared before. */
+  /**
+   * Index of the source operation in the current list. Intervals from the same nested transaction were
+   * already compared with each other.
+   */
   item: number;
 }
 
-/** How the writes of a transaction meet, in the worse of its branches. */
+/** Returns the most severe write conflict in either branch of a transaction. */
 export function findConflict(txn: TxnBody): WriteConflict {
   return worse(findWriteConflict(txn.success), findWriteConflict(txn.failure));
 }
 
-/** How the writes of a list meet. */
+/** Returns the most severe write conflict in a list of operations. */
 export function findWriteConflict(operations: readonly Operation[]): WriteConflict {
   let writes = 0;
   let simple = true;
@@ -80,7 +86,10 @@ function distinctHashes(keys: readonly Uint8Array[]): boolean {
   return seen.size === keys.length;
 }
 
-/** What a list may write, sorted; `found` learns of the worst meeting within it. */
+/**
+ * Returns the sorted key intervals that the operations may write. Records the most severe conflict in
+ * `found`.
+ */
 function intervalsOf(operations: readonly Operation[], found: { meeting: WriteConflict }): Interval[] {
   const intervals: Interval[] = [];
   for (let item = 0; item < operations.length; item++) {
@@ -100,13 +109,13 @@ function intervalsOf(operations: readonly Operation[], found: { meeting: WriteCo
     const end = (isDelete ? operation.end : undefined) ?? keyAfter(start);
     if (compareKeys(start, end) < 0) intervals.push({ start, end, isDelete, item });
   }
-  // Deletes first: those that begin at a put's key hold it.
+  // Deletes sort first on ties, because a delete that starts at a put's key covers it.
   intervals.sort((a, b) => compareKeys(a.start, b.start) || Number(b.isDelete) - Number(a.isDelete));
   found.meeting = worse(found.meeting, sweep(intervals));
   return intervals;
 }
 
-/** How sorted intervals of different items meet. */
+/** Sweeps sorted intervals and returns the most severe conflict between different operations. */
 function sweep(intervals: readonly Interval[]): WriteConflict {
   const deletes = new Furthest();
   const puts = new Furthest();
@@ -122,12 +131,15 @@ function sweep(intervals: readonly Interval[]): WriteConflict {
   return meeting;
 }
 
-/** Of the intervals so far the one that ends last, and the one that ends last among those of other items. */
+/** Tracks the interval with the greatest end, and the runner-up from a different operation. */
 class Furthest {
   private first: Interval | undefined;
   private second: Interval | undefined;
 
-  /** Whether one of another item reaches beyond the start of `interval`, which begins no earlier than any so far. */
+  /**
+   * Whether an interval from a different operation extends past the start of `interval`.
+   * REQUIRES: intervals are processed in start order.
+   */
   reaches(interval: Interval): boolean {
     const other = this.first?.item === interval.item ? this.second : this.first;
     return other !== undefined && compareKeys(interval.start, other.end) < 0;

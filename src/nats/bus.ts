@@ -1,20 +1,22 @@
 /**
- * A publish/subscribe bus as Kvorum uses one. nats_bus.ts makes it of a connection to a NATS server, the simulator in virtual time.
+ * The publish/subscribe interface that Kvorum needs. nats_bus.ts implements it over a NATS connection, and
+ * the simulator implements it in virtual time.
  *
- * Messages arrive in the order in which one sender sent them to one subject. Any of them may be lost, and after a reconnect those in between are: whoever needs an answer has to ask again.
+ * Messages are ordered per sender and subject. Any message may be lost, and those sent during a disconnect
+ * always are. A caller that needs a response must retry.
  */
 
 export interface BusHeaders {
-  /** 0: the message reports no error. */
+  /** Status code. 0 means no error. */
   readonly code: number;
   keys(): string[];
-  /** Of the name as the sender wrote it. '': not there. */
+  /** Returns a header by its case-sensitive name, or '' if it is absent. */
   get(name: string): string;
 }
 
 export interface BusMessage {
   readonly subject: string;
-  /** Where the sender expects an answer. */
+  /** The subject for the reply. */
   readonly reply?: string | undefined;
   /** Owned by the receiver. */
   readonly data: Uint8Array;
@@ -27,38 +29,46 @@ export interface PublishOptions {
 }
 
 export interface BusSubscription {
-  /** Drops what is on its way. */
+  /** Unsubscribes immediately, dropping in-flight messages. */
   close(): void;
-  /** Closes it once everything that was sent here before has been received. */
+  /** Unsubscribes after all in-flight messages are received. */
   drain(): Promise<void>;
 }
 
 export interface Bus {
-  /** False: cut off from the server; what is published is lost. */
+  /** False while disconnected from the server. Messages published then are lost. */
   readonly connected: boolean;
-  /** Why it is cut off, as far as that is known. */
+  /** The reason for the disconnect, if known. */
   readonly problem: string | undefined;
-  /** Largest message, its headers included. */
+  /** Maximum message size, including headers. */
   readonly maxPayloadBytes: number;
-  /** REQUIRES: at most maxPayloadBytes. The bytes belong to the bus until the next turn of the event loop. */
+  /**
+   * Publishes a message. The bus owns `data` until the next event loop turn.
+   * REQUIRES: the message fits in `maxPayloadBytes`.
+   */
   publish(subject: string, data: Uint8Array, options?: PublishOptions): void;
-  /** Resolves when the server has read what was published before, or the connection was lost. */
+  /** Resolves when the server has read all earlier messages or the connection is lost. */
   flush(): Promise<void>;
-  /** In force until closed, also across reconnects. Of the subscribers with one `queue` name each message reaches one. */
+  /**
+   * Subscribes until closed, across reconnects. Each message reaches only one subscriber of a `queue` group.
+   */
   subscribe(subject: string, receive: (message: BusMessage) => void, queue?: string): BusSubscription;
-  /** Calls with every change of `connected`. Gives what ends that. */
+  /** Calls `listener` whenever `connected` changes. Returns a function that removes the listener. */
   onChange(listener: (connected: boolean) => void): () => void;
   close(): Promise<void>;
 }
 
-/** What to tell those who need a bus that is cut off. */
+/** Returns the error message for a disconnected bus. */
 export function cutOff({ problem }: Bus): string {
   return `no connection to a NATS server${problem === undefined ? '' : `: ${problem}`}`;
 }
 
 const NO_RESPONDERS = 503;
 
-/** The server's word that nobody has subscribed to where a message with a `reply` went. It arrives at `reply`. */
+/**
+ * Whether this is the server's "no responders" status, sent to a request's `reply` subject when the request
+ * has no subscriber.
+ */
 export function isNoResponders({ data, headers }: BusMessage): boolean {
   return data.length === 0 && headers?.code === NO_RESPONDERS;
 }

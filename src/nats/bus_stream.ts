@@ -1,8 +1,13 @@
 /**
- * One end of a byte stream over a message bus: order, losses and flow control are its own business, since the bus promises none of them.
+ * One end of a byte stream over a message bus. It adds sequencing, loss detection and flow control, which the
+ * bus does not guarantee.
  *
- * Invariants: bytes reach the other end in order and once, or the stream ends: a gap ends it, a repetition is ignored; no more than the other end's window is on its way; nothing is emitted after
- * `close`, which comes once, and never within the call that caused it. Listeners must be added in the turn in which the stream is made.
+ * Invariants:
+ * - Bytes arrive in order and exactly once. A gap fails the stream, and duplicates are ignored.
+ * - Bytes in flight never exceed the receiver's window.
+ * - `close` is emitted once, asynchronously, and is the last event.
+ *
+ * Add listeners in the event loop turn that creates the stream.
  */
 import { KvError } from '../errors.ts';
 import type { Timers } from '../ports.ts';
@@ -20,21 +25,21 @@ import {
   TAKEN,
 } from './packet.ts';
 
-/** Larger packets would hold up other streams of the same connection. */
+/** Larger packets would delay other streams on the same connection. */
 const MAX_DATA_BYTES = 256 * 1024;
 
 export interface BusStreamOptions {
   readonly id: number;
-  /** Who is at the other end, where the bus vouches for that. */
+  /** The peer's address, if the bus authenticates it. */
   readonly remoteAddress: string | undefined;
   readonly timers: Timers;
-  /** Bytes that may be on their way here. */
+  /** Receive window: the maximum bytes in flight to this end. */
   readonly windowBytes: number;
-  /** Largest packet. */
+  /** Returns the maximum packet size. */
   readonly maxPacketBytes: () => number;
   /** Sends a packet to the other end. */
   readonly send: (packet: Uint8Array) => void;
-  /** The stream is over: its id is free. */
+  /** Called when the stream has closed, to release its ID. */
   readonly over: () => void;
 }
 
@@ -42,12 +47,12 @@ export class BusStream extends StreamEvents {
   readonly remoteAddress: string | undefined;
   readonly #options: BusStreamOptions;
   #destroyed = false;
-  /** Written and not sent yet. */
+  /** Chunks waiting to be sent. */
   #queue: Uint8Array[] = [];
   #queuedBytes = 0;
   #corked = false;
   #owesDrain = false;
-  /** What the other end lets us have on the way; 0 until it has answered. */
+  /** The peer's receive window. 0 until the handshake completes. */
   #sendWindowBytes = 0;
   #sentBytes = 0;
   #takenBytes = 0;
@@ -57,11 +62,11 @@ export class BusStream extends StreamEvents {
   #usedBytes = 0;
   #toldBytes = 0;
   #paused = false;
-  /** Received while paused. */
+  /** Chunks received while paused. */
   #unread: Uint8Array[] = [];
-  /** The other end sends nothing more. */
+  /** True once the peer has finished sending. */
   #remoteEnded = false;
-  /** The other end has closed the stream: it takes nothing more, either. */
+  /** True once the peer has closed the stream in both directions. */
   #remoteClosed = false;
 
   constructor(options: BusStreamOptions) {
@@ -86,14 +91,14 @@ export class BusStream extends StreamEvents {
     return this.#queuedBytes;
   }
 
-  /** The other end takes so many bytes at a time: what was written may go. */
+  /** Completes the handshake with the peer's receive window and starts sending queued data. */
   opened(windowBytes: number): void {
     this.#sendWindowBytes = windowBytes;
     this.emit('connect');
     this.#send();
   }
 
-  /** False: some of it waits; `drain` comes when nothing does. */
+  /** Returns false if data remains queued. `drain` is emitted when the queue is empty. */
   write(bytes: Uint8Array): boolean {
     if (this.#destroyed || bytes.length === 0) return !this.#destroyed;
     this.#queue.push(bytes);
@@ -103,7 +108,7 @@ export class BusStream extends StreamEvents {
     return this.#queuedBytes === 0;
   }
 
-  /** Gathers what is written until `uncork` into as few packets as possible. */
+  /** Buffers writes until `uncork`, to send them in as few packets as possible. */
   cork(): void {
     this.#corked = true;
   }
@@ -136,7 +141,7 @@ export class BusStream extends StreamEvents {
     this.#endIfRead();
   }
 
-  /** The stream can't go on: `error`, then `close`. */
+  /** Aborts the stream. Emits `error`, then `close`. */
   fail(error: Error, tellOtherEnd = true): void {
     if (this.#destroyed) return;
     this.#finish(tellOtherEnd ? error.message : undefined);
@@ -197,7 +202,7 @@ export class BusStream extends StreamEvents {
     this.#tell(encodeOffset(TAKEN, id, this.#usedBytes));
   }
 
-  /** As with sockets, the end of one side is the end of both, once all was read. */
+  /** Closes both directions once the peer has ended and all data is read, as a socket does. */
   #endIfRead(): void {
     if (!this.#remoteEnded || this.#unread.length > 0 || this.#destroyed) return;
     this.#finish('');
@@ -235,7 +240,7 @@ export class BusStream extends StreamEvents {
     this.#ending();
   }
 
-  /** Fills a packet with the oldest of what waits. */
+  /** Fills a packet's payload from the front of the send queue. */
   #moveInto(packet: Uint8Array): void {
     let at = DATA_HEADER_BYTES;
     let used = 0;
@@ -251,7 +256,10 @@ export class BusStream extends StreamEvents {
     this.#queuedBytes -= packet.length - DATA_HEADER_BYTES;
   }
 
-  /** `tell`: what the other end hears; undefined: it knows, or can't be told. */
+  /**
+   * Destroys the stream and sends a reset with the reason `tell`. Pass undefined if the peer already knows or
+   * is unreachable.
+   */
   #finish(tell: string | undefined): void {
     if (this.#destroyed) return;
     this.#destroyed = true;

@@ -1,10 +1,12 @@
 /**
- * The byte streams of one process over a message bus: dialed from here, or taken from others.
+ * Multiplexes a process's outgoing and incoming byte streams over a message bus.
  *
- * A packet goes to the subject where the other end listens, with the subject of this end as its `reply`. So a bus on which nobody listens there any more says so at once, and a process that
- * knows nothing of a stream can tell whoever goes on sending.
+ * Each packet goes to the peer's subject, with the local subject as `reply`. The bus can then report a
+ * missing subscriber immediately, and a process can reset a stream that it does not know.
  *
- * Invariants: when the connection to the bus is lost, so is every stream, because anything may have been lost; packets reach a stream only from where its other end is.
+ * Invariants:
+ * - A bus disconnect fails every stream, because any packet may have been lost.
+ * - A stream accepts packets only from its own peer.
  */
 import { KvError } from '../errors.ts';
 import type { Ports } from '../ports.ts';
@@ -23,11 +25,11 @@ import {
 } from './packet.ts';
 
 export interface StreamRoute {
-  /** Where the other end listens. */
+  /** The peer's subject. */
   to: string;
-  /** Where this end does. */
+  /** The local subject. */
   readonly from: string;
-  /** Who is at the other end, where the bus vouches for that. */
+  /** The peer's address, if the bus authenticates it. */
   readonly remote?: string | undefined;
 }
 
@@ -56,7 +58,7 @@ export class BusStreams {
     return this.#held.size;
   }
 
-  /** A stream to whoever listens at `route.to`; `connect` comes when it is open. */
+  /** Opens a stream to the subscriber of `route.to`. The stream emits `connect` after the handshake. */
   dial(route: StreamRoute): BusStream {
     const id = this.#ports.random.bytes(ID_BYTES).reduce((number, byte) => number * 256 + byte, 0);
     const stream = this.#hold(id, { ...route });
@@ -69,9 +71,9 @@ export class BusStreams {
   }
 
   /**
-   * A message at a subject where streams arrive.
-   * @param from where this end is to be reached from now on
-   * @param accept takes a new stream; undefined: none is taken there
+   * Dispatches a message received on a stream subject.
+   * @param from the local subject for a new stream's later packets
+   * @param accept receives each new stream. If undefined, new streams are rejected.
    */
   receive(message: BusMessage, from: string, accept?: (stream: BusStream) => void, remote?: string): void {
     if (isNoResponders(message)) {
@@ -86,7 +88,7 @@ export class BusStreams {
     const held = this.#held.get(id);
     if (held !== undefined) {
       if (held.route.remote !== remote) return;
-      // Whoever was asked for any node has got one: the others know nothing of the stream.
+      // Pin a stream dialed to "any node" to the node that replied. The other nodes do not know it.
       if (reply !== undefined) held.route.to = reply;
       held.stream.receive(packet);
       return;

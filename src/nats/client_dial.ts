@@ -1,4 +1,4 @@
-/** How clients reach nodes over a NATS server: `any` node that is ready, or one by its id. */
+/** Dials nodes over NATS for clients: either `any` ready node or a specific node by ID. */
 
 import { KvError } from '../errors.ts';
 import { natsAddress, natsNameOf } from '../foundation/address.ts';
@@ -8,7 +8,7 @@ import type { Bus } from './bus.ts';
 import { BusStreams } from './bus_streams.ts';
 import { subjectsOf } from './subjects.ts';
 
-/** Bytes on their way to this client. */
+/** The client's receive window. */
 const WINDOW_BYTES = 1024 * 1024;
 const INBOX_BYTES = 12;
 

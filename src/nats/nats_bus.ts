@@ -1,8 +1,11 @@
 /**
- * The bus over a NATS server, by the client library of NATS, which is loaded when a bus is made.
+ * Implements `Bus` with the NATS client library, which is imported when a bus is created.
  *
- * Invariants: it connects, and reconnects, for as long as it is open, also where the library gives up; a subscription outlives every connection, and is made again after the server has refused it,
- * because rights may be granted later; what a receiver throws is reported and harms nobody else.
+ * Invariants:
+ * - The bus keeps reconnecting until it is closed, even after the library gives up.
+ * - Subscriptions survive reconnects. A rejected subscription is retried, because permissions may be granted
+ *   later.
+ * - An exception from one subscriber is reported and does not affect the others.
  */
 import type { Msg, MsgHdrs, NatsConnection, Status, Subscription } from '@nats-io/transport-node';
 import { KvError, messageOf } from '../errors.ts';
@@ -11,23 +14,25 @@ import type { Bus, BusMessage, BusSubscription, PublishOptions } from './bus.ts'
 import { connectionOptions, type Library, type NatsOptions } from './nats_options.ts';
 
 export interface NatsBusOptions extends NatsOptions {
-  /** Shown by the server. */
+  /** The connection name that the NATS server displays. */
   readonly name: string;
   readonly ports: Ports;
-  /** What an operator may want to know. */
+  /** Receives connection events and errors for logging. */
   readonly report?: ((message: string, facts: Readonly<Record<string, unknown>>) => void) | undefined;
 }
 
-/** Not in the import itself: bundlers would put it into every program that has our client. */
+/**
+ * Not a literal in the import, so that bundlers do not add the library to every program that uses the client.
+ */
 const LIBRARY: string = '@nats-io/transport-node';
 const FIRST_PAUSE_MS = 100;
 const MAX_PAUSE_MS = 2_000;
 const REFUSED_PAUSE_MS = 2_000;
 const MAX_REPORTED = 100;
 const DRAIN_MS = 2_000;
-/** Of a server that nobody has reached yet: its own default. */
+/** The NATS server's default `max_payload`, assumed until a connection exists. */
 const USUAL_PAYLOAD_BYTES = 1024 * 1024;
-/** What the library puts around headers, at most. */
+/** Payload space reserved for headers and their framing. */
 const HEADERS_BYTES = 4 * 1024;
 
 interface Held {
@@ -45,7 +50,7 @@ export class NatsBus implements Bus {
   #connection: NatsConnection | undefined;
   #connected = false;
   #problem: string | undefined;
-  /** Problems of this connection, each of which may come again and again. */
+  /** Errors already reported for this connection, to suppress repeats. */
   readonly #reported = new Set<string>();
   #closed = false;
   #wake: () => void = () => undefined;
@@ -97,7 +102,8 @@ export class NatsBus implements Bus {
         this.#subscriptions.delete(held);
         const { subscription } = held;
         if (subscription === undefined || subscription.isClosed()) return;
-        // Cut off, nothing is on its way; the library would subscribe again once it is back.
+        // While disconnected, no messages are in flight. Unsubscribe, or the library would resubscribe on
+        // reconnect.
         if (this.#connected) await subscription.drain();
         else subscription.unsubscribe();
       },
@@ -109,14 +115,14 @@ export class NatsBus implements Bus {
     return () => void this.#listeners.delete(listener);
   }
 
-  /** What was published before is sent. */
+  /** Flushes published messages and closes the connection. */
   async close(): Promise<void> {
     if (this.#closed) return this.#running;
     this.#closed = true;
     const connection = this.#connection;
     this.#wake();
     if (connection !== undefined) {
-      // A server that does not answer must not hold this up.
+      // An unresponsive server must not block the close.
       const bound = this.#options.ports.timers.after(DRAIN_MS, () => void connection.close());
       await (this.#connected ? connection.drain() : connection.close()).catch((error: unknown) =>
         this.#report('the connection to the NATS server did not end in good order', { error }),
@@ -126,7 +132,10 @@ export class NatsBus implements Bus {
     await this.#running;
   }
 
-  /** One connection after another: the library keeps each across restarts of the server, but may give it up. */
+  /**
+   * Connection loop. The library reconnects across server restarts, but if it gives up, this opens a new
+   * connection.
+   */
   async #run(): Promise<void> {
     const { ports, name } = this.#options;
     for (let failures = 0; !this.#closed; failures++) {
@@ -152,7 +161,7 @@ export class NatsBus implements Bus {
     }
   }
 
-  /** Until the connection is closed for good. */
+  /** Serves a connection until it is permanently closed. */
   async #use(connection: NatsConnection): Promise<void> {
     this.#connection = connection;
     for (const held of this.#subscriptions) this.#subscribe(held);
@@ -215,12 +224,13 @@ export class NatsBus implements Bus {
   }
 
   #deliver(receive: (message: BusMessage) => void, message: BusMessage): void {
-    // The library tells of a reconnect later than of the first messages behind it, and these want answers.
+    // The library can deliver messages before it reports the reconnect. Mark the bus connected so that
+    // replies are sent.
     this.#change(true);
     try {
       receive(message);
     } catch (error) {
-      // The library would stop to read for everybody.
+      // A thrown error would stop the library's read loop for all subscriptions.
       this.#report('a message from the NATS server was dropped', { subject: message.subject, error });
     }
   }

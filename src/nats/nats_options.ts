@@ -1,4 +1,4 @@
-/** How to connect to a NATS server, as settings and programs say it, and what the client library wants of it. */
+/** NATS connection settings and their translation into the client library's options. */
 import { readFileSync } from 'node:fs';
 import type { NodeConnectionOptions, TlsOptions } from '@nats-io/transport-node';
 import { KvError } from '../errors.ts';
@@ -7,11 +7,14 @@ import { savedText } from '../foundation/text_file.ts';
 import { type ServerCredentials, splitServers } from './server_url.ts';
 
 export interface NatsOptions {
-  /** HOST:PORT or URL of some servers; the others of their cluster are learned from them. A URL may name who to be there: nats://USER:PASSWORD@HOST. */
+  /**
+   * Seed servers, as HOST:PORT or URL. The rest of the NATS cluster is discovered from them. A URL may
+   * include credentials: nats://USER:PASSWORD@HOST.
+   */
   readonly servers: readonly string[];
   readonly user?: string | undefined;
   readonly password?: string | undefined;
-  /** File with the password. Read at every connection. */
+  /** File containing the password. Read again for each connection. */
   readonly passwordFile?: string | undefined;
   readonly token?: string | undefined;
   readonly tokenFile?: string | undefined;
@@ -21,14 +24,14 @@ export interface NatsOptions {
   readonly credentialsFile?: string | undefined;
   /** Certificate authorities that the server's certificate is checked against. */
   readonly tlsCaFile?: string | undefined;
-  /** This side's certificate and its key. */
+  /** Files containing the client certificate and its private key. */
   readonly tlsCertFile?: string | undefined;
   readonly tlsKeyFile?: string | undefined;
 }
 
 export type Library = typeof import('@nats-io/transport-node');
 
-/** A dead server is noticed after three of them. */
+/** A dead server is detected after three intervals. */
 const PING_INTERVAL_MS = 2_000;
 const CONNECT_TIMEOUT_MS = 3_000;
 const RECONNECT_PAUSE_MS = 100;
@@ -62,13 +65,16 @@ export function connectionOptions(
     reconnectTimeWait: RECONNECT_PAUSE_MS,
     reconnectJitter: RECONNECT_JITTER_MS,
     reconnectJitterTLS: RECONNECT_JITTER_MS,
-    // Rights may be mended while this side goes on trying.
+    // Keep retrying after auth errors, because an operator may fix the permissions.
     ignoreAuthErrorAbort: true,
     noAsyncTraces: true,
   };
 }
 
-/** The library looks at these for each connection: files that were replaced are used from the next one on. @throws KvError CONFIG_INVALID for a file that can't be read */
+/**
+ * Returns TLS options whose getters reread the files, so that the next connection uses rotated certificates.
+ * @throws KvError CONFIG_INVALID if a file cannot be read
+ */
 function tlsOptions({ tlsCaFile, tlsCertFile, tlsKeyFile }: NatsOptions): TlsOptions {
   const files = { ca: tlsCaFile, cert: tlsCertFile, key: tlsKeyFile };
   const tls: TlsOptions & { readonly minVersion: string } = { minVersion: 'TLSv1.3' };
@@ -80,7 +86,10 @@ function tlsOptions({ tlsCaFile, tlsCertFile, tlsKeyFile }: NatsOptions): TlsOpt
   return tls;
 }
 
-/** Who the options name beside the servers' URLs; undefined: nobody. @throws KvError CONFIG_INVALID */
+/**
+ * Returns the credentials set in the options rather than in server URLs, or undefined if there are none.
+ * @throws KvError CONFIG_INVALID
+ */
 function namedBy(options: NatsOptions): ServerCredentials | undefined {
   const { user, passwordFile, tokenFile, nkeyFile, credentialsFile } = options;
   if ((user ?? options.token ?? tokenFile ?? nkeyFile ?? credentialsFile) === undefined) return undefined;

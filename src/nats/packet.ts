@@ -1,13 +1,13 @@
 /**
- * The packets of a byte stream over a message bus. docs/formats/nats_protocol.md describes how they are used.
+ * Packet codec for byte streams over a message bus. See docs/formats/nats_protocol.md for the protocol.
  *
  *     packet := kind:u8 stream:u48le body
- *       1 open    version:u8 window:u32le      a new stream; so many bytes may be on their way back
- *       2 opened  window:u32le                 the answer: so many may be on their way there
- *       3 data    at:u48le bytes               `at`: how many bytes came before these in this direction
- *       4 taken   upTo:u48le                   the receiver has used so many bytes in all
- *       5 end     at:u48le                     this side sends nothing after so many bytes
- *       6 reset   reason:utf8                  the stream is over for both sides; an empty reason: in good order
+ *       1 open    version:u8 window:u32le      opens a stream, with the dialer's receive window
+ *       2 opened  window:u32le                 accepts it, with the acceptor's receive window
+ *       3 data    at:u48le bytes               `at` is the byte offset in this direction
+ *       4 taken   upTo:u48le                   total bytes that the receiver has consumed
+ *       5 end     at:u48le                     the sender's data ends at this offset
+ *       6 reset   reason:utf8                  closes both directions; an empty reason is a clean close
  */
 import { KvError } from '../errors.ts';
 
@@ -23,7 +23,7 @@ export const RESET = 6;
 
 const OFFSET_BYTES = 6;
 const BODY_AT = 1 + ID_BYTES;
-/** Of a packet with data, before them. */
+/** Offset of the payload in a data packet. */
 export const DATA_HEADER_BYTES = BODY_AT + OFFSET_BYTES;
 const MAX_REASON_BYTES = 256;
 
@@ -34,7 +34,10 @@ export type Packet =
   | { readonly kind: typeof TAKEN | typeof END; readonly at: number }
   | { readonly kind: typeof RESET; readonly reason: string };
 
-/** @throws KvError PROTOCOL for what is no packet */
+/**
+ * Returns a packet's stream ID.
+ * @throws KvError PROTOCOL if the packet is too short
+ */
 export function streamOf(packet: Uint8Array): number {
   if (packet.length < BODY_AT) throw malformed(packet);
   return viewOf(packet).readUIntLE(1, ID_BYTES);
@@ -78,7 +81,7 @@ export function encodeOpened(stream: number, windowBytes: number): Buffer {
   return packet;
 }
 
-/** With room for so many bytes from DATA_HEADER_BYTES on. */
+/** Allocates a data packet. The caller writes `sizeBytes` of payload at offset `DATA_HEADER_BYTES`. */
 export function beginData(stream: number, at: number, sizeBytes: number): Buffer {
   const packet = begin(DATA, stream, OFFSET_BYTES + sizeBytes);
   packet.writeUIntLE(at, BODY_AT, OFFSET_BYTES);

@@ -1,7 +1,7 @@
 /**
- * Takes names and passwords out of the addresses of NATS servers: `nats://USER:PASSWORD@HOST:PORT`, or `nats://TOKEN@HOST:PORT`.
+ * Extracts credentials from NATS server URLs: `nats://USER:PASSWORD@HOST:PORT` or `nats://TOKEN@HOST:PORT`.
  *
- * The client library ignores them there, and repeats addresses in its errors.
+ * The client library ignores credentials in URLs and would leak them in its error messages.
  */
 export interface ServerCredentials {
   readonly user?: string | undefined;
@@ -11,7 +11,10 @@ export interface ServerCredentials {
 
 const WITH_CREDENTIALS = /^([a-z][\w+.-]*:\/\/)?(.*)@([^@]*)$/is;
 
-/** The servers without credentials, and the first credentials that one of them names: a client has the same ones at all servers. */
+/**
+ * Returns the URLs without credentials, and the first credentials found. A client uses the same credentials
+ * for all servers.
+ */
 export function splitServers(given: readonly string[]): {
   readonly servers: string[];
   readonly credentials: ServerCredentials;
@@ -37,7 +40,7 @@ function decoded(text: string): string {
   try {
     return decodeURIComponent(text);
   } catch {
-    // A password with a bare `%` was never encoded.
+    // Text with a bare `%` is not percent-encoded, so use it as is.
     return text;
   }
 }

@@ -1,24 +1,25 @@
-/** The subjects of a cluster. docs/formats/nats_protocol.md lists them, with the permissions that they take. */
+/** The NATS subjects of a cluster. docs/formats/nats_protocol.md lists them with the required permissions. */
 
-/** Of the nodes that answer what any of them may. */
+/** Queue group for requests that any node can serve. */
 export const QUEUE_GROUP = 'kvorum';
 
 export interface Subjects {
-  /** Packets between nodes. */
+  /** Subject for packets between two nodes. */
   peer(to: string, from: string): string;
-  /** A call of the store; any node that is ready answers. */
+  /** Subject for an API call, served by any ready node. */
   call(name: string): string;
-  /** Where byte streams of clients begin: at any node that is ready, or at one by its id. */
+  /** Subject on which a client opens a byte stream to the given node or, by default, to any ready node. */
   stream(nodeId?: number): string;
-  /** Where the client acknowledges a message of a streaming call; `*` for a part that may be any. */
+  /** Subject on which a client acknowledges a message of a streaming call. Pass `*` as a wildcard. */
   acknowledgement(nodeId: number, call: string, message: number | string): string;
 }
 
-/** Of the subjects of every cluster, and of the server itself. */
+/** Matches the subjects of all Kvorum clusters and NATS system subjects. */
 const RESERVED = /^(kvorum\.|\$)/;
 
 /**
- * Whether a client may be answered there. What a node publishes has the rights of that node: a client that named the subject of a peer, or of the server, would speak in the node's name.
+ * Whether `reply` is a safe subject for responding to a client. Responses use the node's NATS permissions, so
+ * a peer or system subject would let the client impersonate the node.
  */
 export function isInbox(reply: string | undefined): reply is string {
   return reply !== undefined && reply !== '' && !RESERVED.test(reply);

@@ -1,4 +1,4 @@
-/** How a node is: what its status tells, and whether its disk takes writes. */
+/** Tracks a node's health, including whether its disk accepts writes, and builds its status. */
 import type { KvError } from '../errors.ts';
 import type { Logger } from '../observability/logger.ts';
 import type { RaftCore } from '../raft/types.ts';
@@ -21,17 +21,17 @@ export interface HealthOptions {
   readonly metrics?: MetricsSource | undefined;
 }
 
-/** More for the metrics of the status. */
+/** Supplies additional metrics for the node's status. */
 export type MetricsSource = () => Readonly<Record<string, number>>;
 
 export class Health {
   readonly #options: HealthOptions;
   readonly #startedMs: number;
-  /** 'ok', or the code of what keeps the node from taking writes. */
+  /** 'ok', or the code of the condition that blocks writes. */
   state = 'ok';
-  /** What callers are told; moves once, when the node fails. */
+  /** Builds the error for aborted calls. Changes once, when the node fails. */
   endReason: EndReason = STOPPING;
-  /** What other parts of the node add to its status. */
+  /** Metrics that other components add to the status. */
   readonly metrics: MetricsSource[] = [];
   #onReserve = false;
 
@@ -41,19 +41,19 @@ export class Health {
     if (options.metrics !== undefined) this.metrics.push(options.metrics);
   }
 
-  /** The node has failed for good. */
+  /** Records a permanent node failure. */
   failed(error: KvError): void {
     this.state = error.code;
     this.endReason = failedFor(error, this.#options.embedded === true);
   }
 
-  /** Part of what was flushed is damaged, or is whole again. */
+  /** Records that flushed data is corrupt or has been repaired. */
   damaged(is: boolean): void {
     if (is) this.state = 'CORRUPT';
     else if (this.state === 'CORRUPT') this.state = 'ok';
   }
 
-  /** Whether the log takes so many bytes, and memtables can be flushed; notes and logs when a full disk begins and ends. */
+  /** Whether the log can append `bytes` and memtables can flush. Also updates and logs the NO_SPACE state. */
   hasRoom(bytes: number): boolean {
     const { storage } = this.#options;
     const room = storage.log.hasRoom(bytes) && !storage.engine.noSpace;
@@ -61,7 +61,7 @@ export class Health {
     return room;
   }
 
-  /** The reserve for a full disk is in use, or is no longer (disk_reserve.ts). */
+  /** Called when the node starts or stops using its disk reserve (disk_reserve.ts). */
   reserveReleased(released: boolean): void {
     this.#onReserve = released;
     if (released) this.#notice(false);
@@ -79,7 +79,7 @@ export class Health {
       );
   }
 
-  /** Bytes of the tree, the memtables and the log. */
+  /** Total size of the tree, the memtables and the log. */
   get dataBytes(): number {
     const { engine, log } = this.#options.storage;
     const { tree, memtableBytes } = engine.stats();

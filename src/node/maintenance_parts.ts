@@ -1,4 +1,7 @@
-/** Puts together what looks after the store: the calls (maintenance_service.ts), the leader's duties (leader_duties.ts, maintenance_duties.ts), the reserve (disk_reserve.ts). */
+/**
+ * Wires up the maintenance components: the service (maintenance_service.ts), the leader's background tasks
+ * (leader_duties.ts, maintenance_duties.ts) and the disk reserve (disk_reserve.ts).
+ */
 
 import { asCluster } from '../wire/commands/as_user.ts';
 import { encodeCommand } from '../wire/commands/command_codec.ts';
@@ -22,7 +25,7 @@ import type { ReplicationParts } from './replication/replication_parts.ts';
 import { FeatureGate, type FeatureGateOptions } from './upgrade/feature_gate.ts';
 import { KNOWN_LEVEL } from './upgrade/features.ts';
 
-/** So many of the largest pieces in which room is taken and given back must fit beside the data. */
+/** Required working space, as a multiple of the largest unit in which disk space is allocated and freed. */
 const WORKING_PIECES = 3;
 
 export interface MaintenanceParts {
@@ -130,7 +133,7 @@ export function makeDiskReserve(
     dataBytes: () => health.dataBytes,
     neededBytes: () => {
       const { sizeBytes, largestFileBytes = 0 } = engine.stats().tree;
-      // A merge of two tables beside a flush; or a flush beside what the log gives back only by whole segments.
+      // Covers a flush plus either a two-table merge or log space that is freed only in whole segments.
       const piece = Math.max(largestPiece(storage), largestFileBytes);
       return WORKING_PIECES * Math.min(piece, sizeBytes + log.sizeBytes()) + storage.preallocateBytes;
     },

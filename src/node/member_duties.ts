@@ -1,4 +1,7 @@
-/** Puts together what the leader does about the members by itself: replacing dead ones (member_replacement.ts), and handing over to whom it is meant to (leader_placement.ts). */
+/**
+ * Wires up the leader's automatic member management: replacing dead voters (member_replacement.ts) and moving
+ * leadership by priority (leader_placement.ts).
+ */
 import { conditionMetrics, priorityMetrics } from '../service/member_metrics.ts';
 import { LeaderPlacement } from './background/leader_placement.ts';
 import { MemberReplacement } from './background/member_replacement.ts';
@@ -8,7 +11,7 @@ import type { Membership } from './calls/membership.ts';
 import type { NodeOptions } from './node_options.ts';
 import type { ReplicationParts } from './replication/replication_parts.ts';
 
-/** A joint change is two entries; nobody else is kept waiting by it. */
+/** Timeout for a replacement. A joint change takes two log entries and blocks no other calls. */
 const REPLACE_MS = 10_000;
 
 export function makeMemberDuties(

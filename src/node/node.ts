@@ -1,8 +1,8 @@
 /**
- * One node: opens its storage, joins the replicating half (replication_parts.ts) and the answering half together, drives time, and takes all of it down again.
+ * One node: opens storage, wires replication (replication_parts.ts) to the service, and runs the timers.
  *
- * Invariants: several nodes live in one process (no module state); `stop` leaves no timer, handle or lock behind; after a failure of the disk or of
- * apply the node answers nothing any more and `onEnd` is told why.
+ * Invariants: there is no module state, so nodes can share a process. `stop` releases all timers, handles and
+ * locks. After a disk or apply failure, the node rejects all calls and notifies `onEnd`.
  */
 import { isDamage, KvError } from '../errors.ts';
 import type { TimerHandle } from '../ports.ts';
@@ -68,14 +68,14 @@ export class KvorumNode {
   readonly #maintenanceDuties: MaintenanceDuties;
   readonly #timers: TimerHandle[] = [];
   #closed = false;
-  /** How often time has passed without a tick for longer than an election takes: the process was stopped, or very busy. */
+  /** Counts gaps between ticks longer than an election timeout (process paused or overloaded). */
   #stallCount = 0;
   #stopping: Promise<void> | undefined;
   readonly service: KvService;
-  /** To be asked before anything is used that earlier releases cannot handle. */
+  /** Check this before using a feature that older releases cannot handle. */
   readonly features: FeatureGate;
 
-  /** Opens the data directory and starts to run. @throws KvError when the directory can't be opened or an address is taken. */
+  /** Starts a node. @throws KvError if the directory cannot be opened or an address is in use */
   static async start(options: NodeOptions): Promise<KvorumNode> {
     const fitted = { ...options, config: await fitToDisk(options.disk, options.path, options.config) };
     const storage = await openStorage(fitted);
@@ -226,7 +226,7 @@ export class KvorumNode {
     return this.#storage.identity;
   }
 
-  /** To be looked at between two turns, never to be changed or called into action. */
+  /** Internals for read-only inspection between event loop turns. */
   get parts(): NodeParts {
     return {
       ...{ storage: this.#storage, replication: this.#replication, watches: this.#watches },
@@ -286,7 +286,7 @@ export class KvorumNode {
         if (readyLoop.failed) return;
         this.#diskReserve.run();
         this.features.run();
-        // Nobody may be writing: it is asked for, too, when there is room again.
+        // Poll for free space, so that NO_SPACE clears even without writes.
         if (this.#replication.health.state === 'NO_SPACE') this.#replication.health.hasRoom(0);
         snapshots.sweep(this.#diskReserve.released);
         if (!snapshots.installing && this.#repair.blocked === undefined) this.#housekeeping.run();
@@ -295,7 +295,7 @@ export class KvorumNode {
     this.#replication.readyLoop.schedule();
   }
 
-  /** Resolves when this node knows a leader. @throws KvError NO_LEADER at the time-out. */
+  /** Resolves when a leader is known. @throws KvError NO_LEADER on timeout */
   whenLed(timeoutMs: number): Promise<void> {
     const deadlineMs = this.#options.ports.clock.monotonicMs() + timeoutMs;
     const late = (): KvError => {
@@ -305,12 +305,12 @@ export class KvorumNode {
     return this.#replication.waiters.until(() => this.#replication.raft.leader !== 0, deadlineMs, late);
   }
 
-  /** Somebody here waits for a write. */
+  /** Whether any local proposal is pending. */
   get pending(): boolean {
     return this.#replication.proposals.pending;
   }
 
-  /** Resolves when everything that is known to be committed has been applied, the leader's own first entry included. */
+  /** Resolves when the log is applied through the first entry of the current term. */
   whenApplied(timeoutMs: number): Promise<void> {
     const deadlineMs = this.#options.ports.clock.monotonicMs() + timeoutMs;
     const late = (): KvError => new KvError('TIMEOUT', `the log was not replayed within ${timeoutMs} ms`);
@@ -321,7 +321,7 @@ export class KvorumNode {
     );
   }
 
-  /** Resolves when what was due at the start is gone, for programs that open a store only briefly. REQUIRES: this node leads. */
+  /** Removes expired keys and leases now, for short-lived programs. REQUIRES: this node leads. */
   whenExpired(): Promise<void> {
     return this.#duties.expireAll(this.#replication.raft.term);
   }
@@ -361,7 +361,7 @@ export class KvorumNode {
   }
 
   #failed(error: KvError): void {
-    // What is cut short by stopping is no failure.
+    // Errors caused by shutdown are not failures.
     if (this.#closed) return;
     this.#replication.health.failed(error);
     this.#options.logger.error('the node has failed and takes no more calls', { error });
@@ -370,7 +370,7 @@ export class KvorumNode {
   }
 
   #configurationApplied(configuration: Configuration, before: Configuration): void {
-    // A node that joined knows of members, itself among them, that the entries which it replays do not have yet: ids above lastId are still to come.
+    // A joining node replays old configurations: IDs above `lastId` are not added yet, not removed.
     const gone = before.members.filter(
       ({ id }) => id <= configuration.lastId && !configuration.members.some((member) => member.id === id),
     );
@@ -379,7 +379,7 @@ export class KvorumNode {
       else {
         this.#forwarding.farewell(id).catch((error) => {
           this.#options.logger.info('a removed node could not be told', { node: id, error });
-          // It may have dialed before this node, started anew, had applied the removal: it has to dial again, to be refused and so told.
+          // It may have connected before the removal was applied. A rejected redial notifies it.
           this.#replication.transport.removePeer(id);
         });
       }
@@ -390,7 +390,7 @@ export class KvorumNode {
     if (this.#replication.health.state === 'REMOVED') return;
     this.#replication.health.state = 'REMOVED';
     this.#options.logger.info('this node was removed from the cluster');
-    // Whoever waits for the removal itself gets an answer first, which may have to go through another node. The others need not wait for their deadlines.
+    // Let the removal's own response, possibly forwarded, go out first. Then fail the other calls.
     this.#options.ports.timers.after(REMOVED_LINGER_MS, () => {
       if (this.#closed) return;
       this.#abandonCallers();
@@ -408,7 +408,7 @@ export class KvorumNode {
     this.#watches.close(reason === STOPPING ? undefined : reason);
   }
 
-  /** Stops at once, as a power loss would: nothing is handed over, finished, written or closed. For simulated crashes. */
+  /** Simulates a power loss: stops without handing over, draining, flushing or closing storage. */
   halt(): void {
     this.#closed = true;
     for (const timer of this.#timers.splice(0)) timer.cancel();
@@ -420,7 +420,7 @@ export class KvorumNode {
     void this.#replication.transport.close();
   }
 
-  /** Hands leadership over, finishes what is under way, and closes everything. Safe to call twice. */
+  /** Transfers leadership, drains pending writes and closes everything. Idempotent. */
   stop(): Promise<void> {
     this.#stopping ??= this.#stop();
     return this.#stopping;
@@ -446,7 +446,7 @@ export class KvorumNode {
     await Promise.all([this.#replication.transport.close(), this.#startCheck.close()]);
     await this.#diskReserve.idle();
     const ends = [this.#replication.readyLoop.stop(), this.#replication.applier.pause()];
-    // Appends, checkpoints and snapshots under way end with this: waited for before, they might wait for room on a full disk.
+    // Close first: pending appends, checkpoints and snapshots could wait forever on a full disk.
     await this.#storage.close();
     await Promise.all([...ends, this.#housekeeping.idle()]);
   }

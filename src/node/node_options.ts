@@ -1,4 +1,4 @@
-/** What a node is made with. */
+/** Options for starting a node. */
 import type { Transport } from '../../transports/transport.ts';
 import type { Config } from '../config.ts';
 import type { KvError } from '../errors.ts';
@@ -22,27 +22,30 @@ export interface NodeOptions {
   readonly version: string;
   readonly pid: number;
   readonly rssBytes: () => number;
-  /** Who to be when the directory is new. */
+  /** Creates the node's identity if the directory is new. */
   readonly create: () => Promise<Identity>;
-  /** Made once the node knows who it is. */
+  /** Creates the peer transport once the identity is known. */
   readonly transport: (identity: Identity) => Transport;
-  /** Where clients reach this node, for statuses. */
+  /** Client endpoints to report in the node's status. */
   readonly endpoints: readonly string[];
   readonly batching: 'turn' | 'io';
-  /** The node is part of its caller's program: when it fails, nobody starts it again or answers in its place. */
+  /** True if the node runs inside the caller's program, so a failure has no restart or failover. */
   readonly embedded?: boolean | undefined;
-  /** How passwords are hashed. Default: scrypt, on other threads. */
+  /** The password hasher. Defaults to scrypt, run off the main thread. */
   readonly passwords?: Passwords | undefined;
-  /** Where tokens are JSON Web Tokens. Default: they are the simple ones. */
+  /** Enables JSON Web Tokens. By default the node uses simple tokens. */
   readonly jwt?: JwtTokens | undefined;
-  /** For writes that other nodes forward with their traces. */
+  /** Traces writes that peers forward with a trace context. */
   readonly tracer?: Tracer | undefined;
-  /** For the threads that read the engine's memory beside this one. */
+  /** Shares the engine's memory with reader threads. */
   readonly shared?: SharedReads | undefined;
-  /** More for the metrics of its status. */
+  /** Additional metrics for the node's status. */
   readonly metrics?: MetricsSource | undefined;
-  /** This node led when the cluster replaced a member by itself. */
+  /** Called on the leader after an automatic member replacement. */
   readonly onReplaced?: ((change: MemberReplaced) => void) | undefined;
-  /** The node has ended by itself: a failure, or it was removed from the cluster (no error). */
+  /**
+   * Called when the node stops on its own: with the error after a failure, or with undefined after removal
+   * from the cluster.
+   */
   readonly onEnd: (error: KvError | undefined) => void;
 }

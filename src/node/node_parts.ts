@@ -1,4 +1,4 @@
-/** What a node is made of, for those who look at it from outside: the checks of the simulator, metrics. To be read only. */
+/** A node's internal components, exposed read-only for simulator checks and metrics. */
 import type { Forwarding } from './calls/forwarding.ts';
 import type { Watches } from './calls/reads/watches.ts';
 import type { DiskReserve } from './directory/disk_reserve.ts';

@@ -1,6 +1,6 @@
 /**
- * The state that goes to disk with a flush and at the head of a snapshot: what the state machine knows besides the records, and the cluster's
- * configuration, both as of the applied index.
+ * The state stored with each flush and at the start of each snapshot: the cluster configuration and the state
+ * machine's non-record state, both at the applied index.
  *
  *     state := version:u8(1) configuration:byteString kvState:byteString
  */

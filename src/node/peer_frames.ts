@@ -1,6 +1,4 @@
-/**
- * What peers send to this node, told apart and handed to whom it is for; and how nodes introduce themselves to each other.
- */
+/** Dispatches incoming peer frames by type, and exchanges introductions (a node's address) with peers. */
 import type { Transport } from '../../transports/transport.ts';
 import { KvError } from '../errors.ts';
 import { isPeerAddress } from '../foundation/address.ts';
@@ -42,7 +40,7 @@ export class PeerFrames {
     this.#warnings = new BoundedWarnings(options.logger, options.ports.clock);
   }
 
-  /** What no node of this cluster sends is told to the log, and dropped. */
+  /** Dispatches one frame. An invalid frame is logged and dropped. */
   received(from: number, payload: Uint8Array): void {
     const { readyLoop, rpc, time } = this.#options;
     try {
@@ -67,7 +65,7 @@ export class PeerFrames {
     }
   }
 
-  /** Tells a peer where this node is, and the time. */
+  /** Sends this node's address and the store time to a peer. */
   introduce(to: number): void {
     const { transport, readyLoop, time } = this.#options;
     this.#askWhetherTracing(to);
@@ -82,13 +80,13 @@ export class PeerFrames {
     if (!this.wasRemoved(from)) this.#options.readyLoop.introduced(from, address);
   }
 
-  /** At the beginning of either connection, there and back: the answer needs both. */
+  /** Called when either the outbound or the inbound connection opens, because the round trip needs both. */
   #askWhetherTracing(peer: number): void {
     const { rpc, tracer } = this.#options;
     if (tracer !== undefined && !rpc.isTracing(peer)) rpc.askWhetherTracing(peer);
   }
 
-  /** Ids are never used again: one that was given and belongs to nobody is a removed member's. */
+  /** Ids are never reused, so an assigned id that is not in the configuration belongs to a removed member. */
   wasRemoved(peer: number): boolean {
     const { members, lastId } = this.#options.applier.appliedConfiguration;
     return peer <= lastId && !members.some((member) => member.id === peer);

@@ -1,13 +1,14 @@
 /**
- * What the callers of a node that ends are told.
+ * The errors that callers receive when a node stops or fails.
  *
- * Invariant: an error is called retryable only where another attempt may succeed without anyone's help: a server is started again by whoever watches over it, and other members answer
- * in its place; an embedded store stays as it is until its program opens it again.
+ * Invariant: an error is retryable only if a retry can succeed without intervention. A supervisor restarts a
+ * server, and other members serve in the meantime. An embedded store stays failed until the application
+ * reopens it.
  */
 import { ERROR_CODES, isError, KvError } from '../errors.ts';
 import { DiskError } from '../storage/disk/disk.ts';
 
-/** The error for one caller; `maybeApplied`: its write may have taken effect. */
+/** Creates the error for one caller. `maybeApplied` is true if its write may have taken effect. */
 export type EndReason = (maybeApplied: boolean) => KvError;
 
 export const STOPPING: EndReason = (maybeApplied) =>
@@ -17,10 +18,12 @@ export const STOPPING: EndReason = (maybeApplied) =>
     { maybeApplied },
   );
 
-/** The node has failed for good. The error names the cause and, where it has one, the file. */
+/**
+ * Returns the error factory for a permanently failed node. Its errors name the cause and, if known, the file.
+ */
 export function failedFor(failure: KvError, embedded: boolean): EndReason {
   const { details, code, message } = failure;
-  // What could be tried again before can't be now.
+  // Replace a retryable code: retrying cannot help once the store has failed.
   const lasting = ERROR_CODES[code][1] ? 'STORAGE_FAILED' : code;
   return (maybeApplied) =>
     embedded
@@ -36,13 +39,13 @@ export function failedFor(failure: KvError, embedded: boolean): EndReason {
         });
 }
 
-/** The failure with the file that it comes from, if one of its causes names one. */
+/** Adds the file path to the failure's details if its cause chain contains a `DiskError`. */
 export function withFile(failure: KvError): KvError {
   let cause: unknown = failure.cause;
   while (isError(cause) && !(cause instanceof DiskError)) cause = cause.cause;
   if (!(cause instanceof DiskError)) return failure;
   const details = { file: cause.path, diskError: cause.code, ...failure.details };
-  // What a node has open was there when it opened.
+  // The node's files existed when it opened them, so a missing one was removed externally.
   const hint =
     cause.code === 'NOT_FOUND'
       ? ' (the data directory, or a part of it, was moved or removed while it was open)'

@@ -1,9 +1,13 @@
 /**
- * Waiting for something that the node will notice by itself: a leader, a revision, a configuration.
+ * Lets callers wait for a condition on the node's state, such as a known leader, a revision or a
+ * configuration.
  *
- * Invariants: every waiter is settled once: when its test holds, at its deadline, or when the node closes. Tests are cheap and have no
- * side effects: they run after every run of applied entries and every change of role. There are at most MAX_WAITERS: a client may ask for revisions that are
- * far away, with a long deadline, and go away.
+ * Invariants:
+ * - Every waiter is settled once: when its predicate holds, at its deadline, or when the node closes.
+ * - Predicates must be cheap and free of side effects. They run after every applied batch and every role
+ *   change.
+ * - There are at most `MAX_WAITERS`, because a client could wait for distant revisions with long deadlines
+ *   and then disconnect.
  */
 import { KvError } from '../errors.ts';
 import { type EndReason, STOPPING } from './stop_reason.ts';
@@ -22,10 +26,13 @@ export class Waiters {
   #waiters: Waiter[] = [];
   #ended: EndReason | undefined;
 
-  /** Resolves once `test()` holds; rejects with `late()` at the deadline, with OVERLOADED when too many wait, with UNAVAILABLE once the node has ended. */
+  /**
+   * Resolves once `test()` is true. Rejects with the error from `late` at the deadline, with OVERLOADED if
+   * there are too many waiters, and with UNAVAILABLE once the node has stopped.
+   */
   until(test: () => boolean, deadlineMs: number, late: () => KvError): Promise<void> {
     if (test()) return Promise.resolve();
-    // Nobody would call `sweep` any more.
+    // After `close`, `sweep` no longer runs, so a new waiter would never time out.
     if (this.#ended !== undefined) return Promise.reject(this.#ended(false));
     if (this.#waiters.length >= MAX_WAITERS)
       return Promise.reject(

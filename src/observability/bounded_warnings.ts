@@ -1,7 +1,9 @@
 /**
- * Warnings that others can cause as often as they like, such as by connecting: a few lines a minute, so that nobody can fill the disk with a log.
+ * Rate-limits warnings that remote parties can trigger at will, such as by connecting, so that they cannot
+ * fill the disk with log output.
  *
- * Invariant: at most MAX_LINES in PERIOD_MS; the next line after a gap says how many were left out.
+ * Invariant: at most `MAX_LINES` are logged per `PERIOD_MS`. The next logged line reports how many were
+ * suppressed.
  */
 import type { Clock } from '../ports.ts';
 import type { Facts, Logger } from './logger.ts';

@@ -1,13 +1,15 @@
 /**
- * Counts and times the calls of the service: how many there were by method and code, how long they took, how many are under way.
+ * Metrics for service calls: counts by method and result code, durations, and calls in flight.
  *
- * Invariants: bounded by the methods of the service and the codes there are; a call that was refused in apply counts by the code of its refusal.
+ * Invariants:
+ * - Label cardinality is bounded by the number of service methods and error codes.
+ * - A write rejected by the state machine is counted under its rejection code.
  */
 import { outcomeCode } from '../errors.ts';
 import { Histogram } from './metrics/instruments.ts';
 import type { Metrics, Sample } from './metrics/registry.ts';
 
-/** In seconds. */
+/** Histogram bucket bounds, in seconds. */
 const BOUNDS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 
 interface Method {
@@ -16,7 +18,7 @@ interface Method {
   readonly codes: Map<string, number>;
 }
 
-/** As service/pipeline.ts calls it. */
+/** service/pipeline.ts calls `begin` and `end` around each service call. */
 export class CallMetrics {
   readonly #methods = new Map<string, Method>();
 

@@ -1,4 +1,7 @@
-/** Where the node tells what happens: one line a fact, machine-readable. pino_logger.ts is the real one. */
+/**
+ * The structured logging interface: one machine-readable line per event. pino_logger.ts has the production
+ * implementation.
+ */
 export type Facts = Readonly<Record<string, unknown>>;
 
 export interface Logger {

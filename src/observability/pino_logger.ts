@@ -1,4 +1,4 @@
-/** The node's log lines on standard error, by pino: JSON for programs, text for people. Secrets are hidden in both. */
+/** A pino-based logger that writes JSON or human-readable text to stderr. Both formats redact secrets. */
 import { type DestinationStream, destination, pino } from 'pino';
 import type { Config, NodeConfig } from '../config.ts';
 import { isError, KvError } from '../errors.ts';
@@ -9,7 +9,7 @@ import { textLine } from './text_lines.ts';
 export interface LogOptions {
   /** Default: json. */
   readonly format?: Config['log']['format'] | undefined;
-  /** Where lines go. Default: standard error. */
+  /** The log destination. Default: stderr. */
   readonly output?: LogOutput | undefined;
 }
 
@@ -17,7 +17,7 @@ export interface LogOutput extends DestinationStream {
   readonly isTTY?: boolean | undefined;
 }
 
-/** `base` stands in every line: the node's id, for instance. */
+/** Creates a logger. The fields in `base`, such as the node id, are added to every line. */
 export function pinoLogger(
   level: NodeConfig['logLevel'],
   base: Facts,
@@ -52,19 +52,22 @@ export function pinoLogger(
   };
 }
 
-/** Does not wait for its reader, so that a log that hangs stops no node; what is written while the process ends is written at once. */
+/**
+ * Returns a stderr destination that does not wait for its reader, so that a stalled log cannot block the
+ * node. Lines written during process exit are flushed synchronously.
+ */
 function standardError(): LogOutput {
   const stream = destination(2);
   return {
     write(line) {
       stream.write(line);
-      // Set by Node.js before `exit` handlers run: nothing is written later any more.
+      // Node.js sets `_exiting` before it runs `exit` handlers. Asynchronous writes no longer complete then.
       if (Reflect.get(process, '_exiting') === true) stream.flushSync();
     },
   };
 }
 
-/** Errors become objects that say their code; secrets are hidden. */
+/** Converts errors to plain objects, keeping the code of a `KvError`, and redacts secrets. */
 function plain(facts: Facts = {}): Record<string, unknown> {
   const out: Record<string, unknown> = {};
   for (const [name, value] of Object.entries(facts)) {

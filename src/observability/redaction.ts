@@ -1,25 +1,30 @@
 /**
- * Hides secrets in what is logged, whatever text they stand in: values of fields that hold secrets by their name, `Authorization` headers, tokens, private keys, and URLs with credentials.
+ * Redacts secrets anywhere in log output: values of fields with sensitive names, `Authorization` headers,
+ * tokens, private keys, and credentials in URLs.
  *
- * Invariants: takes time in proportion to the text; what is not a secret stays as it is.
+ * Invariants:
+ * - Run time is linear in the length of the text.
+ * - Text that is not a secret is left unchanged.
  */
 import { HIDDEN } from '../settings/hidden_credentials.ts';
 
-/** A field with such a name is hidden whole. */
+/** Matches field names whose entire value is redacted. */
 const SECRET_NAME =
   /^(?:.*[-_])?(?:password|passwd|passphrase|secret|token|authorization|cookie|credentials?|private[-_]?key|api[-_]?key)$|(?:Password|Passphrase|Secret|Token|PrivateKey|ApiKey)$/i;
-/** A longer line is hidden whole where it may hold a URL with credentials: to look for them takes long. */
+/**
+ * A longer line that may contain URL credentials is redacted entirely, because searching it would be slow.
+ */
 const MAX_LINE_LENGTH = 4_096;
 const MAX_DEPTH = 6;
 const MAX_ITEMS = 1_000;
 
 const PRIVATE_KEY = /-----BEGIN ([A-Z ]{0,32}PRIVATE KEY)-----[^-]{0,65536}(?:-----END \1-----)?/g;
-/** `password=x`, `"token": "x"`, `Authorization: Basic x`. */
+/** Matches assignments such as `password=x`, `"token": "x"` and `Authorization: Basic x`. */
 const NAMED =
   /(password|passwd|passphrase|secret|token|authorization|api[-_]?key|private[-_]?key)(["']?\s{0,4}[:=]\s{0,4})(?:(?:basic|bearer|digest)\s+)?(?:"(?:[^"\\\n]|\\.)*"?|'(?:[^'\\\n]|\\.)*'?|[^\s"',;&})\]]+)/gi;
 const SCHEME = /\b([Bb]earer|[Bb]asic)(\s+)(?=[\w+/=.~-]*[A-Z0-9=])[\w+/=.~-]{8,}/g;
 const JWT = /\beyJ[\w-]{4,}\.[\w-]{4,}\.[\w-]*/g;
-/** Not of files: folders may have an `@` in their names. */
+/** Excludes `file:` URLs, because directory names may contain `@`. */
 const URL_CREDENTIALS = /\b(?!file:)([a-z][a-z0-9+.-]{0,31}:\/\/)(?:(?!:\/\/)\S)*@/gi;
 
 export function redactedText(text: string): string {
@@ -38,7 +43,7 @@ export function redactedText(text: string): string {
     .join('\n');
 }
 
-/** The same for a value of any kind; objects are copied. */
+/** Redacts a value of any type recursively. Objects are copied, not modified. */
 export function redacted(value: unknown, depth = 0): unknown {
   if (typeof value === 'string') return redactedText(value);
   if (typeof value !== 'object' || value === null || value instanceof Date) return value;

@@ -1,7 +1,9 @@
 /**
- * Log lines for people: time, level, message, then the facts as `name=value`; stacks of errors on lines of their own, indented.
+ * Formats human-readable log lines: time, level, message, then fields as `name=value`. Stack traces follow on
+ * indented lines.
  *
- * Invariant: nothing that users wrote can move the cursor, colour the terminal, turn the direction of writing, or look like a line of the log.
+ * Invariant: user input cannot move the cursor, change colours, reverse the text direction, or forge a log
+ * line.
  */
 
 const COLOURS: Readonly<Record<string, string>> = {
@@ -16,20 +18,20 @@ const FAINT = '\u001b[90m';
 const PLAIN = '\u001b[0m';
 const LEVEL_WIDTH = 5;
 
-/** Control characters, and those that are not seen or change how others are. */
+/** Matches control, invisible and bidirectional formatting characters. */
 const UNSAFE =
   // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
   /[\0-\x1f\x7f-\x9f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff]/g;
-/** What needs no quotes. */
+/** Matches values that need no quoting. */
 const WORD = /^[^\s"=]+$/;
 
-/** @param line what pino writes: one JSON object */
+/** @param line One JSON log line from pino. */
 export function textLine(line: string, colours: boolean): string {
   let fields: Record<string, unknown>;
   try {
     fields = JSON.parse(line);
   } catch {
-    // Not ours to judge.
+    // Not JSON: pass the line through, escaped.
     return `${escaped(line.trimEnd())}\n`;
   }
   const { level, time, msg, ...facts } = fields;
@@ -46,7 +48,7 @@ export function textLine(line: string, colours: boolean): string {
   const below = stacks.flatMap((stack) =>
     stack
       .split('\n')
-      // The message stands in the line already.
+      // Keep only the stack frames. The log line already contains the message.
       .filter((one) => /^\s+at /.test(one))
       .map((one) => `\n    ${escaped(one.trim())}`),
   );
@@ -69,7 +71,7 @@ function shownFact(value: unknown): string {
     : `"${escaped(text.replaceAll('\\', '\\\\').replaceAll('"', '\\"'))}"`;
 }
 
-/** An error is its message, and its code in brackets. */
+/** Splits an error into its stack and the text `message [code]`. Other values pass through. */
 function withoutStack(value: unknown): { readonly stack?: string; readonly shown: unknown } {
   if (typeof value !== 'object' || value === null || !('message' in value)) return { shown: value };
   const { message, stack, code } = value as Readonly<Record<string, unknown>>;

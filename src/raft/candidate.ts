@@ -1,5 +1,6 @@
 /**
- * Candidates and pre-candidates (Raft paper, section 5.2): they count votes until they have won or lost, or until a leader shows up.
+ * The candidate and pre-candidate roles (Raft paper, section 5.2). Both count votes until they win, lose, or
+ * discover a leader.
  */
 import { countVote } from './election.ts';
 import { isLeaderMessage, stepFollower } from './follower.ts';
@@ -7,7 +8,7 @@ import { becomeFollower } from './roles.ts';
 import type { RaftState } from './state/state.ts';
 import type { Message } from './types.ts';
 
-/** A message of the candidate's own term (for a pre-candidate also a grant for the next one). */
+/** Handles a message of the current term. A pre-candidate also receives grants for the next term. */
 export function stepCandidate(state: RaftState, message: Message): void {
   if (isLeaderMessage(message)) {
     becomeFollower(state, state.term, message.from);

@@ -1,21 +1,25 @@
 /**
- * Cluster configurations: who votes, what a majority is, and the bytes of a configuration entry.
+ * Cluster configurations: membership, quorum calculation, and the encoding of configuration entries.
  *
- * Invariants of a valid configuration: every list is strictly ascending; a learner is in neither voter list; `members` describes exactly the
- * ids that are named in a list; no two members share a peer address; `lastId` is at least every id. There are no voters only
- * when there is nobody at all (a node that waits to be added knows no more than that).
+ * Invariants of a valid configuration:
+ * - Every list is strictly ascending.
+ * - A learner is in neither voter list.
+ * - `members` describes exactly the ids in the voter and learner lists.
+ * - No two members share a peer address.
+ * - `lastId` is at least the largest id.
+ * - `voters` is empty only if there are no members, as on a node that is waiting to be added.
  *
- * Bytes of an ENTRY_CONFIGURATION: one JSON text in UTF-8, canonical: no spaces, keys in exactly this order,
+ * An ENTRY_CONFIGURATION is canonical UTF-8 JSON, with no spaces and keys in exactly this order:
  *
  *     {"voters":[ID,...],"votersOutgoing":[ID,...],"learners":[ID,...],
  *      "members":[{"id":ID,"peerAddress":"HOST:PORT","clientAddress":"HOST:PORT"},...],"lastId":ID}
  *
- * so that equal configurations have equal bytes. Bytes that decode to a valid configuration but are not canonical are refused.
+ * Equal configurations therefore have equal bytes. A valid but non-canonical encoding is rejected.
  */
 import { KvError } from '../errors.ts';
 import type { Configuration, Member, NodeId } from './types.ts';
 
-/** A configuration's bytes are never longer than this. */
+/** The maximum size of an encoded configuration. */
 export const MAX_CONFIGURATION_BYTES = 1024 * 1024;
 const MAX_ADDRESS_LENGTH = 512;
 
@@ -31,7 +35,7 @@ export function isJoint(configuration: Configuration): boolean {
   return configuration.votersOutgoing.length > 0;
 }
 
-/** True when the node's vote counts: in the new list, or in the old one of a joint configuration. */
+/** Returns true if the node is a voter, including an outgoing voter of a joint configuration. */
 export function isVoter(configuration: Configuration, id: NodeId): boolean {
   return configuration.voters.includes(id) || configuration.votersOutgoing.includes(id);
 }
@@ -51,8 +55,8 @@ export function isSoleVoter(configuration: Configuration, id: NodeId): boolean {
 }
 
 /**
- * The largest value that a majority of `ids` has reached: their matched indexes give the commit index, their confirmed rounds the confirmed round.
- * 0 for no ids (nobody can decide anything). `scratch` is overwritten.
+ * Returns the largest value that a majority of `ids` has reached, or 0 if `ids` is empty. For match indexes
+ * this is the commit index; for read rounds, the confirmed round. Overwrites `scratch`.
  */
 function majorityValue(ids: readonly NodeId[], reached: (id: NodeId) => number, scratch: number[]): number {
   const count = ids.length;
@@ -68,7 +72,10 @@ function majorityValue(ids: readonly NodeId[], reached: (id: NodeId) => number, 
   return count === 0 ? 0 : scratch[count >> 1]!;
 }
 
-/** The largest value reached by a quorum; in a joint configuration a majority of each list is needed (Raft paper, section 6). */
+/**
+ * The largest value reached by a quorum; in a joint configuration a majority of each list is needed (Raft
+ * paper, section 6).
+ */
 export function quorumValue(
   configuration: Configuration,
   reached: (id: NodeId) => number,
@@ -81,7 +88,10 @@ export function quorumValue(
 
 export type ElectionResult = 'won' | 'lost' | 'pending';
 
-/** Where an election stands: won by a majority of each list, lost as soon as some list can no longer give one. */
+/**
+ * Tallies the votes. An election is won with a majority of each voter list, and lost once a majority of
+ * either list is impossible.
+ */
 export function electionResult(
   configuration: Configuration,
   votes: ReadonlyMap<NodeId, boolean>,
@@ -106,14 +116,20 @@ function majorityResult(ids: readonly NodeId[], votes: ReadonlyMap<NodeId, boole
   return refused > ids.length - majority ? 'lost' : 'pending';
 }
 
-/** The canonical bytes of a configuration. @throws KvError INVALID_ARGUMENT when it breaks an invariant (see above). */
+/**
+ * Returns the canonical encoding of a configuration.
+ * @throws KvError INVALID_ARGUMENT if it violates an invariant listed at the top of this file
+ */
 export function encodeConfiguration(configuration: Configuration): Uint8Array {
   const problem = configurationProblem(configuration);
   if (problem !== undefined) throw new KvError('INVALID_ARGUMENT', `invalid configuration: ${problem}`);
   return new TextEncoder().encode(canonicalText(configuration));
 }
 
-/** Decodes and checks bytes from a disk or a peer. @throws KvError CORRUPT naming what is wrong. */
+/**
+ * Decodes and validates a configuration read from disk or received from a peer.
+ * @throws KvError CORRUPT, with a description of the problem
+ */
 export function decodeConfiguration(bytes: Uint8Array): Configuration {
   if (bytes.length > MAX_CONFIGURATION_BYTES) {
     throw corrupt(`${bytes.length} bytes, allowed: at most ${MAX_CONFIGURATION_BYTES}`);
@@ -197,7 +213,7 @@ function readIds(fields: Map<string, unknown>, name: string): NodeId[] {
   });
 }
 
-/** Which invariant a configuration breaks; undefined for a valid one. */
+/** Describes the first invariant that a configuration violates, or returns undefined if it is valid. */
 export function configurationProblem(configuration: Configuration): string | undefined {
   const { voters, votersOutgoing, learners, members, lastId } = configuration;
   for (const ids of [voters, votersOutgoing, learners, members.map((member) => member.id)]) {

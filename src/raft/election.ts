@@ -1,8 +1,12 @@
 /**
- * Elections (Raft paper, section 5.2 and 5.4.1) with pre-vote (thesis 9.6) and leader stickiness (thesis 4.2.3).
+ * Elections (Raft paper, sections 5.2 and 5.4.1) with pre-vote (thesis 9.6) and leader stickiness (thesis
+ * 4.2.3).
  *
- * Invariants: a node votes once a term, for a log at least as up-to-date as its own; term and vote are durable before an answer or a vote request goes out;
- * while a leader was heard of within the election timeout, requests are refused without touching the term, unless they come from a leadership transfer.
+ * Invariants:
+ * - A node votes once per term, and only for a candidate whose log is at least as up to date as its own.
+ * - Term and vote are durable before a vote request or response is sent.
+ * - A node that heard from a leader within the election timeout denies votes without updating its term,
+ *   except during a leadership transfer.
  */
 import { electionResult, isVoter } from './configuration.ts';
 import { becomeLeader } from './leader.ts';
@@ -11,9 +15,9 @@ import type { RaftState } from './state/state.ts';
 import type { NodeId, PreVoteRequest, PreVoteResponse, VoteRequest, VoteResponse } from './types.ts';
 
 /**
- * May this node start an election? Voters of the configuration in force may. So may one that it leaves out while that is not known to be committed and the
- * one before counted it: its log may be the only one that holds the new configuration, and then nobody else can win (thesis 4.2.2).
- * It asks, but its own vote does not count.
+ * Returns whether this node may campaign. Voters of the current configuration may. So may a voter whose
+ * removal is not known to be committed: if only its log holds the new configuration, no other node can win
+ * (thesis 4.2.2). Its own vote does not count.
  */
 export function isPromotable(state: RaftState): boolean {
   if (state.installing) return false;
@@ -26,7 +30,7 @@ export function isPromotable(state: RaftState): boolean {
   );
 }
 
-/** Starts an election with a pre-vote, or without one when a leader told this node to (`transfer`). */
+/** Starts an election. Runs a pre-vote first, unless this is a leadership transfer. */
 export function campaign(state: RaftState, transfer: boolean): void {
   if (state.role === 'leader' || !isPromotable(state)) return;
   if (transfer) {
@@ -63,7 +67,7 @@ function forEachOtherVoter(state: RaftState, ask: (to: NodeId) => void): void {
   }
 }
 
-/** A (pre-)vote came in: goes on when it decides the election. */
+/** Records a vote or pre-vote, and changes role if it decides the election. */
 export function countVote(state: RaftState, message: PreVoteResponse | VoteResponse): void {
   if (!state.votes.has(message.from)) state.votes.set(message.from, message.granted);
   const result = electionResult(state.configuration, state.votes);
@@ -73,12 +77,15 @@ export function countVote(state: RaftState, message: PreVoteResponse | VoteRespo
   else becomeLeader(state);
 }
 
-/** A leader was heard of lately (or is this node): others need not disturb it. */
+/** Returns true if this node is the leader or has heard from one within the election timeout. */
 export function leaderIsAlive(state: RaftState): boolean {
   return state.leader !== 0 && state.electionElapsed < state.options.electionTicks;
 }
 
-/** Answers at any term and changes nothing. A grant carries the term asked for, a refusal this node's own. */
+/**
+ * Handles a pre-vote request of any term without changing the local term or vote. A grant carries the
+ * requested term, a rejection this node's term.
+ */
 export function onPreVoteRequest(state: RaftState, message: PreVoteRequest): void {
   const granted =
     message.term > state.term &&
@@ -86,24 +93,32 @@ export function onPreVoteRequest(state: RaftState, message: PreVoteRequest): voi
     state.view.isUpToDate(message.lastIndex, message.lastTerm);
   const term = granted ? message.term : state.term;
   state.send({ type: 'preVoteResponse', from: state.id, to: message.from, term, granted });
-  // Two pre-candidates would each get the other's grant, become candidates of one term, and split the vote.
+  // Yield to the stronger pre-candidate. Otherwise both would become candidates in the same term and split
+  // the vote.
   if (granted && state.role === 'preCandidate' && hasBetterClaim(state, message))
     becomeFollower(state, state.term, 0);
 }
 
-/** Of two pre-candidates the one with the newer log goes on; with equal logs, the one with the lower id. REQUIRES: the other's log is up-to-date. */
+/**
+ * Returns true if the other pre-candidate wins the tie-break: it has a newer log, or an equal log and a lower
+ * id.
+ * REQUIRES: its log is at least as up to date as this node's.
+ */
 function hasBetterClaim({ id, view }: RaftState, { from, lastIndex, lastTerm }: PreVoteRequest): boolean {
   const equal = lastIndex === view.lastIndex && lastTerm === view.lastTerm;
   return !equal || from < id;
 }
 
-/** A vote request of this node's term: the first suitable candidate gets the vote, again if it asks again. */
+/**
+ * Handles a vote request of the current term. The first eligible candidate gets the vote, and gets it again
+ * if it retries.
+ */
 export function onVoteRequest(state: RaftState, message: VoteRequest): void {
   const free = state.vote === message.from || (state.vote === 0 && state.leader === 0);
   const granted = free && state.view.isUpToDate(message.lastIndex, message.lastTerm);
   if (granted) {
     state.vote = message.from;
-    // An election is under way, and deserves its time.
+    // Return to the normal election timeout, so that this election has time to finish.
     state.hurryTicks = 0;
     if (state.role === 'preCandidate') becomeFollower(state, state.term, 0);
     state.resetElectionTimer();

@@ -1,8 +1,12 @@
 /**
- * The follower (Raft paper, section 5.3 and 7): takes entries, commit indexes and snapshots from the leader of its term.
+ * The follower role (Raft paper, sections 5.3 and 7): accepts entries, commit indexes and snapshots from the
+ * current leader.
  *
- * Invariants: an append response goes out after what it vouches for is on disk; committed entries are never replaced; while a snapshot is being put in
- * place nothing is appended or committed, so its installation can never cut off entries that were acknowledged meanwhile.
+ * Invariants:
+ * - An append response is sent only after the entries that it acknowledges are on disk.
+ * - Committed entries are never overwritten.
+ * - Nothing is appended or committed during a snapshot install, so the install cannot discard newly
+ *   acknowledged entries.
  */
 import { KvError } from '../errors.ts';
 import { decodeConfiguration } from './configuration.ts';
@@ -21,12 +25,15 @@ import {
   type SnapshotMeta,
 } from './types.ts';
 
-/** Election timeouts for which followers of a leader that is gone campaign in quick succession. */
+/**
+ * After a leader crash is detected, followers use shortened election timers for this many normal election
+ * timeouts.
+ */
 const HURRY_TIMEOUTS = 2;
 
 export type LeaderMessage = AppendRequest | HeartbeatRequest | SnapshotChunkRequest;
 
-/** Only the leader of a term sends these. */
+/** Returns true for the message types that only a leader sends. */
 export function isLeaderMessage(message: Message): message is LeaderMessage {
   return (
     message.type === 'appendRequest' ||
@@ -35,7 +42,7 @@ export function isLeaderMessage(message: Message): message is LeaderMessage {
   );
 }
 
-/** A message of the follower's own term. */
+/** Handles a message of the current term. */
 export function stepFollower(state: RaftState, message: Message): void {
   if (isLeaderMessage(message)) {
     if (state.leader === 0) state.leader = message.from;
@@ -53,7 +60,8 @@ export function stepFollower(state: RaftState, message: Message): void {
       onSnapshotChunk(state, message);
       break;
     case 'timeoutNowRequest':
-      // Voters in force only: a node on its way out must not win by a late message (thesis 3.10).
+      // Only current voters campaign: a node being removed must not win through a delayed message (thesis
+      // 3.10).
       if (message.from === state.leader && state.configuration.voters.includes(state.id))
         campaign(state, true);
       break;
@@ -71,7 +79,10 @@ function heardFromLeader(state: RaftState): void {
   state.hurryTicks = 0;
 }
 
-/** The leader's heartbeats wait behind a large message of its own. It is told that this node lives, for it would step down if a quorum said nothing. */
+/**
+ * Called when part of a large message arrives from the leader, whose heartbeats are queued behind it. Sends a
+ * heartbeat response, so that the leader does not fail its quorum check and step down.
+ */
 export function onPartFromLeader(state: RaftState, from: NodeId): void {
   if (state.role !== 'follower' || state.leader !== from) return;
   heardFromLeader(state);
@@ -83,7 +94,7 @@ function onAppend(state: RaftState, message: AppendRequest): void {
   const { view } = state;
   const { prevIndex, entries } = message;
   const lastNew = prevIndex + entries.length;
-  // What is committed agrees with every later leader: no need to compare, and compacted entries could not be.
+  // Committed entries match every later leader's log, so skip the comparison. They may already be compacted.
   if (lastNew <= view.commitIndex && prevIndex < view.commitIndex) {
     state.respondToAppend(message.from, false, view.commitIndex, 0, 0);
     return;
@@ -97,7 +108,10 @@ function onAppend(state: RaftState, message: AppendRequest): void {
   state.respondToAppend(message.from, false, lastNew, 0, 0);
 }
 
-/** The logs differ at prevIndex: says where they may agree at the latest, skipping whole terms (Raft paper, end of section 5.3). */
+/**
+ * Rejects an append that conflicts at `prevIndex`. The hint is the last index at which the logs may match,
+ * skipping whole terms (Raft paper, end of section 5.3).
+ */
 function refuse(state: RaftState, message: AppendRequest): void {
   const { view } = state;
   const agree = view.lastIndexWithTermAtMost(message.prevIndex, message.prevTerm);
@@ -105,7 +119,7 @@ function refuse(state: RaftState, message: AppendRequest): void {
   state.respondToAppend(message.from, true, message.prevIndex, hintIndex, view.term(hintIndex) ?? 0);
 }
 
-/** Appends what is not there yet; an entry that differs, and all that follow it, give way first. */
+/** Appends the entries that the log lacks, after truncating it at the first conflicting entry. */
 function appendNew(state: RaftState, { prevIndex, entries, term }: AppendRequest): void {
   const { view, history } = state;
   const configurations = checkEntries(entries, prevIndex, term);
@@ -130,7 +144,8 @@ function appendNew(state: RaftState, { prevIndex, entries, term }: AppendRequest
 const NO_CONFIGURATIONS: readonly { index: number; configuration: Configuration }[] = Object.freeze([]);
 
 /**
- * Before anything is changed: entries must follow each other, and configurations must be readable.
+ * Validates an append before any state changes: entries must be consecutive, and configurations must decode.
+ * Returns the decoded configurations.
  * @throws KvError PROTOCOL or CORRUPT
  */
 function checkEntries(
@@ -155,7 +170,9 @@ function checkEntries(
   return configurations ?? NO_CONFIGURATIONS;
 }
 
-/** The answer confirms leadership for reads and vouches for nothing on disk: it goes out at once. */
+/**
+ * The response confirms leadership for reads and acknowledges no entries, so it does not wait for the disk.
+ */
 function onHeartbeat(state: RaftState, message: HeartbeatRequest): void {
   if (!state.installing) state.commitTo(message.commit);
   const { id: from, term } = state;
@@ -170,10 +187,10 @@ function onReadIndexResponse(state: RaftState, message: ReadIndexResponse): void
 function onSnapshotChunk(state: RaftState, message: SnapshotChunkRequest): void {
   const { view } = state;
   const { snapshot, offset, data } = message;
-  // The shell is busy with one already: the leader sends again.
+  // The ready loop is still storing the previous chunk. The leader will resend this one.
   if (state.incoming !== undefined) return;
   if (snapshot.index > view.commitIndex && view.matches(snapshot.index, snapshot.term)) {
-    // The log goes as far as the snapshot does, so the leader knows all that it covers to be committed.
+    // The log already contains the snapshot's last entry, and a snapshot covers only committed entries.
     state.commitTo(snapshot.index);
   }
   if (snapshot.index <= view.commitIndex) {
@@ -187,7 +204,7 @@ function onSnapshotChunk(state: RaftState, message: SnapshotChunkRequest): void 
   state.snapshotChunks.push({ from: message.from, snapshot, offset, data, last });
 }
 
-/** The shell has stored a chunk and wants the one at `nextOffset`. */
+/** Called when the ready loop has stored a chunk. Asks the leader for the chunk at `nextOffset`. */
 export function onChunkStored(state: RaftState, snapshotIndex: number, nextOffset: number): void {
   if (state.incoming?.index === snapshotIndex) state.incoming = undefined;
   if (state.role !== 'follower' || state.leader === 0) return;
@@ -195,7 +212,10 @@ export function onChunkStored(state: RaftState, snapshotIndex: number, nextOffse
   state.sendAfterAppend({ type: 'snapshotChunkResponse', from, to, term, snapshotIndex, nextOffset });
 }
 
-/** The shell has put a snapshot in place of log and state. One that is not ahead of the commit index is history: nothing happens. */
+/**
+ * Called when a snapshot has replaced the log and the state. A snapshot at or below the commit index is stale
+ * and ignored.
+ */
 export function onSnapshotInstalled(state: RaftState, snapshot: SnapshotMeta): void {
   if (state.incoming !== undefined && state.incoming.index <= snapshot.index) state.incoming = undefined;
   if (snapshot.index <= state.view.commitIndex) return;
@@ -206,7 +226,7 @@ export function onSnapshotInstalled(state: RaftState, snapshot: SnapshotMeta): v
   }
 }
 
-/** Every tick of everybody but the leader. */
+/** Advances the election timer. Runs on each tick in every role except leader. */
 export function tickFollower(state: RaftState): void {
   state.electionElapsed++;
   if (state.hurryTicks > 0) state.hurryTicks--;
@@ -216,14 +236,15 @@ export function tickFollower(state: RaftState): void {
     campaign(state, false);
     return;
   }
-  // Learners and strangers only forget a leader that is silent.
+  // Learners and non-members cannot campaign, so they only forget the silent leader.
   forgetLeader(state);
   state.resetElectionTimer();
 }
 
 /**
- * The leader refuses connections and has missed a heartbeat: its process has ended. From now on this node grants pre-votes, and it campaigns soon itself. Others
- * that still hear from the leader refuse theirs, so that a majority must have lost it before the term changes.
+ * Treats the leader as crashed, because it refuses connections and has missed a heartbeat. This node now
+ * grants pre-votes and campaigns early. Nodes that still hear from the leader deny pre-votes, so the term
+ * changes only if a majority has lost contact.
  */
 function onLeaderGone(state: RaftState): void {
   state.leaderUnreachable = false;

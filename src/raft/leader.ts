@@ -1,12 +1,14 @@
 /**
- * The leader (Raft paper, section 5.3 and 5.4.2; thesis 6.2 for the quorum check).
+ * The leader role (Raft paper, sections 5.3 and 5.4.2; thesis 6.2 for check-quorum).
  *
- * Invariants: an entry is committed by counting replicas only if it is of the leader's own term; the leader counts itself only up to what it has on
- * disk; a leader that has not heard from a quorum for an election timeout steps down.
+ * Invariants:
+ * - Only entries of the leader's own term are committed by counting replicas.
+ * - The leader counts itself only up to its durable index.
+ * - A leader that has not heard from a quorum for an election timeout steps down.
  *
- * What a leader sends need not wait for its own disk, because its term is on it: the votes that made it leader came after its vote was durable. A sole
- * voter elects itself without anybody's vote; until the first entry of its term is durable, so that no other history of the
- * same term can come up after a crash, its messages wait for the disk.
+ * A leader normally sends without waiting for its own disk, because its term was durable before it requested
+ * votes. A sole voter elects itself without that step. Its messages therefore wait until the first entry of
+ * its term is durable, so that a crash cannot produce two different logs for one term.
  */
 import { isSoleVoter, quorumValue } from './configuration.ts';
 import { afterCommit, syncProgress, tickDeparting } from './membership.ts';
@@ -27,7 +29,10 @@ import {
 
 const NO_DATA = new Uint8Array(0);
 
-/** The election is won: opens the term with an empty entry, since only an entry of its own term tells what is committed (section 8). */
+/**
+ * Makes this node the leader and appends a no-op entry. A leader learns the commit index only by committing
+ * an entry of its own term (section 8).
+ */
 export function becomeLeader(state: RaftState): void {
   let otherVotes = false;
   for (const [id, granted] of state.votes) if (granted && id !== state.id) otherVotes = true;
@@ -38,7 +43,10 @@ export function becomeLeader(state: RaftState): void {
   state.termStartIndex = appendOwn(state, ENTRY_NOOP, NO_DATA);
 }
 
-/** Appends commands. Refused past maxUncommittedBytes, over all terms; one batch is always let in when nothing is uncommitted. */
+/**
+ * Appends commands to the log. Rejects them if the uncommitted entries of all terms would exceed
+ * `maxUncommittedBytes`. A batch is always accepted if nothing is uncommitted.
+ */
 export function propose(state: RaftState, data: readonly Uint8Array[]): ProposeResult {
   if (state.role !== 'leader') return { ok: false, reason: 'notLeader' };
   if (state.transferee !== 0) return { ok: false, reason: 'transferring' };
@@ -54,8 +62,10 @@ export function propose(state: RaftState, data: readonly Uint8Array[]): ProposeR
 }
 
 /**
- * The entry of a command whose fate this node decides alone: it is the only member, and all that came before is durable, decided and handed out. An entry of
- * this term is committed, so that its being durable decides it (section 5.4.2). No follower, not even a learner, has to be sent anything.
+ * Builds the next entry for the single-node fast path, or returns undefined if that path does not apply. This
+ * node must be the only member, with no learners, and all earlier entries must be durable, committed and
+ * delivered. It must also have committed in its term (section 5.4.2). The entry then commits as soon as it is
+ * durable.
  */
 export function appendSingleNode(state: RaftState, data: Uint8Array): Entry | undefined {
   const { view, configuration } = state;
@@ -65,7 +75,7 @@ export function appendSingleNode(state: RaftState, data: Uint8Array): Entry | un
   return { index: view.lastIndex + 1, term: state.term, kind: ENTRY_COMMAND, data };
 }
 
-/** A message of the leader's own term. */
+/** Handles a message of the current term. */
 export function stepLeader(state: RaftState, message: Message): void {
   if (message.type === 'readIndexRequest') {
     addRead(state, message.from, message.context);
@@ -102,13 +112,16 @@ function onMatchMoved(state: RaftState, progress: Progress): void {
   sendTimeoutNowIfReady(state, progress.id);
 }
 
-/** The leader's own log got durable up to a new index. */
+/** Called when the leader's own durable index advances. */
 export function onOwnAppendDurable(state: RaftState): void {
   if (state.view.durableIndex >= state.termStartIndex) state.termDurable = true;
   maybeCommit(state);
 }
 
-/** Commits what a quorum has on disk, if it is of this term (section 5.4.2): entries of earlier terms are committed along with it. */
+/**
+ * Advances the commit index to the last entry that a quorum has on disk, if that entry is of the current term
+ * (section 5.4.2). Earlier entries commit with it.
+ */
 function maybeCommit(state: RaftState): void {
   const index = quorumValue(state.configuration, state.matchOf, state.scratch);
   if (index <= state.view.commitIndex || index < state.termStartIndex) return;
@@ -118,17 +131,19 @@ function maybeCommit(state: RaftState): void {
   afterCommit(state);
 }
 
-/** Asks for a read index on behalf of this node or a follower. */
+/** Queues a ReadIndex request from this node or a follower. */
 export function addRead(state: RaftState, from: NodeId, context: number): void {
   if (!state.reads.add(from, context)) answerRead(state, { from, context }, 0);
 }
 
-/** True when reads wait that `startReadRound` would do something for. */
+/** Returns true if reads are waiting and `startReadRound` may be called. */
 export function canStartReadRound(state: RaftState): boolean {
   return state.ownTermCommitted && state.reads.canStartRound;
 }
 
-/** One round of heartbeats for all reads that wait; none at all where this node is the quorum. */
+/**
+ * Confirms leadership for all waiting reads with one round of heartbeats. A sole voter needs no heartbeats.
+ */
 export function startReadRound(state: RaftState): void {
   state.reads.startRound(state.view.commitIndex);
   state.counts.readRounds++;
@@ -159,7 +174,7 @@ export function tickLeader(state: RaftState): void {
   }
 }
 
-/** Thesis 6.2: has a quorum been heard of since the last check? */
+/** Check-quorum (thesis 6.2): returns whether a quorum has responded since the last check. */
 function hasActiveQuorum(state: RaftState): boolean {
   const active = quorumValue(
     state.configuration,

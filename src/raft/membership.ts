@@ -1,11 +1,13 @@
 /**
  * Membership changes by joint consensus (Raft paper, section 6; thesis 4.3).
  *
- * What changes a quorum (promote, remove or replace a voter) goes through C_old,new: once that is committed, the leader appends C_new by itself. What does not (a
- * learner comes or goes, an address changes) is one simple entry. A configuration is used as soon as it is in the log.
+ * Changes to the voter set (promote, remove, replace) go through C_old,new. Once that commits, the leader
+ * appends C_new automatically. Adding or removing a learner, or changing an address, takes a single entry. A
+ * configuration takes effect as soon as it is appended.
  *
- * Invariants: at most one change is under way, and none begins before the leader has committed an entry of its own term: otherwise two
- * configurations without a common quorum could both be in use (the single-server bug of 2015).
+ * Invariant: at most one change is in progress, and none starts before the leader has committed an entry of
+ * its own term. Otherwise two configurations with disjoint quorums could both be active (the single-server
+ * change bug of 2015).
  */
 import { configurationProblem, encodeConfiguration, isJoint } from './configuration.ts';
 import { appendOwn, replicate } from './replication.ts';
@@ -22,7 +24,7 @@ import {
   type ProposeResult,
 } from './types.ts';
 
-/** A learner this close to the end of the log is up-to-date. */
+/** A learner within this many entries of the leader's last index counts as caught up. */
 const READY_WITHIN_ENTRIES = 1024;
 
 type Refusal = ProposeResult & { readonly ok: false };
@@ -48,7 +50,7 @@ function invalid(message: string): Refusal {
   return { ok: false, reason: 'invalidChange', message };
 }
 
-/** The configuration that a change leads to first. */
+/** Returns the configuration to append for a change. For a voter change, this is the joint configuration. */
 function changed(state: RaftState, change: ConfigurationChange): Configuration | Refusal {
   switch (change.type) {
     case 'addLearner':
@@ -92,14 +94,17 @@ function promoted(state: RaftState, id: NodeId): Configuration | Refusal {
   };
 }
 
-/** A learner takes the place of a voter: one joint change, so that there are as many voters at every moment. */
+/** Replaces a voter with a learner in one joint change, so that the number of voters stays constant. */
 function replaced(state: RaftState, { id, by }: { id: NodeId; by: NodeId }): Configuration | Refusal {
   if (!state.configuration.voters.includes(id)) return invalid(`${id} is not a voter`);
   const next = promoted(state, by);
   return 'ok' in next ? next : { ...next, voters: next.voters.filter((voter) => voter !== id) };
 }
 
-/** Thesis 4.2.1: a new voter must not hold up commits while it fetches the log. Everything is sent (so in flight, in bytes), or nearly acknowledged. */
+/**
+ * A learner is caught up if all entries have been sent to it, or it has acknowledged nearly all. A lagging
+ * new voter would stall commits (thesis 4.2.1).
+ */
 function isCaughtUp(state: RaftState, progress: Progress): boolean {
   if (progress.state !== REPLICATE || !progress.recentlyActive) return false;
   return (
@@ -127,7 +132,7 @@ function withAddresses(old: Configuration, changed: Member): Configuration | Ref
   return { ...old, members: old.members.map((member) => (member.id === changed.id ? changed : member)) };
 }
 
-/** Describes only those that are named in a list. */
+/** Drops the `members` that are neither voters nor learners. */
 function withoutStrangers(configuration: Configuration): Configuration {
   const { voters, votersOutgoing, learners } = configuration;
   const named = new Set([...voters, ...votersOutgoing, ...learners]);
@@ -141,7 +146,10 @@ function appendConfiguration(state: RaftState, configuration: Configuration): nu
   return index;
 }
 
-/** Leader: one Progress for every other member. Who was removed is kept a while, so that it may hear that it was. */
+/**
+ * Ensures that the leader has a `Progress` for every other member. A removed member is kept for two election
+ * timeouts, so that it can learn of its removal.
+ */
 export function syncProgress(state: RaftState): void {
   const members = state.configuration.members;
   for (const { id } of members) {
@@ -157,7 +165,7 @@ export function syncProgress(state: RaftState): void {
   state.replicationPending = true;
 }
 
-/** Every tick of a leader: forgets removed members once they know, or did not answer for long enough. */
+/** Runs on each leader tick. Drops the `Progress` of removed members whose grace period has ended. */
 export function tickDeparting(state: RaftState): void {
   let gone = false;
   for (const progress of state.followers) {
@@ -170,8 +178,8 @@ export function tickDeparting(state: RaftState): void {
 }
 
 /**
- * The leader's commit index moved: a committed C_old,new is followed by C_new; a leader that C_new leaves out hands over and steps down once that is
- * committed (thesis 4.2.2).
+ * Continues a membership change after the leader's commit index advances. Once C_old,new commits, appends
+ * C_new. Once C_new commits, a leader that it excludes transfers leadership and steps down (thesis 4.2.2).
  */
 export function afterCommit(state: RaftState): void {
   if (state.history.currentIndex > state.view.commitIndex) return;
@@ -186,7 +194,10 @@ export function afterCommit(state: RaftState): void {
   }
 }
 
-/** The voter whose log is longest among those that answer; it has every committed entry if anybody has. */
+/**
+ * Returns the recently active voter with the highest match index, or 0 if there is none. If any active voter
+ * has all committed entries, this one does.
+ */
 function bestHeir(state: RaftState): NodeId {
   let heir = 0;
   for (const id of state.configuration.voters) {

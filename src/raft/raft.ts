@@ -1,8 +1,10 @@
 /**
- * The Raft core's face: dispatches messages and ticks to the step functions, and collects what is to be done into Readys.
+ * The entry point of the Raft core: dispatches messages and ticks to the step functions, and collects the
+ * resulting work into `Ready` batches.
  *
- * Invariants: everything happens inside of the calls below, at once; nothing is sent or written anywhere else than through `ready()`.
- * What a Ready promises is written on its type (types.ts).
+ * Invariants:
+ * - All methods are synchronous.
+ * - The core sends and writes only through `ready()`. types.ts documents the contract of `Ready`.
  */
 import { stepCandidate } from './candidate.ts';
 import { campaign, leaderIsAlive, onPreVoteRequest, onVoteRequest, respondToVote } from './election.ts';
@@ -47,15 +49,16 @@ import type {
   SnapshotMeta,
 } from './types.ts';
 
-/** Bytes of decided entries in one Ready. */
+/** The maximum size of the committed entries in one `Ready`. */
 const MAX_COMMITTED_BYTES = 4 * 1024 * 1024;
 
 export class Raft implements RaftCore {
   readonly #state: RaftState;
 
   /**
-   * A follower at the term of the hard state. Reads the log once, for configurations and the size of its uncommitted tail.
-   * @throws KvError CORRUPT when a configuration in the log is not readable
+   * Starts as a follower in the persisted term. Scans the log once to find configurations and the size of the
+   * uncommitted tail.
+   * @throws KvError CORRUPT if a configuration in the log cannot be decoded
    */
   constructor(options: RaftOptions) {
     this.#state = new RaftState(options);
@@ -98,8 +101,9 @@ export class Raft implements RaftCore {
   }
 
   /**
-   * Takes a message from a peer.
-   * @throws KvError PROTOCOL or CORRUPT for an append whose entries are out of order or unreadable; nothing but the term has changed then
+   * Handles a message from a peer.
+   * @throws KvError PROTOCOL or CORRUPT if an append's entries are out of order or undecodable; only the term
+   * may have changed
    */
   step(message: Message): void {
     const state = this.#state;
@@ -230,7 +234,10 @@ export class Raft implements RaftCore {
     else onPartFromLeader(state, id);
   }
 
-  /** A follower's log ends at `lastIndex`, before entries that it acknowledged (its durability allows that): it is sent them again. */
+  /**
+   * Restarts replication after `lastIndex` for a follower that lost acknowledged entries, which its
+   * durability mode may allow.
+   */
   followerLostEntries(id: NodeId, lastIndex: number): void {
     const progress = this.#state.progress.get(id);
     if (progress === undefined || progress.match <= lastIndex) return;
@@ -267,10 +274,10 @@ export class Raft implements RaftCore {
   }
 }
 
-/** Stands for every empty list in a Ready; frozen, so that sharing it is safe. */
+/** Shared by all empty lists in a `Ready`. Frozen, so that sharing is safe. */
 const NOTHING: readonly never[] = Object.freeze([]);
 
-/** The commit hint never runs ahead of the log on disk. */
+/** Returns the commit index to persist, capped at the last durable log index. */
 function durableCommit(state: RaftState): number {
   return Math.min(state.view.commitIndex, state.view.durableIndex);
 }
@@ -285,22 +292,27 @@ function takeHardState(state: RaftState): HardState | undefined {
   return state.handedHardState;
 }
 
-/** A message of a term that is over: its sender is told, where that helps it to catch up. */
+/**
+ * Handles a message from an older term. Sends a rejection where that helps the sender learn the current term.
+ */
 function stepOlder(state: RaftState, message: Message): void {
   if (isLeaderMessage(message)) state.respondToAppend(message.from, true, 0, 0, 0);
   else if (message.type === 'voteRequest') respondToVote(state, message.from, false);
   else if (message.type === 'readIndexRequest') refuseRead(state, message.from, message.context);
 }
 
-/** A message of a newer term: enters that term, unless the message is one that must not disturb. True when it is to be looked at then. */
+/**
+ * Handles a message from a newer term by becoming a follower in that term, with the exceptions below. Returns
+ * true if the message should be processed further.
+ */
 function stepNewer(state: RaftState, message: Message): boolean {
   switch (message.type) {
     case 'voteRequest':
-      // Thesis 4.2.3: who may be out of touch must not unseat a leader that works.
+      // A possibly partitioned candidate must not depose a healthy leader (thesis 4.2.3).
       if (!message.transfer && leaderIsAlive(state)) return false;
       break;
     case 'preVoteResponse':
-      // A grant is for a term that has not begun.
+      // A pre-vote grant carries a future term, so do not adopt it.
       if (message.granted) return true;
       break;
     case 'timeoutNowRequest':
@@ -322,7 +334,7 @@ function stepCurrent(state: RaftState, message: Message): void {
   else stepCandidate(state, message);
 }
 
-/** This node does not lead: the read has to be asked for again. */
+/** Rejects a ReadIndex request, so that the sender retries with the current leader. */
 function refuseRead(state: RaftState, from: NodeId, context: number): void {
   state.send(readIndexResponse(state, from, context, 0));
 }

@@ -1,9 +1,10 @@
 /**
- * Leader's side of log replication (Raft paper, section 5.3), pipelined (thesis 10.2.2).
+ * The leader side of log replication (Raft paper, section 5.3), with pipelining (thesis 10.2.2).
  *
- * Nothing is sent while proposals come in: `replicate` runs when the shell takes a Ready, so proposals in between share messages. A follower in `replicate`
- * is sent everything there is, message after message, within maxInflightBytes; one in `probe` gets one append until it answers; one whose next entry is
- * gone from the log gets a snapshot. A lost message shows as a refusal of the next one; the last one being lost shows at a heartbeat.
+ * Proposing sends nothing. `replicate` runs when the ready loop takes a `Ready`, so proposals are batched
+ * into shared messages. A follower in the replicate state is streamed all entries, up to `maxInflightBytes`.
+ * One in the probe state gets a single append until it responds. One whose next entry was compacted gets a
+ * snapshot. A lost append is detected when the next one is rejected, or at a heartbeat if it was the last.
  */
 
 import { endSnapshotIfCaughtUp, onSnapshotRefused, startSnapshot } from './snapshot_transfer.ts';
@@ -13,7 +14,10 @@ import type { AppendResponse, Entry, EntryKind } from './types.ts';
 
 const NO_ENTRIES: readonly Entry[] = Object.freeze([]);
 
-/** Appends an entry of the leader's own term to its log; it goes out with the next Ready. Returns its index. */
+/**
+ * Appends an entry of the current term to the leader's log and returns its index. The next `Ready` replicates
+ * it.
+ */
 export function appendOwn(state: RaftState, kind: EntryKind, data: Uint8Array): number {
   const index = state.view.lastIndex + 1;
   state.view.append({ index, term: state.term, kind, data });
@@ -21,7 +25,7 @@ export function appendOwn(state: RaftState, kind: EntryKind, data: Uint8Array): 
   return index;
 }
 
-/** Sends every follower what it may be sent now. */
+/** Sends pending entries to every follower, as far as flow control allows. */
 export function replicate(state: RaftState): void {
   state.replicationPending = false;
   for (const progress of state.followers) sendAppends(state, progress);
@@ -40,13 +44,16 @@ function sendAppends(state: RaftState, progress: Progress): void {
     sendEmptyAppend(state, progress);
 }
 
-/** True when a follower in step has not been sent everything, or not been told of a commit that it can follow. */
+/** Returns true if there are entries, or a newer commit index, to send to a replicating follower. */
 function hasNews(state: RaftState, progress: Progress): boolean {
   const { lastIndex, commitIndex } = state.view;
   return progress.next <= lastIndex || progress.commitSent < Math.min(commitIndex, progress.next - 1);
 }
 
-/** One append from `next` on. False when none could go out: the window is full, or the log does not reach back so far. */
+/**
+ * Sends one append starting at `progress.next`. Returns false if the in-flight window is full or the entries
+ * were compacted.
+ */
 function sendNext(state: RaftState, progress: Progress): boolean {
   const { view, options } = state;
   const prevIndex = progress.next - 1;
@@ -71,7 +78,9 @@ function sendNext(state: RaftState, progress: Progress): boolean {
   return true;
 }
 
-/** Tells a new commit index, or finds out whether what was sent has arrived. */
+/**
+ * Sends an append without entries, to propagate the commit index or to check that earlier appends arrived.
+ */
 function sendEmptyAppend(state: RaftState, progress: Progress): void {
   const prevIndex = progress.next - 1;
   const prevTerm = state.view.term(prevIndex);
@@ -100,7 +109,9 @@ function sendAppend(
   });
 }
 
-/** Heartbeats carry the commit index as far as the follower is known to agree, and the newest read round. */
+/**
+ * Sends heartbeats with the newest read round and the commit index, capped at each follower's match index.
+ */
 export function sendHeartbeats(state: RaftState): void {
   const readRound = state.reads.pendingRound;
   for (const progress of state.followers) {
@@ -115,12 +126,16 @@ export function sendHeartbeats(state: RaftState): void {
   }
 }
 
-/** At every heartbeat interval: followers that live but do not get on have lost a message. */
+/**
+ * Runs every heartbeat interval. Probes followers that respond but make no progress, which suggests a lost
+ * append.
+ */
 export function recoverLostAppends(state: RaftState): void {
   for (const progress of state.followers) {
     const stalled = progress.heard && progress.match === progress.matchAtHeartbeat;
     if (stalled && progress.match < state.view.lastIndex) {
-      // Lost, or slow in being stored? Asked again without the entries, it costs next to nothing where they have arrived.
+      // The follower may only be slow to persist. An empty append checks this cheaply, without resending
+      // entries.
       if (progress.state === REPLICATE || progress.probeSent) sendEmptyAppend(state, progress);
       else if (progress.state === PROBE) state.replicationPending = true;
     }
@@ -129,7 +144,7 @@ export function recoverLostAppends(state: RaftState): void {
   }
 }
 
-/** Takes a follower's answer. Returns true when its match index moved. */
+/** Handles a follower's append response. Returns true if its match index advanced. */
 export function onAppendResponse(state: RaftState, progress: Progress, message: AppendResponse): boolean {
   if (message.rejected) {
     onRejected(state, progress, message);
@@ -145,17 +160,19 @@ export function onAppendResponse(state: RaftState, progress: Progress, message: 
 
 function onRejected(state: RaftState, progress: Progress, message: AppendResponse): void {
   if (progress.state === PROBE) {
-    // Only the answer to the append under way tells anything; older ones are late or doubled.
+    // Only the response to the current probe matters. Others are stale or duplicated.
     if (message.index !== progress.next - 1) return;
   } else if (progress.state !== REPLICATE) {
     onSnapshotRefused(progress, message.index);
     return;
   }
-  // Late; or the follower has lost what it had acknowledged, and nothing that could be sent at once would be taken. The append counts as under way still,
-  // so that the follower is asked once a heartbeat interval until it has been mended.
+  // The rejection is stale, or the follower has lost acknowledged entries and would reject an immediate retry
+  // too. Leave the append in flight, so that the follower is probed once per heartbeat interval until it is
+  // repaired.
   if (message.index <= progress.match) return;
   let agree = message.hintIndex;
-  // The follower has nothing of a later term at or below the hint, so neither list can agree where ours is newer.
+  // Up to the hint, the follower has no term above `hintTerm`. Skip the leader's entries of higher terms,
+  // which cannot match.
   if (message.hintTerm > 0) agree = state.view.lastIndexWithTermAtMost(message.hintIndex, message.hintTerm);
   progress.becomeProbe(Math.min(agree + 1, message.index));
   state.replicationPending = true;

@@ -1,14 +1,17 @@
 /**
- * The changes of role that need nobody else: to follower, pre-candidate and candidate (Raft paper, figure 4). Becoming leader is in leader.ts.
+ * Transitions to follower, pre-candidate and candidate (Raft paper, figure 4). The transition to leader is in
+ * leader.ts.
  *
- * Invariants: whoever leaves leadership has told every waiting read to ask again; a change of leader does the same for reads that were forwarded.
+ * Invariants:
+ * - A leader that steps down rejects all pending reads, so that they are retried.
+ * - A leader change rejects forwarded reads in the same way.
  */
 
 import type { WaitingRead } from './state/read_index.ts';
 import type { RaftState } from './state/state.ts';
 import type { NodeId, ReadIndexResponse, Role } from './types.ts';
 
-/** Follows `leader` (0: nobody yet) in `term`, which must not be below the node's own. */
+/** Becomes a follower of `leader` (0 if unknown) in `term`, which must not be below the current term. */
 export function becomeFollower(state: RaftState, term: number, leader: NodeId): void {
   if (term > state.term) {
     state.term = term;
@@ -17,13 +20,13 @@ export function becomeFollower(state: RaftState, term: number, leader: NodeId): 
   enter(state, 'follower', leader);
 }
 
-/** Asks around whether an election could be won (thesis 9.6): neither term nor vote change. */
+/** Enters the pre-vote phase (thesis 9.6), which changes neither term nor vote. */
 export function becomePreCandidate(state: RaftState): void {
   enter(state, 'preCandidate', 0);
   state.votes.set(state.id, true);
 }
 
-/** A new term, and a vote for itself; both must be durable before anybody is asked. */
+/** Increments the term and votes for this node. Both must be durable before vote requests are sent. */
 export function becomeCandidate(state: RaftState): void {
   state.term++;
   state.counts.elections++;
@@ -32,7 +35,7 @@ export function becomeCandidate(state: RaftState): void {
   state.votes.set(state.id, true);
 }
 
-/** Common to all changes of role. */
+/** Sets the role and resets all per-role state. */
 export function enter(state: RaftState, role: Role, leader: NodeId): void {
   if (state.role === 'leader') resignReads(state);
   if (state.leader !== leader)
@@ -55,13 +58,16 @@ function resignReads(state: RaftState): void {
   state.reads.clear((read, index) => answerRead(state, read, index));
 }
 
-/** Gives a read its index: to the shell when it was asked here, to the follower that forwarded it otherwise. */
+/**
+ * Delivers a read index: through `Ready` for a local read, or as a response to the follower that forwarded
+ * it.
+ */
 export function answerRead(state: RaftState, read: WaitingRead, index: number): void {
   if (read.from === state.id) state.readStates.push({ context: read.context, index });
   else state.send(readIndexResponse(state, read.from, read.context, index));
 }
 
-/** Index 0: cannot answer, ask again. */
+/** Builds a ReadIndex response. Index 0 means that the requester must retry. */
 export function readIndexResponse(
   state: RaftState,
   to: NodeId,

@@ -1,25 +1,27 @@
 /**
- * Leader's side of a snapshot transfer (Raft paper, section 7): chunk by chunk, one under way per follower.
+ * The leader side of a snapshot transfer (Raft paper, section 7). One chunk per follower is in flight at a
+ * time.
  *
- * The follower says which byte it wants next, so an interrupted transfer goes on where it stopped, and a chunk that arrives twice does no harm. After
- * the last byte an append response with the snapshot's index ends the transfer. A chunk without an answer is sent again after a few
- * heartbeat intervals, then after twice as many, and so on: on a slow link it may only be on its way. When the source has no usable snapshot the shell is asked for one (Ready.snapshotWanted).
+ * The follower responds with the next offset it needs, so interrupted transfers resume and duplicate chunks
+ * are harmless. An append response with the snapshot's index completes the transfer. An unacknowledged chunk
+ * is resent with exponential backoff, since it may still be in transit on a slow link. If the source has no
+ * usable snapshot, `Ready.snapshotWanted` requests one.
  */
 import { PROBE, type Progress, SNAPSHOT } from './state/progress.ts';
 import type { RaftState } from './state/state.ts';
 import type { SnapshotChunkResponse, SnapshotMeta } from './types.ts';
 
-/** Heartbeat intervals without an answer before a chunk is sent again. */
+/** Heartbeat intervals without a response before the first resend of a chunk. */
 const RESEND_HEARTBEATS = 3;
 const MAX_RESEND_DOUBLINGS = 5;
 
-/** The follower needs entries that are gone: from now on it is sent a snapshot. */
+/** Starts a snapshot transfer to a follower that needs compacted entries. */
 export function startSnapshot(state: RaftState, progress: Progress): void {
   progress.becomeSnapshot();
   sendChunk(state, progress);
 }
 
-/** Sends what the follower wants next, if nothing is under way to it. */
+/** Sends the next chunk, unless one is already in flight. */
 export function sendChunk(state: RaftState, progress: Progress): void {
   if (progress.snapshotWaitTicks >= 0) return;
   progress.snapshotWaitTicks = 0;
@@ -35,7 +37,7 @@ export function sendChunk(state: RaftState, progress: Progress): void {
   const offset = progress.snapshotOffset;
   const data = state.options.snapshots.read(snapshot.index, offset, state.options.snapshotChunkBytes);
   if (data === undefined) {
-    // It went away between two chunks: the next attempt chooses anew.
+    // The snapshot was deleted mid-transfer. The next attempt picks another.
     progress.snapshot = undefined;
     return;
   }
@@ -51,7 +53,10 @@ export function sendChunk(state: RaftState, progress: Progress): void {
   });
 }
 
-/** Stays with the snapshot begun while it leads up to the log; else takes the source's newest, if that does. */
+/**
+ * Picks a snapshot that reaches the start of the log: preferably the one being sent, otherwise the newest.
+ * Returns undefined if neither does.
+ */
 function chooseSnapshot(state: RaftState, progress: Progress): SnapshotMeta | undefined {
   const needed = state.view.firstIndex() - 1;
   if (progress.snapshot !== undefined && progress.snapshot.index >= needed) return progress.snapshot;
@@ -62,7 +67,7 @@ function chooseSnapshot(state: RaftState, progress: Progress): SnapshotMeta | un
   return latest;
 }
 
-/** All bytes were stored, the word of its installation is missing: an empty append gets it out of the follower. */
+/** Sends an empty append to check whether a follower that stored all chunks has installed the snapshot. */
 function askWhetherInstalled(state: RaftState, progress: Progress, snapshot: SnapshotMeta): void {
   state.sendAsLeader({
     type: 'appendRequest',
@@ -89,26 +94,29 @@ export function onSnapshotChunkResponse(
   if (progress.snapshotOffset === snapshot.sizeBytes && before < snapshot.sizeBytes)
     state.counts.snapshotsSent++;
   progress.snapshotAttempts = 0;
-  // With the last byte stored, the installation is under way: give it time.
+  // After the last chunk, wait instead of sending: the follower needs time to install the snapshot.
   if (progress.snapshotOffset < snapshot.sizeBytes) {
     progress.snapshotWaitTicks = -1;
     sendChunk(state, progress);
   } else progress.snapshotWaitTicks = 0;
 }
 
-/** The follower refused the append that asks whether the snapshot is installed: it has lost what it stored. */
+/**
+ * Restarts the transfer if the follower rejected the install probe, which means that it lost the stored
+ * chunks.
+ */
 export function onSnapshotRefused(progress: Progress, prevIndex: number): void {
   if (progress.snapshot?.index !== prevIndex) return;
   progress.snapshotOffset = 0;
   progress.snapshotWaitTicks = -1;
 }
 
-/** The follower's log may now reach the leader's: back to appends. */
+/** Switches back to appends once the leader's log contains the follower's next entry. */
 export function endSnapshotIfCaughtUp(state: RaftState, progress: Progress): void {
   if (progress.match + 1 >= state.view.firstIndex()) progress.becomeReplicate();
 }
 
-/** Every tick of a leader. */
+/** Runs on each leader tick. Resends the current chunk when its backoff expires. */
 export function tickSnapshot(state: RaftState, progress: Progress): void {
   if (progress.state !== SNAPSHOT) return;
   const doublings = Math.min(Math.max(0, progress.snapshotAttempts - 1), MAX_RESEND_DOUBLINGS);
@@ -118,7 +126,7 @@ export function tickSnapshot(state: RaftState, progress: Progress): void {
   sendChunk(state, progress);
 }
 
-/** The connection was lost: whatever was under way is. */
+/** Called when the connection to a follower drops. Treats all in-flight messages as lost. */
 export function onUnreachable(progress: Progress): void {
   if (progress.state === SNAPSHOT) {
     progress.snapshotWaitTicks = -1;

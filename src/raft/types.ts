@@ -1,13 +1,14 @@
 /**
- * What goes into the Raft core and what comes out of it.
+ * The input and output types of the Raft core.
  *
- * The core (raft.ts) is a synchronous state machine: `step(message)` or `tick()` in, `Ready` out. It does no I/O, reads no clock and
- * draws no random numbers of its own; a log, a snapshot source and a random function are handed to its constructor.
+ * The core (raft.ts) is a synchronous state machine: `step(message)` or `tick()` in, `Ready` out. It does no
+ * I/O, reads no clock and has no randomness of its own. Its constructor receives a log, a snapshot source and
+ * a random function.
  *
- * Indexes and terms are safe integers from 1; 0 means none.
+ * Indexes and terms are safe integers starting at 1; 0 means none.
  */
 
-/** A member's identity: a safe integer from 1, never reused within a cluster. 0 means nobody. */
+/** A member id: a positive safe integer, never reused within a cluster. 0 means none. */
 export type NodeId = number;
 
 export const ENTRY_COMMAND = 0;
@@ -19,11 +20,17 @@ export interface Entry {
   readonly index: number;
   readonly term: number;
   readonly kind: EntryKind;
-  /** Opaque to the core unless the kind is ENTRY_CONFIGURATION (see configuration.ts). Never modified after it was handed over. */
+  /**
+   * Opaque to the core unless the kind is ENTRY_CONFIGURATION (see configuration.ts). Must not be modified
+   * once passed to the core.
+   */
   readonly data: Uint8Array;
 }
 
-/** What must survive a crash besides the entries. Term never goes back; vote is fixed within a term; commit is a hint. */
+/**
+ * The Raft state persisted alongside the entries. The term never decreases, the vote is fixed within a term,
+ * and the commit index is only a hint.
+ */
 export interface HardState {
   readonly term: number;
   readonly vote: NodeId;
@@ -32,15 +39,16 @@ export interface HardState {
 
 export interface Member {
   readonly id: NodeId;
-  /** HOST:PORT where other nodes reach it. */
+  /** The HOST:PORT that peers connect to. */
   readonly peerAddress: string;
-  /** HOST:PORT where clients reach it. */
+  /** The HOST:PORT that clients connect to. */
   readonly clientAddress: string;
 }
 
 /**
- * A cluster membership. While `votersOutgoing` is not empty the configuration is joint (C_old,new of the Raft paper, section 6): a
- * decision needs a majority of `voters` and a majority of `votersOutgoing`. `members` describes everybody named in any list.
+ * A cluster membership. While `votersOutgoing` is not empty, the configuration is joint (C_old,new; Raft
+ * paper, section 6): a quorum needs majorities of both `voters` and `votersOutgoing`. `members` describes
+ * every voter and learner.
  */
 export interface Configuration {
   readonly voters: readonly NodeId[];
@@ -55,28 +63,40 @@ export interface SnapshotMeta {
   /** The last entry that the snapshot covers. */
   readonly index: number;
   readonly term: number;
-  /** The configuration in force at `index`. */
+  /** The active configuration at `index`. */
   readonly configuration: Configuration;
   /** Length of the snapshot's bytes. */
   readonly sizeBytes: number;
 }
 
-/** Port: the log as the core reads it. Everything answers at once (recent entries from memory, older ones from the page cache). */
+/**
+ * The core's read interface to the log. All methods are synchronous: recent entries come from memory, older
+ * ones from the page cache.
+ */
 export interface RaftLog {
-  /** Index of the first entry that is still there; lastIndex() + 1 when there is none. */
+  /** Returns the index of the first retained entry, or lastIndex() + 1 if the log is empty. */
   firstIndex(): number;
   lastIndex(): number;
-  /** Term of the entry at `index`; also answers for firstIndex() - 1 (0 when that is 0); undefined outside of that. */
+  /**
+   * Returns the term at `index`, for indexes from firstIndex() - 1 to lastIndex(), otherwise undefined. Index
+   * 0 has term 0.
+   */
   term(index: number): number | undefined;
-  /** Entries [from, to), cut off after `maxBytes` of data, but at least one. REQUIRES firstIndex() <= from < to <= lastIndex() + 1. */
+  /**
+   * Returns the entries [from, to), limited to `maxBytes` of data but at least one.
+   * REQUIRES: firstIndex() <= from < to <= lastIndex() + 1.
+   */
   entries(from: number, to: number, maxBytes: number): Entry[];
 }
 
-/** Port: where the core gets snapshot bytes to send. */
+/** Supplies the snapshots that the core sends to followers. */
 export interface SnapshotSource {
-  /** The newest finished snapshot, or undefined (then the node is asked for one through `Ready.snapshotWanted`). */
+  /**
+   * Returns the newest complete snapshot. If it returns undefined, the core requests one through
+   * `Ready.snapshotWanted`.
+   */
   latest(): SnapshotMeta | undefined;
-  /** Bytes [offset, offset + maxBytes) of the snapshot at `index`, or undefined when it is gone. */
+  /** Returns bytes [offset, offset + maxBytes) of the snapshot at `index`, or undefined if it was deleted. */
   read(index: number, offset: number, maxBytes: number): Uint8Array | undefined;
 }
 
@@ -98,7 +118,9 @@ export interface VoteRequest extends MessageBase {
   readonly type: 'voteRequest';
   readonly lastIndex: number;
   readonly lastTerm: number;
-  /** Set after a leadership transfer: the receiver must not refuse for having heard from a leader lately. */
+  /**
+   * True for an election started by a leadership transfer. The receiver must then ignore leader stickiness.
+   */
   readonly transfer: boolean;
 }
 export interface VoteResponse extends MessageBase {
@@ -115,16 +137,22 @@ export interface AppendRequest extends MessageBase {
 export interface AppendResponse extends MessageBase {
   readonly type: 'appendResponse';
   readonly rejected: boolean;
-  /** Accepted: the last index known to match. Rejected: the prevIndex that was refused. */
+  /** On success, the last index known to match. On rejection, the `prevIndex` of the rejected append. */
   readonly index: number;
-  /** Rejected only: where the follower's log may agree at the latest (thesis 5.3 "conflict" optimisation). */
+  /**
+   * On rejection, the last index at which the follower's log may match (the conflict optimization of the Raft
+   * paper, section 5.3).
+   */
   readonly hintIndex: number;
   readonly hintTerm: number;
 }
 export interface HeartbeatRequest extends MessageBase {
   readonly type: 'heartbeatRequest';
   readonly commit: number;
-  /** Echoed by the response: confirms leadership for reads asked for up to this round. 0 when none waits. */
+  /**
+   * The ReadIndex round, or 0 if no read is pending. The response echoes it to confirm leadership for all
+   * rounds up to it.
+   */
   readonly readRound: number;
 }
 export interface HeartbeatResponse extends MessageBase {
@@ -138,7 +166,10 @@ export interface ReadIndexRequest extends MessageBase {
 export interface ReadIndexResponse extends MessageBase {
   readonly type: 'readIndexResponse';
   readonly context: number;
-  /** 0 when the receiver could not answer (no longer leader). */
+  /**
+   * The read index, or 0 if the request must be retried, for example because the responder is no longer the
+   * leader.
+   */
   readonly index: number;
 }
 export interface SnapshotChunkRequest extends MessageBase {
@@ -150,7 +181,7 @@ export interface SnapshotChunkRequest extends MessageBase {
 export interface SnapshotChunkResponse extends MessageBase {
   readonly type: 'snapshotChunkResponse';
   readonly snapshotIndex: number;
-  /** The next byte that the follower wants: lets an interrupted transfer resume. */
+  /** The offset that the follower needs next, which lets an interrupted transfer resume. */
   readonly nextOffset: number;
 }
 export interface TimeoutNowRequest extends MessageBase {
@@ -171,7 +202,9 @@ export type Message =
   | SnapshotChunkResponse
   | TimeoutNowRequest;
 
-/** A read asked for with `readIndex(context)` may be served once the applied index has reached `index`; 0: ask again. */
+/**
+ * The result of `readIndex(context)`. The read may be served once `index` is applied. Index 0 means retry.
+ */
 export interface ReadState {
   readonly context: number;
   readonly index: number;
@@ -187,36 +220,47 @@ export interface SnapshotChunk {
 }
 
 /**
- * What the shell must do next.
+ * A batch of work from the Raft core for the ready loop.
  *
- * THE CONTRACT: `hardState` and `entries` go to the log in the order of the Readys. `messages` may be sent at once.
- * `messagesAfterAppend` must not be sent before this Ready's (and every earlier Ready's) hardState and entries are durable. When they are, the
- * shell calls `raft.appended(term, index)` with `appendTerm` and the last entry's index, as given here. An entry in `committed` is decided and durable
- * on this node: it may be applied at once, in order, exactly once.
+ * Contract:
+ * - `hardState` and `entries` are written to the log in `Ready` order.
+ * - `messages` may be sent immediately.
+ * - `messagesAfterAppend` must wait until the hard state and entries of this and all earlier batches are
+ *   durable.
+ * - Once they are, the caller invokes `raft.appended(term, index)` with `appendTerm` and the last entry's
+ *   index.
+ * - Entries in `committed` are committed and locally durable. They may be applied immediately, in order,
+ *   exactly once.
  */
 export interface Ready {
   /**
-   * True when this Ready must be durable (fsync) before its `messagesAfterAppend` go out: it carries entries, or the term or the vote changed. A change
-   * of `hardState.commit` alone may be written lazily, or with the next Ready: losing it costs nothing but the hint. The `messagesAfterAppend` of a Ready
-   * without it wait only for the earlier Readys that had it.
+   * True if this `Ready` must be fsynced before its `messagesAfterAppend` are sent, because it has entries or
+   * changes the term or vote. If false, those messages wait only for earlier syncs. A change to
+   * `hardState.commit` alone may be written lazily, since it is only a hint.
    */
   readonly mustSync: boolean;
-  /** Present when it changed. */
+  /** The new hard state, or undefined if it is unchanged. */
   readonly hardState: HardState | undefined;
-  /** Entries to append; the first may lie at or below the log's last index, and then replaces it and all that follows. */
+  /**
+   * Entries to append. If the first is at or below the log's last index, it overwrites the log from there on.
+   */
   readonly entries: readonly Entry[];
-  /** The core's term when this Ready was made: given back to `appended` (guards against the ABA race of asynchronous appends). */
+  /**
+   * The term in which this `Ready` was created. Pass it back to `appended`, to guard against the ABA race of
+   * asynchronous appends.
+   */
   readonly appendTerm: number;
   readonly messages: readonly Message[];
   readonly messagesAfterAppend: readonly Message[];
   readonly committed: readonly Entry[];
   readonly readStates: readonly ReadState[];
   /**
-   * A chunk of an incoming snapshot to store: one at a time, the next comes after the answer `raft.snapshotChunkStored` or (once the snapshot that the
-   * `last` chunk completes is in place) `raft.snapshotInstalled`. Between a `last` chunk and its answer the core appends and commits nothing.
+   * Incoming snapshot chunks to store, one at a time. The core accepts the next chunk after
+   * `raft.snapshotChunkStored`, or after `raft.snapshotInstalled` for the `last` chunk. Between a `last`
+   * chunk and that call, it appends and commits nothing.
    */
   readonly snapshotChunks: readonly SnapshotChunk[];
-  /** A follower needs a snapshot that covers at least this index, and the source has none. 0: no wish. */
+  /** If non-zero, a follower needs a snapshot covering at least this index, and the source has none. */
   readonly snapshotWanted: number;
 }
 
@@ -229,10 +273,10 @@ export interface RaftStatus {
   readonly leader: NodeId;
   readonly commit: number;
   readonly lastIndex: number;
-  /** Of entries that are not known to be committed. */
+  /** The size of the entries not known to be committed. */
   readonly uncommittedBytes: number;
   readonly configuration: Configuration;
-  /** The leader's view of the others; empty elsewhere. */
+  /** The replication progress of each peer. Empty unless this node is the leader. */
   readonly progress: readonly {
     readonly id: NodeId;
     readonly match: number;
@@ -242,13 +286,13 @@ export interface RaftStatus {
   }[];
 }
 
-/** Since the node started; for metrics. */
+/** Counters since startup, for metrics. */
 export interface RaftCounts {
   /** Elections that this node has begun. */
   elections: number;
-  /** Rounds of heartbeats, or none where this node is the quorum, that confirmed read indexes. */
+  /** ReadIndex rounds started, including those of a sole voter, which need no heartbeats. */
   readRounds: number;
-  /** Snapshots of which a follower has stored every byte. */
+  /** Snapshots that a follower has received in full. */
   snapshotsSent: number;
 }
 
@@ -257,18 +301,21 @@ export interface RaftOptions {
   readonly log: RaftLog;
   readonly snapshots: SnapshotSource;
   readonly hardState: HardState;
-  /** The configuration in force at the log's start (the snapshot's); entries in the log are scanned for later ones. */
+  /** The configuration at the start of the log, from the snapshot. The core scans the log for later ones. */
   readonly configuration: Configuration;
   /** Everything up to this index is applied already. */
   readonly applied: number;
-  /** Ticks without a leader before an election; the actual value is drawn from [electionTicks, 2 * electionTicks). */
+  /**
+   * Ticks without a leader before an election; the actual value is drawn from [electionTicks, 2 *
+   * electionTicks).
+   */
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
-  /** Bytes of entries in one append message. */
+  /** The maximum bytes of entries in one append message. */
   readonly maxAppendBytes: number;
-  /** Bytes of entries sent to one follower and not yet acknowledged. */
+  /** The maximum bytes of unacknowledged entries per follower. */
   readonly maxInflightBytes: number;
-  /** Bytes of entries proposed and not yet committed, over all terms; past it `propose` refuses. */
+  /** The maximum bytes of uncommitted entries, across all terms. Beyond it, `propose` rejects. */
   readonly maxUncommittedBytes: number;
   readonly snapshotChunkBytes: number;
   /** Uniform in [0, 1). */
@@ -293,54 +340,79 @@ export type ConfigurationChange =
   | { readonly type: 'addLearner'; readonly member: Omit<Member, 'id'> }
   | { readonly type: 'promote'; readonly id: NodeId }
   | { readonly type: 'remove'; readonly id: NodeId }
-  /** `by` is a learner that has caught up; it gets the vote of `id`, which is removed. */
+  /** Removes the voter `id` and promotes the caught-up learner `by` in its place. */
   | { readonly type: 'replace'; readonly id: NodeId; readonly by: NodeId }
   | { readonly type: 'updateAddresses'; readonly member: Member };
 
-/** The core's surface; implemented by `Raft` in raft.ts. */
+/** The interface of the Raft core, implemented by `Raft` in raft.ts. */
 export interface RaftCore {
-  /** One unit of logical time has passed. */
+  /** Advances logical time by one tick. */
   tick(): void;
-  /** Takes a message from a peer. Messages from unknown nodes and stale terms are handled, never thrown on. */
+  /** Handles a message from a peer. Unknown senders and stale terms never cause an exception. */
   step(message: Message): void;
   /** Appends one command entry per element, in order; `index` is the first one's. Leader only. */
   propose(data: readonly Uint8Array[]): ProposeResult;
   proposeConfiguration(change: ConfigurationChange): ProposeResult;
   /**
-   * The short way of a leader that is its whole cluster, while nothing at all is under way: the entry that a command becomes next; undefined: only `propose`
-   * will do. Nothing has changed yet. The caller makes the entry durable and then calls `commitSingleNode`, with no other call in between; or it never does, and
-   * the entry has not come into being (if some of it may be on disk, the node must end).
+   * The fast path of an idle single-node leader: returns the next entry for a command, without changing any
+   * state. Returns undefined if the caller must use `propose`.
+   *
+   * The caller persists the entry and then calls `commitSingleNode`, with no other core call in between. It
+   * may discard the entry instead, but must stop the node if part of the entry may have reached the disk.
    */
   appendSingleNode(data: Uint8Array): Entry | undefined;
-  /** The entry of `appendSingleNode` is durable, and thereby decided. The caller applies it: no Ready will bring it. */
+  /**
+   * Commits the entry from `appendSingleNode` once it is durable. The caller must apply it, because it
+   * appears in no `Ready`.
+   */
   commitSingleNode(entry: Entry): void;
-  /** Asks for a read index under a context chosen by the caller (unique per node); false when no leader is known. */
+  /**
+   * Requests a read index. The caller chooses `context`, which must be unique on this node. Returns false if
+   * no leader is known.
+   */
   readIndex(context: number): boolean;
-  /** Hands leadership to a voter (thesis 3.10). False when not leader or not a voter; given up after an election timeout. */
+  /**
+   * Transfers leadership to a voter (thesis 3.10), aborting after an election timeout. Returns false if this
+   * node is not the leader or `to` is not a voter.
+   */
   transferLeadership(to: NodeId): boolean;
   /** Starts an election now (a single voter at start-up need not wait for the timeout). */
   campaign(): void;
   hasReady(): boolean;
-  /** Takes everything there is to do. The caller must carry it out (see Ready). */
+  /** Returns and clears all pending work. The caller must carry it out (see `Ready`). */
   ready(): Ready;
   /**
-   * The entries of a Ready, and everything of the Readys before it, are durable: `term` is its `appendTerm`, `index` its last entry's. Once for each Ready with
-   * entries, in order (one call for several is fine; it names the last). Says nothing about entries that were replaced since.
+   * Reports that a `Ready` and all earlier ones are durable. Pass its `appendTerm` and its last entry's
+   * index. Call this in order for each `Ready` with entries, or once for the last of several. Entries
+   * overwritten in the meantime are not marked durable.
    */
   appended(term: number, index: number): void;
-  /** The state machine has applied everything up to `index`. Must be called: `committed` pauses at maxUncommittedBytes handed out and not applied. */
+  /**
+   * Reports that the state machine has applied all entries up to `index`. This call is required:
+   * `Ready.committed` stays empty while `maxUncommittedBytes` are delivered but unapplied.
+   */
   applied(index: number): void;
-  /** An incoming chunk was stored; `nextOffset` is the byte wanted next (0 starts anew). */
+  /**
+   * Reports that an incoming chunk was stored. `nextOffset` is the next offset needed; 0 restarts the
+   * transfer.
+   */
   snapshotChunkStored(snapshotIndex: number, nextOffset: number): void;
-  /** The incoming snapshot is in place: state machine, configuration and log now start after it. */
+  /**
+   * Reports that the incoming snapshot is installed: the state machine, configuration and log now continue
+   * from it.
+   */
   snapshotInstalled(snapshot: SnapshotMeta): void;
-  /** Tells flow control that the transport lost the connection to a peer (back to probing). */
+  /** Reports a lost connection to a peer. Flow control returns it to the probe state. */
   peerUnreachable(id: NodeId): void;
-  /** The transport lost the connection to a peer and could not open a new one. If it was the leader's and the leader is silent, an election begins early. */
+  /**
+   * Reports a failed reconnect to a peer. If that peer is the leader and stays silent, an election starts
+   * early.
+   */
   reconnectFailed(id: NodeId): void;
   /**
-   * Part of a large message is arriving from a peer: it is alive, although its heartbeats, or its answers to heartbeats, wait behind that message. To be called several times
-   * within an election timeout while that lasts.
+   * Reports that part of a large message is arriving from a peer. This proves that the peer is alive while
+   * its heartbeats or heartbeat responses are queued behind the message. Call it several times per election
+   * timeout during the transfer.
    */
   receivingFrom(id: NodeId): void;
   status(): RaftStatus;

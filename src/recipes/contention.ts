@@ -1,8 +1,9 @@
 /**
- * One attempt to come to the front of a line: a place is taken, and waited in until nobody stands before it.
+ * One attempt to acquire a lock or win an election: joins the queue and waits until its entry is first.
  *
- * Invariant: an attempt that fails is given up with `leave`, which removes the key of its lease where this attempt may have put it, and nothing where it certainly has not: a lease that had its place before keeps it
- * then.
+ * Invariant: a failed attempt is cleaned up with `leave`, which deletes the lease's key if this attempt may
+ * have created it. If the enqueue definitely failed, nothing is deleted, so an earlier entry of the same
+ * lease survives.
  */
 import { KvError } from '../errors.ts';
 import {
@@ -27,9 +28,9 @@ export class Contention {
   }
 
   /**
-   * Waits in line until it is first.
-   * @returns the place, and a revision at which it was there
-   * @throws KvError LEASE_NOT_FOUND, LEASE_EXPIRED, what the signal aborts with and what calls throw
+   * Joins the queue and waits until the entry is first.
+   * @returns the queue entry, and a revision at which it existed
+   * @throws KvError LEASE_NOT_FOUND, LEASE_EXPIRED, the signal's abort reason, or any store error
    */
   async reachFront(
     store: RecipeStore,
@@ -40,12 +41,15 @@ export class Contention {
     const { place, before } = await this.#take(store, value);
     await updateValue(store, place, before, value);
     const revision = await waitForTurn(store, this.#line, place, signal);
-    // Nobody may be there any more to hear of it.
+    // The caller may have cancelled during the last call.
     checkSignal(signal);
     return { place, revision };
   }
 
-  /** After a failure; by a store whose calls do not end with the signal. @throws KvError: then it ends with its lease */
+  /**
+   * Removes the queue entry after a failed attempt. `store` must not be bound to the attempt's abort signal.
+   * @throws KvError if the delete fails; the entry then expires with its lease
+   */
   async leave(store: RecipeStore): Promise<void> {
     if (!this.#mayStand) return;
     const key = placeKey(this.#line, this.#lease);

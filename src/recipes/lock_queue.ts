@@ -1,9 +1,12 @@
 /**
- * The line of those who want the same lock or the same office, as etcd's package `concurrency` has it: each puts a key `NAME/LEASE` (the lease in hexadecimal) that goes with its lease, and the key
- * with the lowest create revision has it. Clients of etcd and these recipes stand in one line.
+ * The wait queue behind locks and elections, compatible with etcd's `concurrency` package. Each contender
+ * puts a leased key `NAME/LEASE` (lease id in hexadecimal), and the key with the lowest create revision is
+ * the holder. etcd clients and these recipes share the same queue.
  *
- * Invariants: whoever waits watches one key, that of its neighbour in front, so that the end of a holder wakes one waiter; a place that is given up or lost is given up as it was taken: the create revision is
- * compared, so nobody removes what another put there later; the create revision is the fencing token, since it grows with every holder.
+ * Invariants:
+ * - A waiter watches only its predecessor's key, so a release wakes exactly one waiter.
+ * - Removing an entry compares its create revision, so a later entry under the same key is never deleted.
+ * - The create revision is the fencing token, since it increases with every holder.
  */
 import { KvError } from '../errors.ts';
 import type { Compare, Operation, PutOp } from '../kv/model/command.ts';
@@ -19,20 +22,20 @@ const ONLY_DELETES = { noPut: true, noDelete: false };
 
 /** A contender's key. */
 export interface QueueEntry {
-  /** As it is stored. */
+  /** The stored key, including its key space prefix. */
   readonly key: Uint8Array;
   readonly createRevision: number;
   readonly lease: bigint;
 }
 
-/** Where the keys of a name lie. */
+/** The key range that holds the queue of one lock or election. */
 export interface LockQueue {
   /** Stored keys: [start, end). */
   readonly start: Uint8Array;
   readonly end: Uint8Array;
 }
 
-/** @param name the user's key, without its space byte */
+/** @param name The user key, without the key space prefix byte. */
 export function lineOf(name: Uint8Array): LockQueue {
   const start = Uint8Array.of(...storedKey(name), SLASH);
   const end = Uint8Array.from(start);
@@ -40,14 +43,14 @@ export function lineOf(name: Uint8Array): LockQueue {
   return { start, end };
 }
 
-/** A place of that lease: signed, in hexadecimal, as etcd's clients write it. */
+/** Returns the queue key for a lease. The lease id is in signed hexadecimal, as etcd clients write it. */
 export function placeKey({ start }: LockQueue, lease: bigint): Uint8Array {
   return Buffer.concat([start, Buffer.from(lease.toString(16))]);
 }
 
 /**
- * Puts the key of a lease at the end of the line; where the lease has one already it keeps its place.
- * @returns the place, and the value that stood there before
+ * Appends the lease's key to the queue. A lease that is already queued keeps its position.
+ * @returns the queue entry, and its existing value if it was already queued
  * @throws KvError LEASE_NOT_FOUND
  */
 export async function takePlace(
@@ -70,9 +73,9 @@ export async function takePlace(
 }
 
 /**
- * Waits until nobody stands in front of the place.
- * @returns a revision at which the place was there
- * @throws KvError LEASE_EXPIRED when the place is gone by then, and what the signal aborts with
+ * Waits until the entry is first in the queue.
+ * @returns a revision at which the entry existed
+ * @throws KvError LEASE_EXPIRED if the entry was deleted in the meantime, or the signal's abort reason
  */
 export async function waitForTurn(
   store: RecipeStore,
@@ -87,7 +90,7 @@ export async function waitForTurn(
       const neighbour = records[0];
       if (neighbour === undefined) {
         if (!waited) return place.createRevision;
-        // Whoever waited may have outlived its lease.
+        // The lease may have expired during the wait, so check that the entry still exists.
         return await position(store, place);
       }
       waited = true;
@@ -95,7 +98,7 @@ export async function waitForTurn(
     } catch (error) {
       checkSignal(signal);
       if (error instanceof KvError && error.code === 'LEASE_EXPIRED') throw error;
-      // The outcome of a wait that has failed is known to nobody: look again.
+      // After a failed wait the state of the queue is unknown, so read it again.
       waited = true;
       await store.goOn(error, signal);
     }
@@ -103,8 +106,8 @@ export async function waitForTurn(
 }
 
 /**
- * Resolves when the key is gone, or has been replaced by another of the same name; `fromRevision`: it was there at the revision before.
- * @throws KvError; what the signal aborts with
+ * Resolves when the key is deleted or recreated. The key must have existed at `fromRevision - 1`.
+ * @throws KvError from the store, or the signal's abort reason
  */
 export async function waitUntilGone(
   store: RecipeStore,
@@ -128,7 +131,7 @@ export async function waitUntilGone(
     } catch (error) {
       if (!(error instanceof KvError && error.code === 'COMPACTED')) throw error;
     }
-    // The watch has come to its end without a deletion: aborted, or the history is gone.
+    // The watch ended without a delete event: it was aborted, or its revision was compacted.
     checkSignal(signal);
     const { records, revision } = await store.range(rangeOf(key, undefined));
     if (records[0]?.createRevision !== place.createRevision) return;
@@ -136,14 +139,17 @@ export async function waitUntilGone(
   }
 }
 
-/** @throws KvError LEASE_EXPIRED when the key is not there any more as it was put */
+/**
+ * Checks that the entry still exists and returns the revision of that read.
+ * @throws KvError LEASE_EXPIRED if the key was deleted or recreated
+ */
 async function position(store: RecipeStore, { key, createRevision }: QueueEntry): Promise<number> {
   const { records, revision } = await store.range(rangeOf(key, undefined));
   if (records[0]?.createRevision !== createRevision) throw lost();
   return revision;
 }
 
-/** Writes another value to a place; false: it is gone. */
+/** Sets the value of a queue entry. `done` is false if the entry no longer exists. */
 export async function announce(
   store: RecipeStore,
   { key, createRevision, lease }: QueueEntry,
@@ -157,7 +163,10 @@ export async function announce(
   return { done: succeeded, revision };
 }
 
-/** Whoever had a place before they came says what they have to say now. @throws KvError LEASE_EXPIRED */
+/**
+ * Updates the value of an entry that was already queued with a different one.
+ * @throws KvError LEASE_EXPIRED
+ */
 export async function updateValue(
   store: RecipeStore,
   place: QueueEntry,
@@ -168,7 +177,7 @@ export async function updateValue(
   if (!(await announce(store, place, value)).done) throw lost();
 }
 
-/** Gives a place up, if it is there still. */
+/** Deletes a queue entry if it still exists. */
 export async function leave(
   store: RecipeStore,
   { key, createRevision }: Pick<QueueEntry, 'key' | 'createRevision'>,
@@ -181,7 +190,7 @@ export async function leave(
   return { done: succeeded, revision };
 }
 
-/** Who is first in the line. */
+/** Reads the first entry of the queue. */
 export async function firstOf(
   store: RecipeStore,
   line: LockQueue,
@@ -195,7 +204,7 @@ export async function firstOf(
   return { record: records[0], revision };
 }
 
-/** @throws KvError: what the signal was aborted with, else CANCELLED */
+/** Throws if the signal is aborted: its reason if that is a `KvError`, otherwise CANCELLED. */
 export function checkSignal(signal: AbortSignal): void {
   if (!signal.aborted) return;
   const reason: unknown = signal.reason;
@@ -209,7 +218,7 @@ export function lost(): KvError {
   );
 }
 
-/** The nearest of those in front. */
+/** Reads the entry immediately ahead of `createRevision` in the queue. */
 function predecessors(store: RecipeStore, line: LockQueue, createRevision: number): Promise<RangeResponse> {
   return store.range({
     ...rangeOf(line.start, line.end),

@@ -1,8 +1,11 @@
 /**
- * Who leads an election, one after another.
+ * Observes the successive leaders of an election.
  *
- * Invariants: leaders are given out in the order of their create revisions, what one of them says in the order of its modRevisions, nothing twice; every leader who stays, and its last proclamation, is given out.
- * Who led for a moment only may be left out.
+ * Invariants:
+ * - Leaders are yielded in create revision order, and each leader's values in mod revision order, without
+ *   duplicates.
+ * - A leader that stays elected is always yielded, with its latest value. A short-lived leader may be
+ *   skipped.
  */
 import { KvError } from '../errors.ts';
 import type { KvEvent } from '../kv/model/command.ts';
@@ -11,7 +14,10 @@ import type { WatchRequest } from '../wire/messages/messages.ts';
 import { checkSignal, firstOf, type LockQueue } from './lock_queue.ts';
 import type { RecipeStore } from './recipe_store.ts';
 
-/** Gives out the leader's record, now and whenever it changes, until the signal aborts. @throws KvError */
+/**
+ * Yields the leader's record, initially and on every change, until the signal aborts.
+ * @throws KvError
+ */
 export async function* observeLine(
   store: RecipeStore,
   line: LockQueue,
@@ -22,7 +28,7 @@ export async function* observeLine(
     try {
       const { record, revision } = await firstOf(store, line);
       if (record === undefined) {
-        // Whoever comes first: the look after it says who that is.
+        // There is no leader. Wait for any change to the queue, then read it again.
         await firstEvent(store, watching(line.start, line.end, revision + 1), signal);
         continue;
       }
@@ -37,7 +43,7 @@ export async function* observeLine(
       }
     } catch (error) {
       if (signal.aborted) return;
-      // What is no longer kept is looked at anew.
+      // If the watch revision was compacted, read the current leader again without a backoff.
       if (!(error instanceof KvError && error.code === 'COMPACTED')) await store.goOn(error, signal);
     }
   }

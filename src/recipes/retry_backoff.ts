@@ -1,13 +1,17 @@
-/** How long a recipe waits, and what it does when one of its calls fails meanwhile. */
+/** Timeouts and retry backoff for recipes that wait. */
 import { KvError } from '../errors.ts';
 import type { Ports, TimerHandle } from '../ports.ts';
 
-/** Longer ones are no timers any more (24 days): nobody is waited for so long. */
+/** The longest delay that timers support (about 24 days). A longer timeout is treated as unlimited. */
 export const MAX_TIMER_MS = 2 ** 31 - 1;
 const MIN_PAUSE_MS = 50;
 const MAX_PAUSE_MS = 500;
 
-/** Waits a moment after an error that passes: a leader that is gone, nodes that cannot be reached. Ends early with the signal. @throws any other error */
+/**
+ * Sleeps for a random backoff after a retryable error, such as a lost leader or unreachable nodes. Returns
+ * early if the signal aborts.
+ * @throws the error itself if it is not retryable
+ */
 export function pauseAfter(error: unknown, signal: AbortSignal, { random, timers }: Ports): Promise<void> {
   if (!(error instanceof KvError && error.retryable)) return Promise.reject(error);
   return new Promise<void>((resolve) => {
@@ -25,13 +29,13 @@ export function pauseAfter(error: unknown, signal: AbortSignal, { random, timers
   });
 }
 
-/** A caller's signal and the time that it gives. */
+/** Combines a caller's abort signal with its timeout. */
 export class RetryBackoff {
-  /** Aborts with the caller's, or with a KvError TIMEOUT when the time is over. */
+  /** Aborts when the caller's signal does, or with a KvError TIMEOUT when the timeout expires. */
   readonly signal: AbortSignal;
   readonly #timer: TimerHandle | undefined;
 
-  /** @param timeoutMs undefined: as long as it takes */
+  /** @param timeoutMs Undefined means no timeout. */
   constructor({ timers }: Ports, timeoutMs: number | undefined, signal: AbortSignal | undefined) {
     if (timeoutMs === undefined || timeoutMs > MAX_TIMER_MS) {
       this.signal = signal ?? new AbortController().signal;

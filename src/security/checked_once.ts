@@ -1,7 +1,11 @@
 /**
- * What checks of tokens have found, kept until the tokens end: a check costs ten times a read.
+ * Caches token verification results until the tokens expire. A verification costs ten times as much as a
+ * read.
  *
- * Invariants: several who show the same new token wait for one check; what was refused is not kept; tokens and the characters in them are bounded, the oldest go first.
+ * Invariants:
+ * - Concurrent requests with the same new token share one verification.
+ * - Rejected tokens are not cached.
+ * - The cache is bounded by token count and total length. The oldest entries are evicted first.
  */
 import { KvError } from '../errors.ts';
 import type { MaybePromise } from '../record.ts';
@@ -9,7 +13,7 @@ import type { MaybePromise } from '../record.ts';
 const MAX_TOKENS = 10_000;
 const MAX_CHARACTERS = 32 * 1024 * 1024;
 const MAX_RUNNING = 1_000;
-/** Longer ones are no tokens. */
+/** Longer tokens are rejected without verification. */
 const MAX_TOKEN_LENGTH = 16 * 1024;
 
 export class CheckedOnce<Found extends { readonly expiresAtMs: number }> {
@@ -23,7 +27,10 @@ export class CheckedOnce<Found extends { readonly expiresAtMs: number }> {
     this.#check = check;
   }
 
-  /** `version`: what was found under another one no longer counts. @throws what the check throws; KvError OVERLOADED */
+  /**
+   * Returns the cached result, or verifies the token. A change of `version` invalidates the whole cache.
+   * @throws the verification error, or KvError OVERLOADED
+   */
   find(token: string, version: number, nowMs: number): MaybePromise<Found> {
     if (version !== this.#version) this.#forget(version);
     const found = this.#found.get(token);

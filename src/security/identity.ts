@@ -1,16 +1,18 @@
-/** Who asks: what a door has found out about its client, and hands to the service with every call. */
+/**
+ * The authenticated identity of a caller. A door determines it and passes it to the service with every call.
+ */
 
 export interface Identity {
-  /** Empty: the cluster itself, or a caller in its process. No client can be that. */
+  /** The user name. Empty for the cluster itself or an in-process caller, never for a remote client. */
   readonly user: string;
-  /** The user's generation when the user was authenticated: it ends with the password, or the user. */
+  /** The user's generation at authentication. Changing the password or deleting the user invalidates it. */
   readonly generation: number;
-  /** Wall clock of the node; 0: does not pass. */
+  /** The expiry time on the node's wall clock, or 0 for never. */
   readonly expiresAtMs: number;
 }
 
-/** The generation of a certificate's name that no user has: no user ever has this one. */
+/** The generation used when a certificate's name matches no user. No real user has this generation. */
 export const NO_USER = 0;
 
-/** Nodes, and whoever has the store open in its own process: there is nothing to be kept from them. */
+/** The identity of peer nodes and in-process callers. It has unrestricted access. */
 export const THE_CLUSTER: Identity = Object.freeze({ user: '', generation: 0, expiresAtMs: 0 });

@@ -1,27 +1,29 @@
 /**
- * Who a token stands for. Using a token prolongs it on the node where it is used, so that a client that is busy need not authenticate again; one that another node has never seen
- * counts there until the time that it was signed with.
+ * Resolves simple tokens to identities, with a sliding expiry. Using a token extends it on that node, so an
+ * active client need not authenticate again. A node that has not seen the token uses its signed expiry time.
  *
- * Invariants: a token is remembered only after its signature was checked with the present secret; at most MAX_TOKENS are remembered, the last used ones.
+ * Invariants:
+ * - A token is cached only after its signature was verified with the current secret.
+ * - Only the `MAX_TOKENS` most recently used tokens are cached.
  */
 import type { Identity } from './identity.ts';
 import { readToken } from './tokens.ts';
 
 const MAX_TOKENS = 10_000;
-/** A token is prolonged when so much of its time is over, not with every call. */
+/** A token is extended once this fraction of its TTL has elapsed, rather than on every call. */
 const RENEWAL_SHARE = 1 / 16;
 
 export class LiveTokens {
   readonly #ttlMs: number;
   #secret: Uint8Array = new Uint8Array(0);
-  /** The last used one stands last, but for what RENEWAL_SHARE leaves out. */
+  /** In approximate LRU order: a token moves to the end only when it is extended. */
   readonly #identities = new Map<string, Identity>();
 
   constructor(ttlMs: number) {
     this.#ttlMs = ttlMs;
   }
 
-  /** undefined: it is none, or it has expired. */
+  /** Returns the token's identity, or undefined if the token is invalid or expired. */
   identify(secret: Uint8Array, token: string, nowMs: number): Identity | undefined {
     if (secret !== this.#secret) {
       this.#identities.clear();

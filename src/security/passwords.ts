@@ -1,10 +1,15 @@
 /**
- * Hashes of passwords: scrypt (RFC 7914), with the parameters of each hash stored in it, so that they can be raised later.
+ * Password hashing with scrypt (RFC 7914). Each hash stores its cost parameters, so that they can be raised
+ * later.
  *
  *     hash := version:u8(1) logN:u8 r:u8 p:u8 salt:16 bytes key:32 bytes
  *
- * Invariants: checking a password of a user who does not exist takes as long as a wrong one; at most MAX_RUNNING hashes are computed at once and MAX_WAITING wait,
- * whoever asks (they take memory and the threads that disk access needs, too); parameters found in a hash are bounded before they are used; a password is in no message.
+ * Invariants:
+ * - Rejecting an unknown user takes as long as rejecting a wrong password.
+ * - Across all callers, at most `MAX_RUNNING` hashes run and `MAX_WAITING` wait. Hashing uses much memory and
+ *   shares the thread pool with disk I/O.
+ * - Parameters read from a hash are range-checked before use.
+ * - No message contains a password.
  */
 import { scrypt, scryptSync, timingSafeEqual } from 'node:crypto';
 import { KvError } from '../errors.ts';
@@ -14,18 +19,17 @@ const HEADER_BYTES = 4;
 export const SALT_BYTES = 16;
 const KEY_BYTES = 32;
 const HASH_BYTES = HEADER_BYTES + SALT_BYTES + KEY_BYTES;
-/** 32 MiB of memory and some 80 ms. */
+/** The default cost: 32 MiB of memory and about 80 ms per hash. */
 const LOG_N = 15;
 const R = 8;
 const P = 1;
-/** Of a hash that is to be checked: more would let whoever made it stop a node. */
+/** Limits on the cost parameters of a stored hash, so that a crafted hash cannot stall a node. */
 const MAX_LOG_N = 17;
 const MAX_R = 16;
 const MAX_P = 4;
 const MAX_MEMORY_BYTES = 512 * 1024 * 1024;
 const MAX_RUNNING = 2;
 const MAX_WAITING = 128;
-/** Longer ones are no passwords. */
 export const MAX_PASSWORD_BYTES = 1_024;
 
 interface Cost {
@@ -35,22 +39,28 @@ interface Cost {
 }
 
 export interface Passwords {
-  /** `salt`: SALT_BYTES random bytes. @throws KvError INVALID_ARGUMENT for what can be no password, OVERLOADED */
+  /**
+   * @param salt `SALT_BYTES` random bytes.
+   * @throws KvError INVALID_ARGUMENT if the password is not allowed; OVERLOADED
+   */
   hash(password: string, salt: Uint8Array): Promise<Uint8Array>;
-  /** `hash` undefined: of nobody; false, after the same time. @throws KvError OVERLOADED */
+  /**
+   * Pass an undefined `hash` for an unknown user. The check then takes the usual time and returns false.
+   * @throws KvError OVERLOADED
+   */
   verify(password: string, hash: Uint8Array | undefined): Promise<boolean>;
 }
 
 export interface ScryptOptions {
   readonly logN?: number;
-  /** Compute on this thread: for simulations, where the order in which other threads finish must not show. */
+  /** Hash synchronously on this thread. Simulations use this to stay deterministic. */
   readonly onThisThread?: boolean;
 }
 
 export class ScryptPasswords implements Passwords {
   readonly #cost: Cost;
   readonly #onThisThread: boolean;
-  /** What the password of nobody is compared with. */
+  /** The hash checked for unknown users, so that timing does not reveal whether a user exists. */
   readonly #nobody: Uint8Array;
   #running = 0;
   readonly #waiting: (() => void)[] = [];
@@ -110,7 +120,7 @@ interface Parsed {
   readonly key: Uint8Array;
 }
 
-/** undefined: not a hash that this program makes or checks. */
+/** Returns undefined if the hash is malformed or its parameters are out of range. */
 function parsed(hash: Uint8Array): Parsed | undefined {
   const [version, logN = 0, r = 0, p = 0] = hash;
   if (hash.length !== HASH_BYTES || version !== VERSION) return undefined;
@@ -127,7 +137,10 @@ function joined({ logN, r, p }: Cost, salt: Uint8Array, key: Uint8Array): Uint8A
   return hash;
 }
 
-/** scrypt fills short passwords up with zeros: one that ends in a zero would pass for the one without it. */
+/**
+ * A password may not end in NUL: scrypt pads short passwords with zeros, so it would match the same password
+ * without the NUL.
+ */
 function isNone(password: string): boolean {
   return password.endsWith('\0') || Buffer.byteLength(password) > MAX_PASSWORD_BYTES;
 }

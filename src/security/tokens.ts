@@ -1,12 +1,16 @@
 /**
- * Tokens: what an authenticated client shows instead of its password, on any node and until it expires.
+ * Simple signed tokens. An authenticated client presents one instead of its password, to any node, until it
+ * expires.
  *
  *     token  := base64url(claims mac)
  *     claims := version:u8(1) generation:u48be expiresAtMs:u48be user:UTF-8
  *     mac    := HMAC-SHA256(secret, claims), 32 bytes
  *
- * Invariants: a token that this secret did not sign, or whose time has come, is none; comparing takes the same time whatever the difference. Whether the user is still
- * the one of that generation is for the service to ask.
+ * Invariants:
+ * - A token that is expired or not signed with this secret is rejected.
+ * - The MAC comparison is constant-time.
+ *
+ * The service must still check that the user's generation is current.
  */
 import { createHmac, timingSafeEqual } from 'node:crypto';
 import type { Identity } from './identity.ts';
@@ -15,7 +19,7 @@ const VERSION = 1;
 const NUMBER_BYTES = 6;
 const HEADER_BYTES = 1 + 2 * NUMBER_BYTES;
 const MAC_BYTES = 32;
-/** Longer ones are no tokens. */
+/** Longer tokens are rejected without decoding. */
 export const MAX_TOKEN_LENGTH = 1_024;
 
 export function signToken(secret: Uint8Array, identity: Identity): string {
@@ -28,7 +32,7 @@ export function signToken(secret: Uint8Array, identity: Identity): string {
   return Buffer.concat([claims, macOf(secret, claims)]).toString('base64url');
 }
 
-/** Who a token was given to; undefined when it is none, or was valid before `nowMs` only. */
+/** Verifies a token and returns its identity, or undefined if it is invalid or has expired at `nowMs`. */
 export function readToken(secret: Uint8Array, token: string, nowMs: number): Identity | undefined {
   if (token.length > MAX_TOKEN_LENGTH) return undefined;
   const bytes = Buffer.from(token, 'base64url');

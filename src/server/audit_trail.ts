@@ -1,4 +1,7 @@
-/** The audit log of a server, with what has to stand around its service; without a folder there is none, and it costs nothing. */
+/**
+ * Wires the audit log and its middleware into a server. Without a configured directory, auditing is off and
+ * has no overhead.
+ */
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { AuditLog } from '../audit/audit_log.ts';
@@ -20,14 +23,14 @@ import { NodeDisk } from '../storage/disk/node_disk.ts';
 import { addAuditMetrics } from './metrics/audit_metrics.ts';
 
 export interface AuditTrail {
-  /** Outside of what may reject a call: rejections are recorded, too. */
+  /** Must come before any middleware that can reject a call, so that rejections are recorded too. */
   readonly middleware: readonly Middleware[];
-  /** Gives the service that doors use: ends of watches are recorded. */
+  /** Wraps the service for the doors, so that the end of each watch is recorded. */
   around(service: Service): Service;
   addMetrics(metrics: Metrics): void;
-  /** The cluster has done this by itself: nobody called. */
+  /** Records an automatic member replacement, which has no client call to audit. */
   replaced(change: MemberReplaced): void;
-  /** To be called when the doors are closed. Does not throw. */
+  /** Call after the doors are closed. Never throws. */
   close(): Promise<void>;
 }
 
@@ -53,7 +56,7 @@ export async function openAuditTrail(
 ): Promise<AuditTrail> {
   if (settings.directory === undefined) return NO_AUDIT_TRAIL;
   const signer = signerOf(settings.signKeyFile);
-  // The program may change its working directory.
+  // Resolve the path now, because the application may change its working directory.
   const directory = resolve(settings.directory);
   const log = await AuditLog.open({ directory, settings, disk: new NodeDisk(), ports, logger, signer });
   const options = {

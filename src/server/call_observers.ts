@@ -1,4 +1,4 @@
-/** What tells of the calls of a server beside its counters: log lines of slow ones, and spans of traced ones. */
+/** Builds the middleware that logs slow calls and records spans for traced calls. */
 import type { Config } from '../config.ts';
 import { BoundedWarnings } from '../observability/bounded_warnings.ts';
 import type { Logger } from '../observability/logger.ts';

@@ -1,4 +1,4 @@
-/** The doors of a server: the port for all clients, etcd's own port, and the subjects of a NATS server. */
+/** Opens a server's doors: the shared client port, the dedicated etcd port, and the NATS subjects. */
 import { AnswerBudget } from '../api/answer_budget.ts';
 import { ClientTraffic } from '../api/client_traffic.ts';
 import { ConnectionCounts } from '../api/connection_counts.ts';
@@ -22,28 +22,31 @@ import type { ClientTls } from './security/client_tls.ts';
 
 export interface DoorOptions {
   readonly logger: Logger;
-  /** Where clients of etcd are served as well if that is free, unless `server.etcdListen` says where they are in any case. */
+  /**
+   * Where clients of etcd are served as well if that is free, unless `server.etcdListen` says where they are
+   * in any case.
+   */
   readonly etcdListenIfFree?: string | undefined;
 }
 
 export interface DoorParts {
   readonly service: Service;
-  /** For `/metrics`; the doors add their own. */
+  /** The registry served at `/metrics`. The doors add their own families to it. */
   readonly metrics: MetricsRegistry;
   readonly tls: ClientTls;
   readonly life: NodeLife;
-  /** A tracer is told of calls. */
+  /** True if a tracer is configured. */
   readonly traces: boolean;
 }
 
 export interface Doors {
   readonly etcdAddress: string | undefined;
-  /** Answers requests over HTTP that came another way. */
+  /** Serves the HTTP endpoints for requests that arrive on another listener, such as the probe port. */
   readonly pages: HttpHandler;
   close(): Promise<void>;
 }
 
-/** @throws KvError UNAVAILABLE when an address is taken; nothing is open then. */
+/** @throws KvError UNAVAILABLE if an address is in use; no door is left open */
 export async function openDoors(
   options: DoorOptions,
   { config, addresses, bus, ports }: WaysOptions,

@@ -1,4 +1,4 @@
-/** What a list of founders may say. */
+/** Validates the list of founding members and finds this node in it. */
 
 import { isAddress } from '../config.ts';
 import { KvError } from '../errors.ts';
@@ -7,7 +7,10 @@ import type { Member } from '../raft/types.ts';
 
 const ALLOWED = 'HOST:PORT, an IPv6 host in brackets';
 
-/** Founders connect to each other at the addresses of the list. @throws KvError CONFIG_INVALID for one at which others find nobody */
+/**
+ * Checks that the founding members can connect to each listed address.
+ * @throws KvError CONFIG_INVALID if an address is malformed or unusable for peers
+ */
 export function checkFounders(members: readonly Member[]): void {
   for (const { id, peerAddress, clientAddress } of members) {
     if (!isAddress(clientAddress) || parseAddress(clientAddress).port === 0)
@@ -24,12 +27,15 @@ export function checkFounders(members: readonly Member[]): void {
 }
 
 export interface Founders {
-  /** This node's id in the list. Missing: that of the founder who has this node's address for peers. */
+  /** This node's id in the list. Default: the id of the member that has this node's peer address. */
   readonly id?: number | undefined;
   readonly members: readonly Member[];
 }
 
-/** Finds out which of the founders this node is, where nobody has said it: machines that are all started alike can't. */
+/**
+ * Infers a missing node id from this node's peer address, for machines that all start with the same
+ * arguments.
+ */
 export function withOwnId(
   founders: Founders | undefined,
   peerAddress: string | undefined,
@@ -42,7 +48,7 @@ export function withOwnId(
   return found.length === 1 ? { ...founders, id: found[0]!.id } : founders;
 }
 
-/** @throws KvError CONFIG_INVALID when this node is none of them */
+/** @throws KvError CONFIG_INVALID if this node is not in the list */
 export function ownIdIn({ id, members }: Founders): number {
   if (id === undefined) {
     throw new KvError(

@@ -1,8 +1,9 @@
 /**
- * How a new node joins a running cluster: it makes sure that it and the others can connect to each other, and has itself added.
+ * Joins a running cluster: checks connectivity with the members, then asks the cluster to add this node.
  *
- * Nodes connect both ways: the leader sends the log to the address that the new node gives, and the new node answers to the address that the leader is
- * known by. So each of them must be an address that the other machine can use; where one is not, joining fails and says which.
+ * Connections go both ways. The leader sends the log to the new node's advertised address, and the new node
+ * responds to the leader's. If either address is unusable from the other machine, the join fails with an
+ * error that names it.
  */
 import { type ProbedRoute, probePeer } from '../../transports/probe.ts';
 import type { PeerWay } from '../../transports/way.ts';
@@ -21,26 +22,29 @@ import type {
 } from '../wire/messages/messages.ts';
 
 const PROBE_TIMEOUT_MS = 2_000;
-/** A leader may have just changed, or be restarting: it is tried again for so long. */
+/** How long to keep trying to reach the leader, which may have just changed or be restarting. */
 const REACH_LEADER_MS = 6_000;
 const RETRY_MS = 500;
 
 export interface JoinOptions {
-  /** HOST:PORT for clients of any member. */
+  /** The client address (HOST:PORT) of any member. */
   readonly endpoint: string;
-  /** Who to be, where rights are enforced. */
+  /** TLS options, and credentials for a cluster with authentication enabled. */
   readonly joinAs:
     | (Pick<ConnectOptions, 'tls'> & { readonly user?: string; readonly password?: string })
     | undefined;
-  /** Where the new node is reached; a wildcard is replaced by the host that the members see. */
+  /** The new node's addresses. A wildcard host is replaced by the host that the members see. */
   readonly own: MemberAddRequest;
-  /** How this node reaches others. */
+  /** The transports over which this node connects to peers. */
   readonly ways: readonly PeerWay[];
   readonly ports: Ports;
   readonly logger: Logger;
 }
 
-/** @throws KvError UNAVAILABLE when the cluster, or its leader, cannot be reached; CONFIG_INVALID when the members could not reach this node */
+/**
+ * @throws KvError UNAVAILABLE when the cluster, or its leader, cannot be reached; CONFIG_INVALID when the
+ * members could not reach this node
+ */
 export async function joinCluster(options: JoinOptions): Promise<MemberAddResponse> {
   const { endpoint, joinAs, ports } = options;
   const { tls, ...who } = joinAs ?? {};
@@ -53,14 +57,16 @@ export async function joinCluster(options: JoinOptions): Promise<MemberAddRespon
   }
 }
 
-/** How this machine connects to the leader and to the others that answer. */
+/**
+ * Probes the members and returns the routes to those that respond. Retries until the leader is among them.
+ */
 async function routesToMembers(admin: AdminClient, options: JoinOptions): Promise<ProbedRoute[]> {
   const { own, ports } = options;
   const { clock, timers } = ports;
   const deadlineMs = clock.monotonicMs() + REACH_LEADER_MS;
   for (;;) {
     const cluster = await admin.members();
-    // This node itself may have been added before it was started.
+    // Skip this node, which may have been added as a member before it started.
     const members = cluster.members.filter(({ peerAddress }) => peerAddress !== own.peerAddress);
     const probes = await Promise.allSettled(members.map((member) => probe(cluster, member, options)));
     const leader = members.findIndex((member) => member.leader);
@@ -93,7 +99,10 @@ function notReached(leader: MemberInfo | undefined, cause: unknown): KvError {
   );
 }
 
-/** The new node's addresses as the members can use them. @throws KvError CONFIG_INVALID */
+/**
+ * Resolves the new node's addresses to ones that the members can reach.
+ * @throws KvError CONFIG_INVALID
+ */
 export function addressesFor(
   routes: readonly ProbedRoute[],
   { own, logger }: Pick<JoinOptions, 'own' | 'logger'>,

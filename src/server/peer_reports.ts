@@ -1,9 +1,10 @@
 /**
- * What the log says about connections to peers.
+ * Logs peer connection events without flooding the log.
  *
- * A peer that is down is dialled every second or two: no line for each attempt, but one when it has been out of reach for a while, with the address that is
- * tried, and one when it is back. A refusal is logged once, and again when its reason changes or after an hour. Incoming connections are made by anybody who reaches the port: their lines are bounded,
- * those of strangers by themselves.
+ * A peer that is down is redialled every second or two. That produces one warning with the address after
+ * `REPORT_AFTER_MS`, and one line on reconnect. A rejection is logged once, and again if its reason changes
+ * or after an hour. Anyone who reaches the port can connect, so warnings about inbound connections are
+ * rate-limited, separately for known peers and unknown hosts.
  */
 import { REPLACED } from '../../transports/peer_connection.ts';
 import { FIRST_PROBE_ID } from '../../transports/probe.ts';
@@ -15,7 +16,7 @@ import type { Logger } from '../observability/logger.ts';
 import type { Clock } from '../ports.ts';
 import type { NodeId } from '../raft/types.ts';
 
-/** A peer that is restarted is back sooner. */
+/** How long a peer must be unreachable before a warning. A normal restart takes less. */
 const REPORT_AFTER_MS = 5_000;
 const MAX_PEERS = 256;
 const REPEAT_AFTER_MS = 3_600_000;
@@ -31,9 +32,9 @@ export class PeerReports {
   readonly #clock: Clock;
   readonly #ofStrangers: BoundedWarnings;
   readonly #ofPeers: BoundedWarnings;
-  /** By peer and address: a peer may be looked for at two in turn. */
+  /** Keyed by peer and address, because a peer may be dialled at two addresses in turn. */
   readonly #outages = new Map<string, Outage>();
-  /** When each refusal was logged, by its words. */
+  /** The time at which each rejection was last logged, keyed by its source and reason. */
   readonly #refusals = new Map<string, number>();
   readonly #withoutTls = new Set<NodeId>();
 
@@ -57,10 +58,10 @@ export class PeerReports {
       case 'incomingClosed':
         if (event.peer >= FIRST_PROBE_ID)
           this.#logger.debug('a node that is to join has tried this address', { ...event });
-        // A refusal has its own line.
+        // A rejection has already been logged through its own event.
         else if (event.reason === REPLACED || event.reason in ERROR_CODES)
           this.#logger.debug(event.type, { ...event });
-        // A stranger may try again and again.
+        // Deduplicate, because an unknown host may reconnect indefinitely.
         else if (event.peer === 0) this.#refused(`from ${hostOf(event.remote)} ${event.reason}`, event);
         else this.#ofPeers.warn(event.type, { ...event });
         return;
@@ -120,9 +121,9 @@ export class PeerReports {
   }
 }
 
-/** Without the port, which is another one at every attempt. */
+/** Strips the port, which changes with every connection attempt. */
 const hostOf = (remote: string): string => remote.replace(/:\d+$/, '');
 
-/** Peer 0: there was no handshake. */
+/** Peer id 0 means that the connection never completed a handshake. */
 const isOfStranger = (event: PeerEvent): boolean =>
   event.type === 'incomingRefused' || (event.type === 'incomingClosed' && event.peer === 0);

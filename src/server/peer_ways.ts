@@ -1,4 +1,4 @@
-/** On which ways a server reaches other nodes, and at which places it is found on them. */
+/** Sets up a server's peer transports (TCP, NATS) and the addresses that it advertises on them. */
 
 import { NatsWay } from '../../transports/nats.ts';
 import type { ServerAddresses } from '../../transports/server_addresses.ts';
@@ -17,7 +17,7 @@ import type { Logger } from '../observability/logger.ts';
 import type { Ports } from '../ports.ts';
 import type { PeerTls } from './security/peer_tls.ts';
 
-/** The connection to the NATS servers of the settings; undefined: they name none. */
+/** Connects to the configured NATS servers. Returns undefined if there are none. */
 export function openBus({ nats }: Config, ports: Ports, logger: Logger): NatsBus | undefined {
   const servers = nats.servers
     .split(',')
@@ -25,14 +25,17 @@ export function openBus({ nats }: Config, ports: Ports, logger: Logger): NatsBus
     .filter((server) => server !== '');
   if (servers.length === 0) return undefined;
   for (const file of [nats.tlsKeyFile, nats.nkeyFile, nats.credentialsFile]) warnIfShared(file, logger);
-  // Whoever may publish to this node can make as many of them as they like.
+  // Rate-limit the warnings: anyone who may publish to this node can trigger them.
   const warnings = new BoundedWarnings(logger, ports.clock);
   const report = (message: string, facts: Readonly<Record<string, unknown>>): void =>
     'error' in facts ? warnings.warn(message, facts) : logger.info(message, facts);
   return new NatsBus({ ...nats, servers, name: `kvorum ${VERSION}`, ports, report });
 }
 
-/** Releases before 0.3 took such files, so this one does, too. */
+/**
+ * Warns if other users can read a credentials file. This is not an error, because releases before 0.3
+ * accepted such files.
+ */
 function warnIfShared(file: string | undefined, logger: Logger): void {
   try {
     if (file !== undefined) checkPrivateFile(file);
@@ -45,12 +48,12 @@ export interface WaysOptions {
   readonly config: Config;
   readonly addresses: ServerAddresses;
   readonly bus: Bus | undefined;
-  /** undefined: nodes connect without TLS. */
+  /** Undefined if peers connect without TLS. */
   readonly peerTls: PeerTls | undefined;
   readonly ports: Ports;
 }
 
-/** @param natsName this node's name in subjects */
+/** @param natsName This node's name in NATS subjects. */
 export function peerWays(
   { config, addresses, bus, peerTls, ports }: WaysOptions,
   natsName: string,
@@ -63,7 +66,7 @@ export function peerWays(
   return ways;
 }
 
-/** Where the settings have this node found by others, best first. */
+/** Returns this node's configured peer addresses, comma-separated, in order of preference. */
 export function ownPlaces(
   { peerAdvertise, peerListen }: ServerAddresses,
   natsName: string | undefined,
@@ -73,14 +76,14 @@ export function ownPlaces(
   return [...places, ...(natsName === undefined ? [] : [natsAddress(natsName)])].join(',');
 }
 
-/** The name in subjects that an address gives. */
+/** Extracts the NATS node name from a peer address, if it has one. */
 export function natsNameIn(peerAddress: string | undefined): string | undefined {
   return peerPlaces(peerAddress ?? '')
     .map(natsNameOf)
     .find((name) => name !== undefined);
 }
 
-/** As the settings say; else the one under which the node came to its cluster; else by its id. */
+/** Returns this node's NATS name: the configured one, else the one it joined with, else `node-ID`. */
 export function natsNameOfNode({ nats, server }: Config, { nodeId, configuration }: Identity): string {
   const own = configuration.members.find(({ id }) => id === nodeId);
   return nats.node ?? natsNameIn(server.peerAdvertise) ?? natsNameIn(own?.peerAddress) ?? `node-${nodeId}`;

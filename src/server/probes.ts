@@ -1,7 +1,9 @@
 /**
- * What a server tells those who probe it: follows the node from its start to its end, and has a port of its own for them (`probes.listen`).
+ * Health probes. Tracks the node's lifecycle from startup to shutdown and serves it on a dedicated port
+ * (`probes.listen`).
  *
- * That port is open before the data directory is, and until the node has stopped. It has no TLS and knows no users: a kubelet has no certificate to show.
+ * The port opens before the data directory and stays open until the node has stopped. It has no TLS or
+ * authentication, because a kubelet has no client certificate.
  */
 
 import { AnswerBudget } from '../api/answer_budget.ts';
@@ -24,24 +26,29 @@ import { listenTcp } from '../streams/net_streams.ts';
 const MAX_CONNECTIONS = 256;
 const MAX_ANSWER_BYTES = 16 * 1024 * 1024;
 const MAX_BODY_BYTES = 1024;
-/** A node that has heard of no leader for so long has nothing to wait for: its start is over, and `/readyz` says what is missing. */
+/**
+ * If no leader appears within this time, startup counts as complete and `/readyz` reports what is missing.
+ */
 const LEADER_WAIT_MS = 10_000;
 const POLL_MS = 100;
 const READ_TIMEOUT_MS = 5_000;
 const HAND_OVER_MS = 3_000;
-/** What the doors serve that is no secret. */
+/** The doors' non-sensitive endpoints, which the probe port also serves. */
 const PUBLIC_PAGES = new Set(['/health', '/version', '/metrics']);
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 
 export interface Probes {
   readonly life: NodeLife;
-  /** The node runs, and may have to catch up. */
+  /** Called once the node is running. It may still have to catch up. */
   opened(node: KvorumNode): void;
-  /** The doors are open: their public pages are served here, too. */
+  /** Called once the doors are open, to serve their public endpoints on the probe port too. */
   serve(pages: HttpHandler): void;
-  /** Shows that the node is about to stop, lets clients go elsewhere for `probes.drainMs`, and hands leadership over while calls are still answered. */
+  /**
+   * Reports the node as stopping, gives clients `probes.drainMs` to move away, then transfers leadership
+   * while calls are still served.
+   */
   drain(node: KvorumNode): Promise<void>;
-  /** To be called last. */
+  /** Call this as the last step of shutdown. */
   close(): Promise<void>;
 }
 
@@ -82,8 +89,8 @@ export async function openProbes(
 }
 
 /**
- * Resolves when the node has applied all that was acknowledged before: a linearizable read waits for that. Does not fail: without a leader, and at a node that ends, there is nothing to
- * wait for.
+ * Uses a linearizable read to wait until the node has applied all previously acknowledged writes. Never
+ * rejects: it also resolves if no leader appears or the node stops.
  */
 async function untilCaughtUp(
   { service }: KvorumNode,
@@ -105,12 +112,15 @@ async function answersReads(service: Service): Promise<boolean> {
     await service.get({ key: PROBED_KEY, level: 'linearizable', minRevision: 0, revision: 0 }, call);
     return true;
   } catch (error) {
-    // Damaged data is read from disk: the node has come that far.
+    // CORRUPT means that the read reached the disk, so the node has caught up.
     return error instanceof KvError && error.code === 'CORRUPT';
   }
 }
 
-/** Before the doors close, so that calls which come meanwhile find a leader. The node hands over once more when it stops, should it lead again. */
+/**
+ * Transfers leadership before the doors close, so that calls during shutdown find a leader. If the node is
+ * re-elected, it transfers again when it stops.
+ */
 async function handOver({ service }: KvorumNode, logger: Logger): Promise<void> {
   const { nodeId, leader } = service.summary();
   if (leader !== nodeId || service.knownMembers().length < 2) return;

@@ -1,4 +1,7 @@
-/** How a port for clients refuses a connection before any door has it: in the words of the client's own protocol. */
+/**
+ * Builds the response that rejects a client connection before it reaches a door, in the client's own
+ * protocol.
+ */
 import { ByteOutput } from '../api/http2/byte_output.ts';
 import { writeGoAway, writeSettings } from '../api/http2/frames.ts';
 import { REASON } from '../api/http2/http2_error.ts';
@@ -7,7 +10,7 @@ import { ByteWriter } from '../wire/bytes/varint.ts';
 import { beginFrame, endFrame, OPCODE } from '../wire/client/client_frames.ts';
 import { encodeError } from '../wire/error_codec.ts';
 
-/** Enough of a connection's first bytes to tell its protocol. */
+/** The number of initial bytes needed to detect a connection's protocol. */
 export const HEAD_BYTES = 4;
 const HTTP2_BEGINS = 'PRI ';
 const HTTP_BEGINS = /^[A-Z]{3}/;

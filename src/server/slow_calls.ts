@@ -1,7 +1,9 @@
 /**
- * One log line for each call that took longer than `log.slowCallMs`, which says where its time went.
+ * Logs each call that takes longer than `log.slowCallMs`, with a breakdown of its time.
  *
- * Invariants: a few lines a minute, however many calls are slow; keys and values stand in none of them; nothing is made for a call that was fast.
+ * Invariants:
+ * - The log lines are rate-limited and never contain keys or values.
+ * - A fast call causes no allocation.
  */
 import { KvError } from '../errors.ts';
 import type { BoundedWarnings } from '../observability/bounded_warnings.ts';
@@ -10,7 +12,7 @@ import type { NodeSummary } from '../service/service.ts';
 import { stageTimes } from '../service/write_stages.ts';
 
 export interface SlowCallsOptions {
-  /** From how many milliseconds on a call is slow. */
+  /** The duration at which a call counts as slow. */
   readonly slowMs: number;
   readonly warnings: BoundedWarnings;
   readonly summary: () => Pick<NodeSummary, 'leader' | 'nodeId'>;
@@ -41,7 +43,7 @@ export class SlowCalls implements Middleware {
   #whereTimeWent({ operation, startedMs, stages }: ServiceCall, tookMs: number): Record<string, number> {
     if (stages === undefined) {
       const { leader, nodeId } = this.#options.summary();
-      // Its log has the stages.
+      // For a forwarded write, name the leader, whose log has the stage timings.
       return operation === 'write' && leader !== 0 && leader !== nodeId ? { leader } : {};
     }
     const endMs = startedMs + tookMs;

@@ -1,7 +1,10 @@
 /**
- * A span for each call that belongs to a sampled trace, and below it one for each stage of a write: the wait for a log entry, this node's log, the majority, apply.
+ * Records a span for each call in a sampled trace. A write gets a child span per stage: queueing, local log
+ * append, commit and apply.
  *
- * Invariants: a call without a trace costs one look at its options; the names of users, keys and values stand in no span.
+ * Invariants:
+ * - An untraced call costs only one check of its options.
+ * - Spans never contain user names, keys or values.
  */
 import { outcomeCode } from '../errors.ts';
 import type { Attributes, Tracer } from '../observability/tracing/tracer.ts';

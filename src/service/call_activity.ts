@@ -1,10 +1,11 @@
 /**
- * How busy a server is with its clients: calls and watch events since its start, and how long calls take now. It is told among the `metrics` of the node's status, for `kvorum top`.
+ * Tracks client load for `kvorum top`: calls and watch events since startup, and recent latencies. They are
+ * published in the `metrics` of the node's status.
  *
- *     activity{kind="reads"}                   also writes, watchEvents, and failed calls as failures
- *     activity_ms{kind="reads",quantile="0.5"}   of the last 10 to 20 seconds; none where there were no calls
+ *     activity{kind="reads"}                     also writes, watchEvents and failures
+ *     activity_ms{kind="reads",quantile="0.5"}   over the last 10 to 20 seconds; absent without calls
  *
- * Invariant: a call costs one logarithm and an increment; the memory is fixed.
+ * Invariant: recording a call costs one logarithm and an increment, and memory use is constant.
  */
 import type { Clock } from '../ports.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
@@ -27,7 +28,10 @@ const KINDS: ReadonlyMap<string, TimedKind> = new Map([
 ]);
 
 const WINDOW_MS = 10_000;
-/** A bucket is a fifth wider than the one before; the first ends at 10 µs, the last holds whatever takes minutes. */
+/**
+ * Each bucket is about 20% wider than the previous one. The first ends at 10 µs, and the last collects calls
+ * that take minutes.
+ */
 const PER_DOUBLING = 4;
 const FIRST_MS = 0.01;
 const BUCKETS = 96;
@@ -36,11 +40,11 @@ const countName = (kind: ActivityKind): string => `activity{kind="${kind}"}`;
 const timeName = (kind: TimedKind, quantile: Quantile): string =>
   `activity_ms{kind="${kind}",quantile="${quantile}"}`;
 
-/** Since the start of the node's process; undefined: it does not tell. */
+/** Returns a count since the node started, or undefined if the node does not report it. */
 export const countedBy = ({ metrics }: NodeStatus, kind: ActivityKind): number | undefined =>
   metrics[countName(kind)];
 
-/** Of the last seconds, in milliseconds; undefined: there were no such calls. */
+/** Returns a recent latency quantile in milliseconds, or undefined if there were no such calls. */
 export const timeOf = ({ metrics }: NodeStatus, kind: TimedKind, quantile: Quantile): number | undefined =>
   metrics[timeName(kind, quantile)];
 
@@ -63,7 +67,7 @@ export class CallActivity implements Middleware {
     this.#times[kind].add(tookMs);
   }
 
-  /** The service with the events of its watches counted. */
+  /** Wraps the service to count delivered watch events. */
   around(service: Service): Service {
     const counts = this.#counts;
     return {
@@ -93,7 +97,7 @@ export class CallActivity implements Middleware {
   };
 }
 
-/** Two histograms: one that is being filled, and the one before it. */
+/** A sliding-window latency histogram, made of the current window and the previous one. */
 class RecentTimes {
   readonly #clock: Clock;
   #now = new Float64Array(BUCKETS);
@@ -111,7 +115,7 @@ class RecentTimes {
     this.#now[at] = this.#now[at]! + 1;
   }
 
-  /** The upper end of the bucket in which it lies. */
+  /** Returns the upper bound of the bucket that contains the quantile, or undefined without samples. */
   quantile(share: Quantile): number | undefined {
     this.#turn();
     let total = 0;

@@ -1,7 +1,8 @@
 /**
- * What each call of the service needs where rights are enforced: the one table, which the gate of every node reads (node/calls/auth/auth_gate.ts).
+ * The permission that each service call requires when authentication is enabled. node/calls/auth/auth_gate.ts
+ * enforces this table on every node.
  *
- * Invariant: a call or a command without a row does not compile, so nothing new is allowed by oversight.
+ * Invariant: a call or command without a row is a compile error, so nothing new is allowed by accident.
  */
 import type { PlainCommand } from '../kv/model/command.ts';
 import type { AdminAction } from '../wire/commands/actions.ts';
@@ -11,18 +12,21 @@ type MethodsOf<Part> = {
   [Name in keyof Part & string]: Part[Name] extends (...call: never[]) => unknown ? Name : never;
 }[keyof Part & string];
 
-/** A call by name; one of a part of the service with the part before it: `quotas.set`. */
+/** The name of a service method. Methods of sub-services are dotted, such as `quotas.set`. */
 export type CallName = {
   [Name in keyof Service & string]: Service[Name] extends (...call: never[]) => unknown
     ? Name
     : `${Name}.${MethodsOf<Service[Name]>}`;
 }[keyof Service & string];
 
-/** An action; or `keys`: rights to the keys concerned, `user`: to be a user, `nothing`. The role root has all of them. */
+/**
+ * An admin action, 'keys' (permissions on the affected keys), 'user' (any authenticated user), or 'nothing'.
+ * The root role satisfies all of them.
+ */
 export type Need = AdminAction | 'keys' | 'user' | 'nothing';
 
 export const CALL_RIGHTS = {
-  // Commands of administration need what their calls need: COMMAND_CALLS.
+  // An admin command sent as a write requires the permission of its call in `COMMAND_CALLS`.
   write: 'keys',
   get: 'keys',
   scan: 'keys',
@@ -30,7 +34,7 @@ export const CALL_RIGHTS = {
   rangePage: 'keys',
   watch: 'keys',
   'leases.keepAlive': 'user',
-  // The keys of a lease: the right to read them, too.
+  // Listing a lease's keys also requires read permission on them.
   'leases.timeToLive': 'user',
   'leases.list': 'user',
   'auth.authenticate': 'nothing',
@@ -38,14 +42,14 @@ export const CALL_RIGHTS = {
   'auth.renew': 'nothing',
   'auth.identifyCertificate': 'nothing',
   'auth.status': 'nothing',
-  // Some changes need the role root all the same: node/calls/auth/escalation.ts.
+  // Some changes also require the root role (node/calls/auth/escalation.ts).
   'auth.change': 'users',
-  // Users may look at themselves and their own roles without it.
+  // Users may read their own account and roles without this action.
   'auth.user': 'users',
   'auth.role': 'users',
   'auth.users': 'users',
   'auth.roles': 'users',
-  // Clients find the nodes by these.
+  // Clients use these calls to discover the nodes.
   members: 'nothing',
   knownMembers: 'nothing',
   status: 'nothing',
@@ -62,7 +66,7 @@ export const CALL_RIGHTS = {
   'quotas.set': 'quotas',
   'quotas.remove': 'quotas',
   'quotas.list': 'quotas',
-  // Doors count requests by it; they show it to nobody.
+  // Doors use this for rate limiting and never expose it to clients.
   'quotas.inForce': 'nothing',
   'upgrade.status': 'nothing',
   'upgrade.finish': 'members',
@@ -72,12 +76,15 @@ export const CALL_RIGHTS = {
   clusterHash: 'maintenance',
 } as const satisfies Record<CallName, Need>;
 
-/** A call that needs an action. */
+/** The calls that require an admin action. */
 export type AdministrationCall = {
   [Call in CallName]: (typeof CALL_RIGHTS)[Call] extends AdminAction ? Call : never;
 }[CallName];
 
-/** The call that a command stands for, where it is one of administration. undefined: rights to keys decide, or only nodes may send it (kv/auth/auth_check.ts). */
+/**
+ * Maps each admin command to its equivalent call. Undefined means that key permissions apply, or that only
+ * nodes may send the command (kv/auth/auth_check.ts).
+ */
 export const COMMAND_CALLS: Readonly<Record<PlainCommand['type'], AdministrationCall | undefined>> = {
   write: undefined,
   txn: undefined,

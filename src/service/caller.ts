@@ -1,11 +1,11 @@
-/** How a call has come to this node: the same object for all calls of a connection. */
+/** Describes the connection that a call arrived on. All calls of a connection share one `Caller` object. */
 
-/** kvorum: the binary protocol; json: etcd's JSON gateway. */
+/** 'kvorum' is the native binary protocol, and 'json' is etcd's JSON gateway. */
 export type DoorName = 'kvorum' | 'grpc' | 'json' | 'rest' | 'nats';
 
 export interface Caller {
   readonly door: DoorName;
-  /** The remote host; undefined: not known, as over a NATS server. */
+  /** The remote host, or undefined if it is unknown, as with NATS. */
   readonly address: string | undefined;
   /** The common name of the client's certificate, which the TLS handshake has verified. */
   readonly certificateName: string | undefined;
@@ -13,7 +13,7 @@ export interface Caller {
   readonly encrypted: boolean;
 }
 
-/** What a door knows of the other end of a connection. */
+/** The properties of a connection from which a door builds a `Caller`. */
 export interface RemoteEnd {
   readonly remoteAddress?: string | undefined;
   readonly certificateName?: string | undefined;

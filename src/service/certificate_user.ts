@@ -1,16 +1,19 @@
-/** Who asks where a call shows neither a token nor a password: the user whom the client's certificate names. */
+/** Authenticates a call that has neither token nor password as the user named in the client certificate. */
 import { KvError } from '../errors.ts';
 import { type Identity, NO_USER } from '../security/identity.ts';
 import type { Caller } from './caller.ts';
 import type { Service } from './service.ts';
 
-/** undefined: nobody is named, or rights are not enforced. Of a name that is no user: what is refused, with the reason, wherever a user is needed. */
+/**
+ * Returns undefined if there is no certificate name or authentication is disabled. For a name that matches no
+ * user, returns an identity that any call requiring a user rejects with that reason.
+ */
 export function certificateUser(
   { auth }: Pick<Service, 'auth'>,
   caller: Caller | undefined,
 ): Identity | undefined {
   const user = caller?.certificateName;
-  // The empty name is the cluster's own.
+  // The empty user name is reserved for the cluster itself.
   if (user === undefined || user === '') return undefined;
   try {
     return auth.identifyCertificate(user);

@@ -1,14 +1,15 @@
 /**
- * What a leader tells about the members, and a node about itself, among the `metrics` of its status: nodes and clients of every release pass those on as they are.
+ * Encodes a node's priority, and the leader's view of member health, in the `metrics` of the node status.
+ * Nodes and clients of every release pass these through unchanged.
  *
  *     leader_priority                          the node's own `membership.priority`
- *     member_silent_seconds{member="3"}        how long a member has not answered; none for those that answer
- *     member_replaced_in_seconds{member="3"}   when it is due to be replaced; none where nobody is replaced
- *     member_spare{member="4"}                 1: a learner that could take its place
+ *     member_silent_seconds{member="3"}        time since the last response; absent if responsive
+ *     member_replaced_in_seconds{member="3"}   time until replacement; absent if none is scheduled
+ *     member_spare{member="4"}                 1 for a learner that can replace a voter
  */
 import type { NodeStatus } from '../wire/messages/messages.ts';
 
-/** The default of `membership.priority`, and what nodes of earlier releases have, which tell none. */
+/** The default of `membership.priority`. Also assumed for older releases, which report none. */
 export const USUAL_PRIORITY = 1;
 
 const SILENT = 'member_silent_seconds';
@@ -16,7 +17,7 @@ const REPLACED_IN = 'member_replaced_in_seconds';
 const SPARE = 'member_spare';
 const PRIORITY = 'leader_priority';
 
-/** How the leader finds a member. */
+/** A member's health as seen by the leader. */
 export interface MemberCondition {
   readonly id: number;
   readonly silentMs?: number | undefined;
@@ -43,7 +44,7 @@ export function conditionMetrics(conditions: readonly MemberCondition[]): Metric
   return metrics;
 }
 
-/** What the leader among these nodes tells of a member. */
+/** Reads a member's health from the status of the highest-term leader in `nodes`. */
 export function conditionOf(nodes: readonly NodeStatus[], id: number): MemberCondition {
   const leader = nodes
     .filter(({ role }) => role === 'leader')

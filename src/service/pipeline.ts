@@ -1,10 +1,15 @@
 /**
- * What stands around every call of the service, whichever door it came through: limits that may refuse it, and hooks that count, time or trace it.
+ * The middleware pipeline around every service call, from any door: limits that may reject the call, and
+ * hooks that count, time or trace it.
  *
- * Who asks is checked further in, where the state is (node/auth_gate.ts): a check out here would be about another moment than the call. What stands here is told who asks.
+ * Middleware sees the caller's identity but does not authorize it. That happens next to the state
+ * (node/calls/auth/auth_gate.ts), because a check here could be stale by the time the call executes.
  *
- * Invariants: `end` is called exactly once for each `begin` that did not throw, in the opposite order, when the call has its outcome; a call that is refused here does not reach the service; with
- * nothing to put around it the service is handed on as it is, and costs nothing more.
+ * Invariants:
+ * - When a call completes, `end` is called exactly once for each `begin` that did not throw, in reverse
+ *   order.
+ * - A call rejected by middleware does not reach the service.
+ * - Without middleware, the service is returned unwrapped and has no overhead.
  */
 import type { Command } from '../kv/model/command.ts';
 import type { Span } from '../observability/tracing/tracer.ts';
@@ -17,47 +22,50 @@ import type { WriteStages } from './write_stages.ts';
 import { tryDecodeCommand } from './written_command.ts';
 
 export interface ServiceCall {
-  /** As the service calls it: `write`, `get`, `auth.authenticate`, `leases.keepAlive`, ... */
+  /** The service method name, such as `write`, `get`, `auth.authenticate` or `leases.keepAlive`. */
   readonly operation: string;
-  /** Who asks; undefined: nobody. */
+  /** The caller's identity, or undefined if it is unauthenticated. */
   readonly identity: Identity | undefined;
-  /** How the call has come to this node; undefined: from within the process. */
+  /** The connection that the call arrived on, or undefined for an in-process call. */
   readonly caller: Caller | undefined;
-  /** Its id and trace, where it has any. */
+  /** The request id and trace context, if any. */
   readonly context?: RequestContext | undefined;
-  /** Of the middleware that traces it. */
+  /** The call's span, set by the tracing middleware. */
   span?: Span | undefined;
-  /** At its end: where the time of a write went, if that was slow or traced, and this node led. */
+  /** The stage timings of a slow or traced write. Available in `end`, and only on the leader. */
   readonly stages?: WriteStages | undefined;
-  /** Its first argument: a request, or the bytes of a command. Doors never reuse the bytes of a command. */
+  /**
+   * The call's first argument: a request object or an encoded command. Doors never reuse a command's buffer.
+   */
   readonly request: unknown;
   /** The decoded request of a `write`. Middleware must not change it. */
   readonly command?: Command | undefined;
-  /** On the monotonic clock. */
+  /** The start time of the call, on the monotonic clock. */
   readonly startedMs: number;
 }
 
 export interface Middleware {
-  /** Before the call. What it throws (a KvError) refuses it. */
+  /** Runs before the call. Throw a `KvError` to reject the call. */
   begin?(call: ServiceCall): void;
   /**
-   * After the call. `error`: what it failed with; undefined: it did not, and `answer` is what it gave (a FailedResult for a write that was refused in apply), to be looked at in this turn. Must
-   * not throw.
+   * Runs after the call and must not throw. On success, `error` is undefined and `answer` is the result,
+   * valid only during this event loop turn. A write rejected by the state machine has a `FailedResult` as its
+   * `answer`.
    */
   end?(call: ServiceCall, tookMs: number, error: unknown, answer: unknown): void;
 }
 
 type CallOptionsOf<Args extends readonly unknown[]> = (...args: Args) => CallOptions | undefined;
 
-/** Where calls have their options. */
+/** Selectors that pick the `CallOptions` out of a method's arguments, by position. */
 const none = (_?: unknown): undefined => undefined;
 const first = (options?: CallOptions): CallOptions | undefined => options;
 const second = (_: unknown, options?: CallOptions): CallOptions | undefined => options;
 const third = (_: unknown, __: unknown, options?: CallOptions): CallOptions | undefined => options;
 
 /**
- * The service with `around` put around each of its calls, the first outermost. What doors ask on their own account, at every turn, and which costs nothing, is handed on as it is: `knownMembers`,
- * `summary`, `quotas.inForce`, `auth.identifyCertificate`.
+ * Wraps each service method in the middleware, the first being outermost. Cheap lookups that doors make for
+ * their own use bypass it: `knownMembers`, `summary`, `quotas.inForce` and `auth.identifyCertificate`.
  */
 export function throughPipeline(service: Service, clock: Clock, around: readonly Middleware[]): Service {
   if (around.length === 0) return service;
@@ -133,7 +141,7 @@ export function throughPipeline(service: Service, clock: Clock, around: readonly
   };
 }
 
-/** What middleware is told; most of it is found out only when somebody looks. */
+/** The `ServiceCall` passed to middleware. Most properties are computed lazily. */
 class Call<Args extends readonly unknown[]> implements ServiceCall {
   readonly operation: string;
   readonly startedMs: number;
@@ -159,7 +167,7 @@ class Call<Args extends readonly unknown[]> implements ServiceCall {
   }
   get stages(): WriteStages | undefined {
     const stages = this.#optionsOf(...this.#args)?.stages;
-    // A request may make several calls with the same options.
+    // Ignore stages left by an earlier call that used the same options object.
     return stages !== undefined && stages.queuedMs >= this.startedMs ? stages : undefined;
   }
   get request(): unknown {
@@ -211,7 +219,7 @@ class Pipeline {
         throw error;
       },
     );
-    // A promise of what the method promised.
+    // The cast is safe: this promise settles exactly like the method's own.
     return ended as Answer;
   }
 

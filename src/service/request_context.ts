@@ -1,11 +1,17 @@
-/** What is known of one request beside what it asks for: its id, and the trace that it belongs to. Only requests that have one of them have such an object. */
+/**
+ * Per-request metadata: the request id and trace context. Allocated only for requests that have at least one
+ * of them.
+ */
 import type { Span, TraceContext } from '../observability/tracing/tracer.ts';
 
 export interface RequestContext {
-  /** Stands in log lines about the request, and in the answer's `x-request-id`. */
+  /** Appears in log lines about the request and in the `x-request-id` response header. */
   readonly id?: string | undefined;
-  /** The sampled context that the request brought along. */
+  /** The sampled trace context that arrived with the request. */
   readonly trace?: TraceContext | undefined;
-  /** The span of the request on this node, once a tracer has started it (trace_calls.ts): what the node does for the request stands below it. */
+  /**
+   * The request's server span, once started (trace_calls.ts). It is the parent of this node's other spans for
+   * the request.
+   */
   span?: Span | undefined;
 }

@@ -1,8 +1,9 @@
 /**
- * The one use-case surface: every door, the embedded store and the command line come through here, and limits, routing and
- * time-outs live behind it once. node/ implements it (node/kv_service.ts).
+ * The service interface used by every door, the embedded store and the CLI. Limits, routing and timeouts are
+ * implemented once behind it, in node/calls/kv_service.ts.
  *
- * Every call may fail with a KvError. Promises settle within `timeoutMs` (the node's requestTimeoutMs unless given).
+ * Every call may fail with a KvError. Promises settle within `timeoutMs`, which defaults to the node's
+ * `requestTimeoutMs`.
  */
 import type { Command, CommandResult } from '../kv/model/command.ts';
 import type { Alarm, AlarmCommand } from '../kv/model/maintenance_command.ts';
@@ -46,42 +47,47 @@ import type { Caller } from './caller.ts';
 import type { RequestContext } from './request_context.ts';
 import type { WriteStages } from './write_stages.ts';
 
-/** Memory for answers, which all clients share. */
+/** The memory budget for responses, shared by all clients. */
 export interface AnswerRoom {
-  /** For an answer that is about to be made. */
+  /** Opens a reservation for a response that is about to be built. */
   begin(): AnswerHold;
 }
 
-/** The memory of one answer while it is being made. */
+/** The memory reserved for one response while it is being built. */
 export interface AnswerHold {
   /**
-   * To be asked before the answer holds `bytes` in all. undefined: it may. Else what there is of it must be forgotten; the promise resolves when the answer may be made anew, or rejects: OVERLOADED
-   * at `deadlineMs` of the monotonic clock, CANCELLED when the client has gone.
+   * Call before the response grows to a total of `bytes`. Returns undefined if the memory is granted.
+   * Otherwise the caller must discard the partial response and rebuild it when the returned promise resolves.
+   * The promise rejects with OVERLOADED at `deadlineMs` (monotonic), or with CANCELLED if the client
+   * disconnects.
    */
   grow(bytes: number, deadlineMs: number): Promise<void> | undefined;
-  /** The answer has been made, or given up. */
+  /** Releases the reservation once the response is complete or abandoned. */
   release(): void;
 }
 
 export interface CallOptions {
   readonly timeoutMs?: number | undefined;
-  /** Who asks. Missing: nobody, who may do nothing once rights are enforced. */
+  /** The caller's identity. Without one, protected calls are rejected once authentication is enabled. */
   readonly identity?: Identity | undefined;
-  /** How the call has come to this node. Missing: from within the process, or from another node. */
+  /** The connection that the call arrived on. Absent for in-process calls and calls from peers. */
   readonly caller?: Caller | undefined;
-  /** The host by which the caller has reached this node: the local end of its connection. Missing: not known. */
+  /** The local host address of the caller's connection, if known. */
   readonly reachedAt?: string | undefined;
-  /** Where large answers get their memory. Missing: they may take what they need. */
+  /** The memory budget for large responses. Unlimited if absent. */
   readonly room?: AnswerRoom | undefined;
-  /** The request's id and trace, where it has any. */
+  /** The request id and trace context, if any. */
   readonly request?: RequestContext | undefined;
   /** More writes follow in this turn: a single node queues this one, so that all share one log append. */
   readonly moreFollow?: boolean | undefined;
-  /** Filled in by the node for a write that was slow or is traced: calls that are to be told apart need options of their own. */
+  /**
+   * Set by the node for a slow or traced write. Each call that needs its own timings must have its own
+   * options object.
+   */
   stages?: WriteStages | undefined;
 }
 
-/** New addresses of a member; one that is missing stays as it is. */
+/** A member's new addresses. An omitted address stays unchanged. */
 export interface MemberAddresses {
   /** HOST:PORT for the other members. */
   readonly peerAddress?: string | undefined;
@@ -89,36 +95,45 @@ export interface MemberAddresses {
   readonly clientAddress?: string | undefined;
 }
 
-/** Keep-alives of leases, and looks at them; they are granted and revoked by commands. */
+/** Lease keep-alives and queries. Granting and revoking go through `write` commands. */
 export interface LeaseService {
-  /** Gives a lease its whole time anew. Many keep-alives are one write. */
+  /** Resets a lease to its full TTL. Concurrent keep-alives are batched into one write. */
   keepAlive(lease: bigint, options?: CallOptions): Promise<LeaseKeepAliveResponse>;
-  /** As of now. With its keys: who asks may read all of them. */
+  /**
+   * Returns a lease's current remaining TTL. `withKeys` also lists its keys and requires read permission on
+   * all of them.
+   */
   timeToLive(lease: bigint, withKeys: boolean, options?: CallOptions): Promise<LeaseTimeToLiveResponse>;
-  /** As of now. */
+  /** Lists the current leases. */
   list(options?: CallOptions): Promise<LeasesResponse>;
 }
 
 export interface SignedIn {
-  /** Empty where nodes verify tokens and issue none. */
+  /** Empty if the node only verifies tokens and does not issue them. */
   readonly token: string;
   readonly identity: Identity;
 }
 
-/** Users, roles and rights. What calls need once rights are enforced: call_rights.ts. */
+/** Manages users, roles and permissions. call_rights.ts lists the permission that each call requires. */
 export interface AuthService {
   /** @throws KvError AUTH_FAILED, AUTH_NOT_ENABLED, OVERLOADED */
   authenticate(name: string, password: string, options?: CallOptions): Promise<SignedIn>;
-  /** A token that lasts longer, for one that is valid; that of an outside issuer as it is. @throws KvError AUTH_NOT_ENABLED, and as identify */
+  /**
+   * Exchanges a valid token for one that expires later. An external issuer's token is returned unchanged.
+   * @throws KvError AUTH_NOT_ENABLED, and as `identify`
+   */
   renew(token: string, options?: CallOptions): Promise<SignedIn>;
   /**
-   * Who a token was given to; undefined while rights are not enforced. A promise the first time that a JSON Web Token is shown, the answer itself from then on.
-   * @throws (or rejects with) KvError UNAUTHENTICATED: authenticate again; UNAVAILABLE, OVERLOADED: the token could not be checked
+   * Returns a token's identity, or undefined while authentication is disabled. The first use of a JWT returns
+   * a promise; later uses are synchronous.
+   * @throws (or rejects with) KvError UNAUTHENTICATED if the client must authenticate again; UNAVAILABLE or
+   * OVERLOADED if the token could not be verified
    */
   identify(token: string, options?: CallOptions): MaybePromise<Identity | undefined>;
   /**
-   * The user whom a verified client certificate names by its common name, as the user is now; undefined while rights are not enforced. Costs a look-up: doors ask it for each request.
-   * @throws KvError UNAUTHENTICATED: there is no such user
+   * Returns the current identity of the user named by a verified certificate's common name, or undefined
+   * while authentication is disabled. This is a cheap lookup, which doors repeat for each request.
+   * @throws KvError UNAUTHENTICATED if there is no such user
    */
   identifyCertificate(commonName: string): Identity | undefined;
   change(request: AuthRequest, options?: CallOptions): Promise<void>;
@@ -129,29 +144,42 @@ export interface AuthService {
   roles(options?: CallOptions): Promise<string[]>;
 }
 
-/** What may lie under prefixes, and how often it may be asked for. Prefixes are stored keys; only the space byte: all keys of users. */
+/**
+ * Manages storage and request rate quotas on key prefixes. Prefixes are stored keys, so the key space byte
+ * alone covers all user keys.
+ */
 export interface QuotaService {
-  /** Sets the limits of a prefix; gives the store's revision. What lies under it is counted first, then the limits hold. @throws KvError OVERLOADED */
+  /**
+   * Sets the limits of a prefix and returns the store's revision. The limits apply once the existing keys
+   * have been counted.
+   * @throws KvError OVERLOADED
+   */
   set(prefix: Uint8Array, limits: QuotaLimits, options?: CallOptions): Promise<number>;
   /** @throws KvError NOT_FOUND */
   remove(prefix: Uint8Array, options?: CallOptions): Promise<number>;
-  /** With what there is, read like linearizable keys. */
+  /** Lists the quotas with their current usage. The read is linearizable. */
   list(options?: CallOptions): Promise<QuotasResponse>;
-  /** As this node knows them at the moment: another array whenever one is set or removed. Nothing of it may be kept. */
+  /**
+   * Returns this node's current quotas, as a new array whenever one is set or removed. Callers must not
+   * retain the elements.
+   */
   inForce(): readonly QuotaState[];
 }
 
-/** From one release to the next. */
+/** Reports on and finishes a cluster's upgrade to a new release. */
 export interface UpgradeService {
   status(options?: CallOptions): Promise<UpgradeStatus>;
-  /** Has the cluster use what is new. @throws KvError UNSUPPORTED, UNAVAILABLE while a member does not know it */
+  /**
+   * Enables the new release's features for the cluster.
+   * @throws KvError UNSUPPORTED if a member is too old, UNAVAILABLE if one is unreachable
+   */
   finish(options?: CallOptions): Promise<UpgradeStatus>;
 }
 
-/** What a node knows of itself and its cluster, at no cost. */
+/** Basic node and cluster state that is cheap to read locally. */
 export interface NodeSummary {
   readonly nodeId: number;
-  /** Decimal, 64 bits. */
+  /** A 64-bit id, in decimal. */
   readonly clusterId: string;
   readonly term: number;
   /** 0 when unknown. */
@@ -160,9 +188,12 @@ export interface NodeSummary {
   readonly revision: number;
 }
 
-/** Where a watch delivers to. */
+/** Receives the events of a watch. */
 export interface WatchSink {
-  /** Takes a batch. False: full, send nothing more until `resume` of the handle is called (the batch itself was taken). */
+  /**
+   * Accepts a batch. Returning false applies backpressure: no further batch is delivered until the handle's
+   * `resume` is called.
+   */
   deliver(batch: WatchBatch): boolean;
   /** The watch has ended with an error (COMPACTED, UNAVAILABLE, CLOSED); nothing follows. */
   end(error: Error): void;
@@ -172,14 +203,21 @@ export interface WatchHandle {
   readonly fromRevision: number;
   resume(): void;
   cancel(): void;
-  /** Has a batch without events delivered now if everything up to the store's revision has been, and the watch is not held; false: not so. */
+  /**
+   * Delivers an empty progress batch if the watch has caught up with the store's revision and is not paused.
+   * Returns false otherwise.
+   */
   progress(): boolean;
 }
 
-/** What a service in the same process answers without a promise, where it can. Whoever calls these has the store open: without an identity they are the cluster's own. */
+/**
+ * Synchronous fast paths for callers in the same process. Such callers own the store, so a call without an
+ * identity has full access.
+ */
 export interface LocalService extends Service {
   /**
-   * A put of a user's key (without its space byte) that was checked against the limits; strings are UTF-8. undefined: not now, `write` will do.
+   * Puts a user key (without the key space byte) that was already checked against the limits. Strings are
+   * encoded as UTF-8. Returns undefined if the caller must fall back to `write`.
    * @throws KvError
    */
   putAtOnce(
@@ -189,53 +227,71 @@ export interface LocalService extends Service {
     options?: CallOptions,
   ): MaybePromise<CommandResult> | undefined;
   /**
-   * As `write`; the command need not be kept once there is a result, and not a promise. `decoded`: what the command says, where the caller knows; needed during
-   * the call only. @throws KvError
+   * Like `write`, but may complete synchronously, in which case the caller may reuse the `command` buffer
+   * immediately.
+   * @param decoded The decoded command, if available. It is used only during the call.
+   * @throws KvError
    */
   writeAtOnce(command: Uint8Array, options?: CallOptions, decoded?: Command): MaybePromise<CommandResult>;
-  /** Whether a linearizable read may be served now: then, in the same turn, `latest` is one. @throws KvError */
+  /**
+   * Returns true if calling `latest` in the same event loop turn is a linearizable read.
+   * @throws KvError
+   */
   readsAtOnce(): boolean;
-  /** The newest live version of a stored key here. Its value is a copy. */
+  /** Returns the newest live version of a stored key on this node. The value is a copy. */
   latest(key: Uint8Array): MaybePromise<StoredRecord | undefined>;
 }
 
-/** A snapshot on its way (docs/formats/snapshot.md). */
+/** A snapshot streamed in chunks (docs/formats/snapshot.md). */
 export interface SnapshotStream {
-  /** What it shows. */
+  /** The store revision that the snapshot contains. */
   readonly revision: number;
   readonly sizeBytes: number;
-  /** To be taken once. @throws KvError UNAVAILABLE when newer snapshots have replaced it before its end */
+  /**
+   * Can be iterated only once.
+   * @throws KvError UNAVAILABLE if newer snapshots evict this one before it is fully read
+   */
   readonly chunks: AsyncIterable<Uint8Array>;
-  /** The same with the checksum behind it that clients of etcd look for; in place of `chunks`. */
+  /** An alternative to `chunks` that appends the checksum trailer which etcd clients expect. */
   withTrailer(): { readonly sizeBytes: number; readonly chunks: AsyncIterable<Uint8Array> };
 }
 
 export interface Service {
   readonly auth: AuthService;
-  /** Takes an encoded command from a client (checkClientCommand says which) and gives its result once it is applied: a FailedResult for what was refused in apply. `decoded` is `decodeCommand(command)`, if the caller has it. */
+  /**
+   * Submits an encoded client command (see `checkClientCommand`) and resolves with its result once applied. A
+   * command that the state machine rejects yields a `FailedResult`. `decoded` is `decodeCommand(command)`, if
+   * the caller has it.
+   */
   write(command: Uint8Array, options?: CallOptions, decoded?: Command): Promise<CommandResult>;
   /** The record's views are valid for this turn of the event loop only. */
   get(request: GetRequest, options?: CallOptions): MaybePromise<GetResponse>;
   scan(request: ScanPageRequest, options?: CallOptions): MaybePromise<ScanPageResponse>;
-  /** A whole range in one answer, at one revision. Records are copies. @throws KvError REQUEST_TOO_LARGE */
+  /**
+   * Reads a whole range at one revision, in one response. The records are copies.
+   * @throws KvError REQUEST_TOO_LARGE
+   */
   range(request: RangeRequest, options?: CallOptions): Promise<RangeResponse>;
-  /** A range piece by piece, whatever its size. Records are copies. */
+  /** Reads one page of a range of any size. The records are copies. */
   rangePage(request: RangePageRequest, options?: CallOptions): Promise<RangePageResponse>;
   watch(request: WatchRequest, sink: WatchSink, options?: CallOptions): Promise<WatchHandle>;
   readonly leases: LeaseService;
   readonly quotas: QuotaService;
   readonly upgrade: UpgradeService;
   status(): NodeStatus;
-  /** The members as this node knows them at the moment, perhaps behind the others: the same array until they or their addresses change. */
+  /**
+   * Returns this node's possibly stale member list. The same array is returned until the members or their
+   * addresses change.
+   */
   knownMembers(): readonly { readonly id: number; readonly clientAddress: string }[];
   summary(): NodeSummary;
-  /** Statuses of all members as far as they can be reached from here; an unreachable one is left out. */
+  /** Returns the status of every member that this node can reach. */
   clusterStatus(options?: CallOptions): Promise<NodeStatus[]>;
   members(options?: CallOptions): Promise<MembersResponse>;
   memberAdd(request: MemberAddRequest, options?: CallOptions): Promise<MemberAddResponse>;
   memberPromote(id: number, options?: CallOptions): Promise<MembersResponse>;
   /**
-   * Has others reach a member at another address; it has to listen there itself. A text is the address for its peers.
+   * Changes a member's advertised addresses, but not where it listens. A string sets the peer address.
    * @throws KvError MEMBER_NOT_FOUND, MEMBER_EXISTS
    */
   memberUpdate(
@@ -244,23 +300,29 @@ export interface Service {
     options?: CallOptions,
   ): Promise<MembersResponse>;
   memberRemove(id: number, options?: CallOptions): Promise<MembersResponse>;
-  /** Hands leadership over; gives the new leader's id. 0 lets the leader choose. */
+  /** Transfers leadership and returns the new leader's id. If `to` is 0, the leader picks the target. */
   moveLeader(to: number, options?: CallOptions): Promise<number>;
-  /** Drops history up to a revision, which stays readable. Gives the store's revision. */
+  /** Discards history before a revision, which itself stays readable. Returns the store's revision. */
   compact(request: CompactRequest, options?: CallOptions): Promise<number>;
-  /** Of the key space at this node. Unless `timeoutMs` says otherwise it may take two minutes, as may clusterHash. */
+  /** Hashes this node's key space. The default timeout is two minutes, as for `clusterHash`. */
   hash(request: HashRequest, options?: CallOptions): Promise<KeyHash>;
   /** The hashes of all members at one revision. Members that differ raise the alarm CORRUPT. */
   clusterHash(options?: CallOptions): Promise<ClusterHash>;
-  /** The whole store as of now, as this node has it. @throws KvError UNAVAILABLE, NO_SPACE, CORRUPT */
+  /**
+   * Streams a snapshot of this node's current store.
+   * @throws KvError UNAVAILABLE, NO_SPACE, CORRUPT
+   */
   snapshot(options?: CallOptions): Promise<SnapshotStream>;
   /**
-   * Committed entries of the log, as far as this node has applied them, for a continuous backup; waits for one where there is none yet. The node keeps what is not archived for a while
-   * (node/background/archive_hold.ts).
+   * Returns a page of applied log entries for continuous backup, waiting if there are no new ones. The node
+   * retains unarchived entries for a while (node/background/archive_hold.ts).
    */
   archiveLog(request: LogPageRequest, options?: CallOptions): Promise<LogPage>;
-  /** The active alarms, read like linearizable keys. */
+  /** Lists the active alarms. The read is linearizable. */
   alarms(options?: CallOptions): Promise<AlarmsResponse>;
-  /** Gives the alarm concerned: raised or there before, or cleared; none when there was none to clear. */
+  /**
+   * Raises or clears an alarm and returns it, even if it was already raised. Returns no alarm if there was
+   * none to clear.
+   */
   changeAlarm(action: AlarmCommand['action'], alarm: Alarm, options?: CallOptions): Promise<AlarmsResponse>;
 }

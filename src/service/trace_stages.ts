@@ -1,8 +1,11 @@
-/** The stages of a write as spans below that of its call. Its log and its followers work at the same time. */
+/**
+ * Records the stages of a write as child spans of its call. The local log append and replication overlap in
+ * time.
+ */
 import type { Attributes, Span, Tracer } from '../observability/tracing/tracer.ts';
 import type { WriteStages } from './write_stages.ts';
 
-/** A stage that the write never came to is left out; the one before it lasted until the end. */
+/** Omits stages that the write never reached. An unfinished stage ends at `endMs`. */
 export function traceStages(
   tracer: Tracer,
   { context: parent }: Span,
@@ -19,7 +22,7 @@ export function traceStages(
   };
   add('wait for a log entry', queuedMs, proposedMs);
   if (proposedMs === 0) return;
-  // The others may have been enough: then nobody waited for the disk here.
+  // Omit the local append if the followers formed a quorum without it and it has not finished.
   if (loggedMs !== 0 || committedMs === 0) add('write the log', proposedMs, loggedMs);
   const replication = add('replicate to a majority', proposedMs, committedMs);
   for (const { node: id, atMs } of acknowledged)

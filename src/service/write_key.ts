@@ -1,7 +1,9 @@
 /**
- * Ids of writes as clients of text protocols give them: `SESSION.SEQUENCE`, where the client counts the writes of a session from 1.
+ * Parses the idempotency keys that clients of text protocols send: `SESSION.SEQUENCE`, where the sequence
+ * starts at 1.
  *
- * Such a client does not say which answers it has. So the newest KEPT_ANSWERS of a session are kept: a write that is repeated later is rejected, never applied again.
+ * These clients do not acknowledge responses, so the node keeps a session's newest `KEPT_ANSWERS` results. A
+ * retry of an older write is rejected, never applied twice.
  */
 import { KvError } from '../errors.ts';
 import type { WriteId } from '../kv/model/command.ts';
@@ -11,7 +13,7 @@ const KEPT_ANSWERS = 1_000;
 const WRITE_KEY = /^([1-9]\d{0,15})\.([1-9]\d{0,15})$/;
 
 /**
- * @param maxSessionResults answers that the node keeps for a session at most
+ * @param maxSessionResults The maximum number of results that the node keeps per session.
  * @throws KvError INVALID_ARGUMENT
  */
 export function writeIdOf(key: string, maxSessionResults: number): WriteId {

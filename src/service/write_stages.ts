@@ -1,21 +1,26 @@
 /**
- * When a write passed each stage on its way through the node that led, on that node's monotonic clock; 0: not seen there.
+ * The times at which a write passed each stage on the leader, by its monotonic clock. 0 means that the stage
+ * was not reached.
  *
- * Made only for writes that were slow, or are traced: all others have these as plain numbers in the queue of proposals.
+ * This object is allocated only for slow or traced writes. Other writes keep plain numbers in the proposal
+ * queue.
  */
 export interface WriteStages {
-  /** The write was queued for the log. */
+  /** When the write was queued. */
   readonly queuedMs: number;
-  /** It became part of a log entry. */
+  /** When the write was proposed as part of a log entry. */
   readonly proposedMs: number;
-  /** The entry was durable in this node's log. */
+  /** When the entry became durable in the local log. */
   readonly loggedMs: number;
-  /** A majority had it. */
+  /** When the entry was committed. */
   readonly committedMs: number;
   readonly appliedMs: number;
-  /** The log entry. */
+  /** The entry's log index. */
   readonly index: number;
-  /** Of a traced write: when other nodes had the entry in their logs, as far as they said so in time. */
+  /**
+   * For a traced write, when each peer acknowledged the entry. Acknowledgements after the write finished are
+   * omitted.
+   */
   readonly acknowledged?: readonly Acknowledgement[] | undefined;
 }
 
@@ -24,14 +29,17 @@ export interface Acknowledgement {
   readonly atMs: number;
 }
 
-/** A stage that has ended, or the one in which the write was given up. */
+/** A completed stage, or the stage in which the write timed out. */
 export interface Stage {
   readonly name: 'wait' | 'log' | 'majority' | 'apply';
   readonly startMs: number;
   readonly endMs: number;
 }
 
-/** The stages that a write went through one after the other. A disk here that was slower than a majority of the others held nobody up: it is no stage then. */
+/**
+ * Returns a write's stages as consecutive intervals. Omits the log stage if the entry committed before the
+ * local append finished, since the write did not wait for it.
+ */
 export function stagesOf(stages: WriteStages, endedMs: number): readonly Stage[] {
   const { queuedMs, proposedMs, loggedMs, committedMs, appliedMs } = stages;
   const isLogWaitedFor = committedMs === 0 || (loggedMs !== 0 && loggedMs <= committedMs);
@@ -52,7 +60,7 @@ export function stagesOf(stages: WriteStages, endedMs: number): readonly Stage[]
   return passed;
 }
 
-/** For a log line: the milliseconds of each stage, and the log entry. */
+/** Returns log fields with the duration of each stage in milliseconds and the entry's index. */
 export function stageTimes(stages: WriteStages, endedMs: number): Readonly<Record<string, number>> {
   const times = stagesOf(stages, endedMs).map(({ name, startMs, endMs }): [string, number] => [
     `${name}Ms`,

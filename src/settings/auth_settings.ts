@@ -1,4 +1,4 @@
-/** The settings of tokens: what a node issues and accepts, and whom it trusts to name its users. */
+/** Token settings: which tokens a node issues and accepts, and which external issuer it trusts. */
 
 import * as z from 'zod';
 import { isError } from '../errors.ts';
@@ -8,14 +8,14 @@ import { PUBLIC_KEY_METHODS, readTokenWords } from './token_words.ts';
 
 const LOOPBACK = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/;
 
-/** Texts that were separated by commas. */
+/** Splits a comma-separated list, trimming the items and dropping empty ones. */
 export const listIn = (text: string): string[] =>
   text
     .split(',')
     .map((word) => word.trim())
     .filter((word) => word !== '');
 
-/** Whether the keys are fetched, not read from a file. */
+/** Returns whether a key location is a URL rather than a file path. */
 export const isUrl = (place: string): boolean => /^[a-z][a-z0-9+.-]+:\/\//i.test(place);
 
 export const auth = z

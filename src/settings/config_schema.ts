@@ -1,7 +1,8 @@
 /**
- * Every setting of a node: what it may be, what it is by default, and what it does.
+ * The schema of all node settings, with their allowed values, defaults and descriptions.
  *
- * Invariant: each has a sentence (`describe`): docs/configuration.md and `kvorum config docs` are made of them.
+ * Invariant: every setting has a `describe` text. docs/configuration.md and `kvorum config docs` are
+ * generated from these.
  */
 
 import * as z from 'zod';
@@ -45,7 +46,10 @@ const addressOrNone = (effect: string) =>
     })
     .describe(effect);
 
-/** Judged where a request comes in and by the leader, never when a log entry is applied (kv/model/limits.ts). No bound may rise beyond the constants there. */
+/**
+ * These limits are checked by the receiving node and the leader, never when an entry is applied. No maximum
+ * here may exceed the constants in kv/model/limits.ts.
+ */
 const limits = z.strictObject({
   maxKeyBytes: number(1, 64 * KIB, 64 * KIB, 'Longest key.'),
   maxValueBytes: number(1, 8 * MIB, 8 * MIB, 'Longest value.'),
@@ -355,7 +359,7 @@ const node = z.strictObject({
     .describe('The least important lines that are logged.'),
 });
 
-/** By the name of their section. */
+/** The section schemas, keyed by section name. */
 export const SECTIONS = {
   limits,
   storage,

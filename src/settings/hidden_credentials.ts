@@ -1,7 +1,7 @@
 /** Hides credentials in texts. Separate from the schemas, so that the command line starts without zod. */
 export const HIDDEN = '***';
 
-/** Looking for credentials takes the square of the length: longer texts are hidden as a whole. */
+/** The search for credentials takes quadratic time, so longer texts are redacted entirely. */
 const MAX_LENGTH = 4_096;
 const URL_CREDENTIALS = /([a-z][\w+.-]*:\/\/)(?:(?!:\/\/)\S)*@/gi;
 const ADDRESS_CREDENTIALS = /(^|,\s*)(?:(?!:\/\/).)*@/g;
@@ -9,7 +9,7 @@ const ADDRESS_CREDENTIALS = /(^|,\s*)(?:(?!:\/\/).)*@/g;
 /** Hides names and passwords in the URLs of a text. A password may hold an `@` or a comma. */
 export const withoutCredentials = (text: string): string => hidden(text, URL_CREDENTIALS);
 
-/** The same for a list of addresses, which may have no scheme. */
+/** Redacts credentials in a list of addresses, which may lack a URL scheme. */
 export const addressesWithoutCredentials = (text: string): string =>
   hidden(withoutCredentials(text), ADDRESS_CREDENTIALS);
 

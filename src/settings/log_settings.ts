@@ -1,4 +1,4 @@
-/** Settings of the log (docs/logs.md): its form, and what counts as slow. */
+/** Logging settings (docs/logs.md): the output format and the slow-call threshold. */
 import * as z from 'zod';
 
 const HOUR_MS = 3_600_000;

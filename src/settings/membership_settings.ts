@@ -1,9 +1,12 @@
-/** Settings of what a cluster does about its members by itself: replacing dead ones, and choosing who leads. The settings of the node that leads count. */
+/**
+ * Settings for automatic membership management: replacing dead members, and leader priority. The leader's
+ * settings apply.
+ */
 import * as z from 'zod';
 
 const MINUTE = 60_000;
 const DAY = 24 * 60 * MINUTE;
-/** A node that is only restarted is back by then. */
+/** The minimum is long enough for a restarting node to come back. */
 const LEAST_REPLACE_AFTER_MS = 10_000;
 
 export const membership = z.strictObject({

@@ -1,10 +1,10 @@
-/** Settings for those who probe a node and stop it (docs/probes.md): Kubernetes, a load balancer. */
+/** Settings for health probes and graceful shutdown behind Kubernetes or a load balancer (docs/probes.md). */
 import * as z from 'zod';
 import { parseAddress } from '../foundation/address.ts';
 
 const SECOND = 1_000;
 
-/** HOST:PORT; etcd writes its `--listen-metrics-urls` with `http://`. */
+/** Returns HOST:PORT, stripping the `http://` that etcd's `--listen-metrics-urls` uses. */
 export const probeAddress = (listen: string): string => listen.replace(/^http:\/\//i, '').replace(/\/$/, '');
 
 function isProbeListen(listen: string): boolean {
@@ -12,7 +12,7 @@ function isProbeListen(listen: string): boolean {
   try {
     return parseAddress(probeAddress(listen)).port >= 0;
   } catch {
-    // The schema says what is allowed.
+    // The schema's own error message describes the allowed format.
     return false;
   }
 }

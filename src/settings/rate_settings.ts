@@ -1,4 +1,7 @@
-/** Settings of the limits by user and by address (service/limits/caller_rates.ts, service/limits/failed_logins.ts). Each node counts for itself. */
+/**
+ * Rate limit settings per user and per address (service/limits/caller_rates.ts,
+ * service/limits/failed_logins.ts). Each node enforces them independently.
+ */
 import * as z from 'zod';
 
 const limit = (usual: number, effect: string) =>

@@ -5,8 +5,8 @@ export const SECTION = 'server';
 export const FORMER_SECTION = 'door';
 
 /**
- * Merges `door` into `server`. The former name wins, so that a user's existing settings still override defaults
- * under the new name, such as those of the container image.
+ * Merges `door` into `server`. The former name wins, so that a user's existing settings still override
+ * defaults under the new name, such as those of the container image.
  */
 export function withCurrentSections(
   settings: Readonly<Record<string, unknown>>,

@@ -1,13 +1,13 @@
 /**
- * Marks settings that hold secrets. The mark stands in the schema, and everything that shows settings reads it there (shown_config.ts).
+ * Marks secret settings in the schema. All code that displays settings honours the mark (shown_config.ts).
  *
- * `value`: nothing of the setting is shown. `credentials`: its addresses are shown without what stands before their `@`.
+ * `value` redacts the whole setting. `credentials` redacts only the part before the `@` in its addresses.
  */
 import * as z from 'zod';
 
 export type Secrecy = 'value' | 'credentials';
 
-/** A setting that is a secret as a whole. */
+/** Returns the schema of a string setting whose whole value is secret. */
 export const secretText = (effect: string) =>
   z
     .string()
@@ -15,10 +15,10 @@ export const secretText = (effect: string) =>
     .optional()
     .meta({ description: effect, ...secret('value') });
 
-/** For `meta` of a schema. */
+/** Returns the secrecy mark to pass to a schema's `meta`. */
 export const secret = (secrecy: Secrecy): { readonly secrecy: Secrecy } => ({ secrecy });
 
-/** undefined: everybody may see the setting. */
+/** Returns a setting's secrecy mark, or undefined if it is not secret. */
 export function secrecyOf(schema: z.ZodType | undefined): Secrecy | undefined {
   const secrecy = schema?.meta()?.['secrecy'];
   return secrecy === 'value' || secrecy === 'credentials' ? secrecy : undefined;

@@ -1,4 +1,7 @@
-/** Settings as they may be shown: in errors, in `kvorum config print` and in logs. The marks of the schema say which of them are secrets (secret_text.ts). */
+/**
+ * Redacts settings for display in errors, logs and `kvorum config print`. The schema marks which settings are
+ * secret (secret_text.ts).
+ */
 
 import type { z } from 'zod';
 import { isObject } from '../foundation/is_object.ts';
@@ -9,7 +12,7 @@ import { secrecyOf } from './secret_text.ts';
 const shapeOf = (section: string): Readonly<Record<string, z.ZodType>> =>
   Object.hasOwn(SECTIONS, section) ? SECTIONS[section as keyof typeof SECTIONS].shape : {};
 
-/** A setting without what is secret in it. */
+/** Returns a setting's value with any secret redacted. */
 export function shownSetting<Value>(section: string, name: string, value: Value): Value | string {
   const shape = shapeOf(section);
   const secrecy = Object.hasOwn(shape, name) ? secrecyOf(shape[name]) : undefined;
@@ -19,7 +22,10 @@ export function shownSetting<Value>(section: string, name: string, value: Value)
   return secrecy === 'credentials' ? addressesWithoutCredentials(value) : withoutCredentials(value);
 }
 
-/** Settings that were not checked yet, without what is secret in them. Text or a list where settings belong may hold anything. */
+/**
+ * Redacts an unvalidated configuration. A string or array in place of a section could contain anything, so it
+ * is redacted entirely.
+ */
 export function shownConfig(input: unknown): unknown {
   if (!isObject(input)) return hiddenText(input);
   return Object.fromEntries(

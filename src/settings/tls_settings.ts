@@ -1,4 +1,4 @@
-/** Settings of TLS: for clients, and between nodes. */
+/** TLS settings for client and peer connections. */
 import * as z from 'zod';
 import { isNatsName } from '../foundation/address.ts';
 

@@ -1,34 +1,36 @@
 /**
- * The setting `auth.token` in etcd's words: `simple`, or `jwt` with options.
+ * Parses the `auth.token` setting, which uses etcd's syntax: `simple`, or `jwt` with options.
  *
  *     token  := "simple" | "jwt" { "," option }
  *     option := "pub-key=" FILE | "priv-key=" FILE | "sign-method=" METHOD | "ttl=" TIME
  *
- * Invariant: an error says what is allowed in place of the wrong word; no file is read here.
+ * Invariants:
+ * - Every error states what is allowed instead.
+ * - Parsing reads no files.
  */
 
 import { invalidArgument } from '../errors.ts';
 import { nearestOf } from '../foundation/did_you_mean.ts';
 import { millisecondsOf } from '../foundation/durations.ts';
 
-/** With a pair of keys. */
+/** Asymmetric signing algorithms. */
 export const PUBLIC_KEY_METHODS = [
   ...['RS256', 'RS384', 'RS512', 'PS256', 'PS384', 'PS512'],
   ...['ES256', 'ES384', 'ES512', 'EdDSA'],
 ] as const;
-/** With one secret, which signs and verifies. */
+/** HMAC algorithms, where one secret both signs and verifies. */
 const SECRET_METHODS: readonly string[] = ['HS256', 'HS384', 'HS512'];
 const METHODS = [...PUBLIC_KEY_METHODS, ...SECRET_METHODS];
 
 const OPTIONS = ['pub-key', 'priv-key', 'sign-method', 'ttl'];
 const DEFAULT_TTL = '5m';
-/** Of a token, as `exp` counts. */
+/** The minimum token TTL. The `exp` claim has a resolution of one second. */
 const LEAST_TTL_MS = 1_000;
 const MOST_TTL_MS = 30 * 86_400_000;
 
 export interface JwtWords {
   readonly method: string;
-  /** Files. At least one of the two is there. */
+  /** Paths of the key files. At least one of the two is set. */
   readonly publicKey: string | undefined;
   readonly privateKey: string | undefined;
   readonly ttlMs: number;
@@ -36,7 +38,10 @@ export interface JwtWords {
 
 export const isSecretMethod = (method: string): boolean => SECRET_METHODS.includes(method);
 
-/** undefined: simple tokens. @throws KvError INVALID_ARGUMENT */
+/**
+ * Returns the JWT options, or undefined for simple tokens.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function readTokenWords(text: string): JwtWords | undefined {
   const [kind = '', ...options] = text.split(',').map((word) => word.trim());
   if (kind !== 'simple' && kind !== 'jwt') throw invalidArgument('simple, or jwt with options');
@@ -76,7 +81,7 @@ function methodOf(given: string | undefined): string {
   return method;
 }
 
-/** As Go writes times, too: `1h30m`. */
+/** Parses a TTL, including Go-style compound durations such as `1h30m`. */
 function ttlOf(text: string): number {
   const parts = text.match(/\d+(?:\.\d+)?(?:ms|[smhd])/g) ?? [];
   const ttlMs =

@@ -1,7 +1,8 @@
 /**
- * What is left of a failing run for people: a smaller run that fails in the same way, its timeline as text, its timeline as a page.
+ * Writes debugging artifacts for a failing run: a shrunk fault plan, a text timeline and an HTML timeline.
  *
- * Invariant: the run that is shown is the run that is told of; one that fails no more when recorded is reported as such and not passed off as the failure.
+ * Invariant: the timelines show the run that the report describes. If the recorded rerun ends differently,
+ * the report says so.
  */
 
 import type { TraceEvent } from './core/trace.ts';
@@ -10,7 +11,7 @@ import { describeShrink, type FailingRun, type FailureSeen, replayCommand, shrin
 import { htmlTimeline } from './timeline/timeline_html.ts';
 import { textTimeline } from './timeline/timeline_text.ts';
 
-/** A run as the shrinker and the timelines need it: part of RunResult. */
+/** The part of `RunResult` that the shrinker and the timelines need. */
 export interface RunSeen {
   readonly failure?: FailureSeen | undefined;
   readonly trace?: readonly TraceEvent[] | undefined;
@@ -20,20 +21,23 @@ export interface FailureFilesOptions {
   readonly run: FailingRun;
   readonly failure: FailureSeen | undefined;
   readonly rerun: (run: FailingRun, record: boolean) => Promise<RunSeen>;
-  /** Files to be written. */
+  /** Output paths for the text and HTML timelines. */
   readonly timeline?: string | undefined;
   readonly html?: string | undefined;
-  /** Shrinks first, and writes the smaller run's plan there. */
+  /** If set, the run is shrunk first and the resulting plan is written to this path. */
   readonly shrunkPlan?: string | undefined;
   readonly maxRuns?: number | undefined;
   readonly maxMs?: number | undefined;
   readonly nowMs?: (() => number) | undefined;
-  /** Told of each smaller run that was found. */
+  /** Called for each smaller failing run that the shrinker finds. */
   readonly onSmaller?: ((run: FailingRun, runs: number) => void) | undefined;
   readonly write: (file: string, text: string) => void;
 }
 
-/** Gives what there is to tell. A run that did not fail can be shown, too; it is not shrunk. */
+/**
+ * Writes the requested files and returns a report for the user. A passing run gets timelines too, but is not
+ * shrunk.
+ */
 export async function writeFailureFiles(options: FailureFilesOptions): Promise<string> {
   const { timeline, html, shrunkPlan, write } = options;
   let told = '';

@@ -1,7 +1,8 @@
 /**
- * All that can be said about a run from what its clients saw: every checker over one record.
+ * Runs every checker over the history that the clients of a run recorded.
  *
- * Invariants: pure but for the order of the checkers; a run that passes here, and whose invariants held all along, is right as far as this project can tell.
+ * The result depends only on the input and the order of the checkers. A run counts as correct if it passes
+ * these checks and violates no invariant.
  */
 import { isError } from '../errors.ts';
 import { ClockBounds, type ClockSetting } from '../history/events/clock_bounds.ts';
@@ -23,24 +24,27 @@ import { registerEvents } from './load/history_export.ts';
 import type { Recorder } from './load/recorder.ts';
 
 export interface JudgeOptions {
-  /** The revision up to which watches that are open must have been told; 0: not asked. */
+  /** Open watches must have received all events up to this revision. 0 disables the check. */
   readonly mustReach: number;
   readonly nodes: readonly (string | number)[];
-  /** What their wall clocks were set to, in the store's milliseconds against the recorder's clock. */
+  /** The nodes' wall clock settings, as store time in milliseconds against the recorder's clock. */
   readonly clocks: readonly ClockSetting[];
-  /** Two election timeouts and the interval at which a leader looks for what has expired. */
+  /** Two election timeouts plus the interval of the leader's expiry check. */
   readonly graceMs: number;
-  /** When nodes were started, by the recorder's clock. */
+  /** Node start times, on the recorder's clock. */
   readonly starts?: readonly number[] | undefined;
-  /** When faults kept, or may have kept, the cluster from its work. */
+  /** Periods in which faults may have made the cluster unavailable. */
   readonly disturbances: readonly Disturbance[];
-  /** How many revisions nodes keep at least; undefined: they drop nothing unasked. Default 0: nothing is said of that. */
+  /**
+   * Minimum number of revisions that nodes retain. Undefined means no automatic compaction. If omitted,
+   * defaults to 0 (retention is not checked).
+   */
   readonly keptRevisions?: number | undefined;
-  /** Of the search for a linearization. */
+  /** Step limit for the linearizability search. */
   readonly maxSteps?: number | undefined;
 }
 
-/** What is wrong with a run; empty: nothing. */
+/** Returns the violations found in a run, or an empty array if it passes. */
 export function judge(recorder: Recorder, options: JudgeOptions): readonly Violation[] {
   const { operations, watchers } = recorder;
   const { rights, contention, maintenance } = recorder;
@@ -88,7 +92,7 @@ function strangeErrors({ strangeErrors }: Recorder): Violation[] {
   }));
 }
 
-/** "Undecided" is a failure too: the workload keeps its histories decidable. */
+/** An "undecided" verdict also fails, because the workload keeps its histories decidable. */
 function linearizable({ journal }: Recorder, maxSteps: number | undefined): Violation[] {
   const events = registerEvents(journal);
   if (events.length === 0) return [];

@@ -1,8 +1,8 @@
 /**
- * The simulator from the command line: USAGE says how.
+ * The simulator's command line. See `USAGE` for the options.
  *
- * A failure is printed with the seed, the commit, the broken invariant, the fault plan and the command that repeats the run. The last line has the totals; the exit status is 1 after a
- * failure, 2 for wrong options.
+ * A failure report has the seed, the commit, the violated invariant, the fault plan and the replay command.
+ * The last line shows the totals. The exit status is 1 if a run fails and 2 for invalid options.
  */
 import { spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -37,9 +37,9 @@ const USAGE = `usage: npm run sim -- [OPTIONS]
 
 Example: npm run sim -- --seed 1 --seeds 100 --jobs 2`;
 
-/** Seeds after which a worker lets go of what their nodes had. */
+/** A worker forces garbage collection after this many seeds to free the memory of their nodes. */
 const SEEDS_BETWEEN_COLLECTIONS = 4;
-/** Most time that shrinking takes. */
+/** Time limit for shrinking. */
 const SHRINK_MS = 600_000;
 
 export interface Words {
@@ -47,17 +47,17 @@ export interface Words {
   readonly seeds: number;
   readonly jobs: number;
   readonly twice: boolean;
-  /** Seconds after which no seed is begun any more. */
+  /** No new seed starts after this many seconds. */
   readonly within: number | undefined;
   readonly ops: number;
   readonly nodes: number | undefined;
   readonly plan: string | undefined;
   readonly kinds: readonly FaultKind[] | undefined;
   readonly shrink: boolean;
-  /** Files to be written. */
+  /** Output file paths. */
   readonly timeline: string | undefined;
   readonly html: string | undefined;
-  /** A process that was started for some of the seeds: reports are lines of JSON. */
+  /** True in a child process that runs a range of seeds and reports as JSON Lines. */
   readonly worker: boolean;
 }
 
@@ -130,7 +130,7 @@ function kindOf(name: string): FaultKind {
   return kind;
 }
 
-/** Runs one seed as the words say; a second run that differs from the first is a failure, too. */
+/** Runs one seed with the command-line options. With `--twice`, also fails if the two traces differ. */
 export async function runOne(
   words: Words,
   seed: number,
@@ -147,7 +147,7 @@ export async function runOne(
   };
   const result = await runSeed(options);
   if (!words.twice) return result;
-  // A violation is part of the trace: where one was found, the second run has to find it, too.
+  // Violations are part of the trace, so the second run needs the checkers if the first one failed.
   const again = await runSeed({ ...options, judged: !result.ok });
   if (again.hash === result.hash) return result;
   const message = `the same seed gave two traces: ${result.hash} and ${again.hash}`;
@@ -155,7 +155,7 @@ export async function runOne(
   return { ...result, ok: false, failure: { invariant: 'determinism', message, atMs, details: {} } };
 }
 
-/** All that is needed to understand a failure and to do it again. */
+/** Formats a failure with everything needed to understand and reproduce it. */
 export function describeFailure(result: RunResult, words: Words): string {
   const { failure, stats, plan } = result;
   if (failure === undefined) return '';
@@ -182,7 +182,7 @@ function commit(): string {
   return status === 0 ? stdout.trim() : 'unknown';
 }
 
-/** Shrinks the run and shows it, as far as the words ask for it; gives what there is to tell. */
+/** Shrinks the run and writes its timelines if the options request it. Returns the text to print. */
 export function showRun(words: Words, seed: number, result: RunResult): Promise<string> {
   const { ops, shrink, timeline, html } = words;
   return writeFailureFiles({
@@ -203,7 +203,7 @@ export function showRun(words: Words, seed: number, result: RunResult): Promise<
 async function main(args: readonly string[]): Promise<number> {
   const words = readWords(args);
   const faults = words.plan === undefined ? undefined : parseFaultPlan(readFileSync(words.plan, 'utf8'));
-  // Whoever started a worker looks at the time for it.
+  // The parent process enforces the time limit for a worker.
   const withinSeconds = words.worker ? undefined : words.within;
   const untilMs = performance.now() + (withinSeconds ?? Number.POSITIVE_INFINITY) * 1_000;
   if (words.worker || words.jobs === 1 || words.seeds === 1) {

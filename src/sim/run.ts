@@ -1,8 +1,11 @@
 /**
- * One run of the simulator: a world from a seed, clients that work in it, faults that break it, and every check that must hold all the same.
+ * One simulator run: builds a world from a seed, runs the workload, injects faults and checks the results.
  *
- * Invariants: the outcome depends on the options alone, the trace hash included; a run always ends (bounds on events and on virtual time); it never rejects for what it
- * finds; nothing of it is left in the process.
+ * Invariants:
+ * - The result, including the trace hash, depends only on the options.
+ * - A run always ends, because events and virtual time are bounded.
+ * - Violations are returned in the result and never thrown.
+ * - A run leaves no state behind in the process.
  */
 
 import type { ConfigInput } from '../config.ts';
@@ -30,46 +33,58 @@ import { World } from './world.ts';
 
 export interface RunOptions {
   readonly seed: number | string;
-  /** Calls of clients. Default 2,000. */
+  /** Number of client calls. Default: 2,000. */
   readonly ops?: number | undefined;
-  /** Founding members. Default: drawn from the seed. */
+  /** Initial cluster size. Default: drawn from the seed. */
   readonly nodes?: number | undefined;
   /** Default: drawn from the seed. */
   readonly faults?: FaultPlan | undefined;
-  /** Kinds that a drawn plan is made of, mostly all of them together. Default: some of all kinds. A run whose kinds are named has no lulls. */
+  /**
+   * Fault kinds for the generated plan, which usually combines all of them. Default: a random subset of all
+   * kinds. Setting this disables idle periods.
+   */
   readonly kinds?: readonly FaultKind[] | undefined;
-  /** What of the data model the workload uses beside the plain calls. Default: drawn from the seed; nothing in a run whose kinds are named. */
+  /**
+   * Features that the workload exercises in addition to plain calls. Default: drawn from the seed, or none if
+   * `kinds` is set.
+   */
   readonly parts?: readonly LoadPart[] | undefined;
-  /** Whether nodes reach each other over a message broker. Default: drawn from the seed; in a run whose kinds are named, if one of them is a fault of the broker. */
+  /**
+   * Whether nodes communicate through a message broker. Default: drawn from the seed or, if `kinds` is set,
+   * whether it includes a broker fault.
+   */
   readonly broker?: boolean | undefined;
-  /** Over what the seed draws. */
+  /** Overrides the settings drawn from the seed. */
   readonly config?: ConfigInput | undefined;
   /** Keeps the events for the timeline. */
   readonly record?: boolean | undefined;
-  /** false: what the clients saw is not checked: enough to compare the hash with that of a run that passed. The invariants are. Default true. */
+  /**
+   * Whether to check the client history. Invariants are always checked. False is enough to compare the hash
+   * with that of a passing run. Default: true.
+   */
   readonly judged?: boolean | undefined;
-  /** Most events of a run. Default: 3 million and 500 for each call. */
+  /** Event limit for the run. Default: 3 million plus 500 per call. */
   readonly maxEvents?: number | undefined;
 }
 
 export interface RunFailure {
-  /** What was broken: the name of an invariant or of a check, or 'simulation' when the world could not go on. */
+  /** The name of the failed invariant or check, or 'simulation' if the simulation could not continue. */
   readonly invariant: string;
   readonly message: string;
-  /** Virtual time; the end of the run for what is checked afterwards. */
+  /** Virtual time of the failure. History checks report the end of the run. */
   readonly atMs: number;
   readonly details: Readonly<Record<string, unknown>>;
 }
 
 export interface RunStats {
-  /** Calls that were made, and how they ended: done, refused, outcome unknown. */
+  /** Total number of calls. `ok`, `failed` and `unknown` split it by outcome. */
   readonly ops: number;
   readonly ok: number;
   readonly failed: number;
   readonly unknown: number;
   readonly events: number;
   readonly simulatedMs: number;
-  /** Lives of nodes that were begun. */
+  /** Number of node starts, including restarts. */
   readonly starts: number;
   /** Steps of the fault plan that had an effect, by kind. */
   readonly faults: Readonly<Record<string, number>>;
@@ -79,31 +94,37 @@ export interface RunResult {
   readonly seed: string;
   readonly nodes: number;
   readonly ok: boolean;
-  /** The first thing that went wrong. */
+  /** The first failure, if any. */
   readonly failure?: RunFailure | undefined;
-  /** All that the checks of the clients' record found. */
+  /** All violations found in the client history. */
   readonly violations: readonly Violation[];
-  /** Of everything that happened: equal for equal options. */
+  /** Hash of the whole trace. Equal options produce equal hashes. */
   readonly hash: string;
   readonly plan: FaultPlan;
   readonly stats: RunStats;
-  /** Where events were recorded. */
+  /** Present if the `record` option is set. */
   readonly trace?: readonly TraceEvent[] | undefined;
-  /** What the clients saw. */
+  /** The recorded client history. */
   readonly recorder: Recorder;
 }
 
 const DEFAULT_OPS = 2_000;
-/** Faults in a run with lulls, more or less: as many as in a dense one of a thousand calls or two, which then have time to be long. */
+/**
+ * Approximate number of faults in a run with idle periods. It matches a dense run of 1,000 to 2,000 calls, so
+ * each fault can last longer.
+ */
 const STEPS_OF_LONG_RUNS = 20;
-/** Virtual time for each call, at most: with lulls, and with calls that take long. */
+/** Virtual time budget per call, allowing for idle periods and slow calls. */
 const WORK_MS = 240;
-/** Virtual time after the work for healing, recovery and agreement: liveness.ts has its own, tighter bounds. */
+/**
+ * Virtual time budget for healing, recovery and convergence after the workload. liveness.ts enforces tighter
+ * bounds.
+ */
 const EPILOGUE_MS = 600_000;
-/** Between what is due and the leader's next look for what has expired. */
+/** Maximum delay between an expiry time and the leader's next expiry check. */
 const EXPIRY_LOOK_MS = 500;
 
-/** Runs a seed. */
+/** Simulates one seed and returns the result. */
 export async function runSeed(options: RunOptions): Promise<RunResult> {
   const run = new Run(options);
   const failure = await run.live();
@@ -129,11 +150,11 @@ class Run {
     this.#chance = chance;
     this.#nodes = options.nodes ?? drawNodes(chance.fork('nodes'));
     const wantsBroker = options.broker ?? options.kinds?.some((kind) => BROKER_KINDS.includes(kind));
-    // A node alone has nobody to reach.
+    // A single node has no peers and needs no broker.
     const broker = drawBroker(chance.fork('broker'), this.#nodes > 1 ? wantsBroker : false);
     const pace = drawPace(chance.fork('spread'));
     const spreadMs = ops * pace.busyMs;
-    // Who names kinds is after something: then time is spent on calls and faults alone.
+    // A run with explicit kinds targets those faults, so it skips idle periods.
     const lullMs = options.kinds === undefined ? ops * pace.lullMs : 0;
     this.#plan =
       options.faults ??
@@ -169,7 +190,7 @@ class Run {
     });
   }
 
-  /** Gives what went wrong. */
+  /** Runs the simulation and returns its first failure, if any. */
   async live(): Promise<RunFailure | undefined> {
     const { ops = DEFAULT_OPS } = this.#options;
     const maxEvents = this.#options.maxEvents ?? 3_000_000 + 500 * ops;
@@ -203,7 +224,7 @@ class Run {
     });
     quiet();
     this.#mustReach = await workload.settle();
-    // Who names kinds is after something else.
+    // A run with explicit kinds targets those faults, so it skips the hash comparison.
     if (this.#options.kinds === undefined) await compareHashes(this.#world, hazards.checks.report);
   }
 
@@ -212,7 +233,7 @@ class Run {
     const electionMs = Math.max(...world.configs.map(({ raft }) => raft.tickMs * raft.electionTicks));
     const histories = world.configs.map(({ node }) => node.historyRevisions).filter((kept) => kept > 0);
     const { counts } = this.#hazards.faults;
-    // Who is short of room drops all the history that it may drop at all.
+    // A node that is low on disk space compacts as much history as it can.
     const isShort = counts['noSpace'] !== undefined || counts['roomTaken'] !== undefined;
     return judge(this.#workload.recorder, {
       mustReach: this.#mustReach,
@@ -244,7 +265,7 @@ class Run {
     const world = this.#world;
     const { recorder } = this.#workload;
     const { hash, recording } = world.trace;
-    // Without what closing the world adds.
+    // Copy the events now, before closing the world adds more.
     const trace = recording ? [...world.trace.events] : undefined;
     const { operations } = recorder;
     const ended = (outcome: string): number =>

@@ -1,4 +1,4 @@
-/** Settings of a run, drawn from its seed: what is usual most of the time, and what is at an edge now and then. */
+/** Draws the settings of a run from its seed: mostly typical values, occasionally extreme ones. */
 import type { ConfigInput } from '../config.ts';
 import type { SeededRandom } from './core/seeded_random.ts';
 import { LOAD_PARTS, type LoadPart } from './load/model_choices.ts';
@@ -7,56 +7,57 @@ import type { BrokerLimits } from './machines/message_broker.ts';
 const KIB = 1024;
 const MIB = 1024 * KIB;
 
-/** Share of runs with lulls. */
+/** Fraction of runs with idle periods. */
 const LONG_RUNS = 0.3;
-/** Share of runs with plain calls only. */
+/** Fraction of runs with only plain calls. */
 const PLAIN_RUNS = 0.25;
 
-/** Share of runs whose nodes reach each other over a message broker. */
+/** Fraction of runs whose nodes communicate through a message broker. */
 const BROKER_RUNS = 0.15;
 
-/** Share of the other runs in which a part of the data model is used, where it is not the usual one. */
+/** Overrides the default probability that a non-plain run exercises a feature. */
 const PART_SHARES: { readonly [part in LoadPart]?: number } = { rights: 0.35, locks: 0.35, quotas: 0.35 };
 
-/** One of the common values mostly, else one of the rare ones. */
+/** Usually picks one of the common values, otherwise a rare one. */
 function often<T>(random: SeededRandom, common: readonly T[], rare: readonly T[]): T {
   return random.chance(0.75) ? random.pick(common) : random.pick(rare);
 }
 
-/** How many founders a run has that was not told. */
+/** Draws the initial cluster size for a run that does not specify one. */
 export function drawNodes(random: SeededRandom): number {
   return random.pick([3, 3, 3, 3, 3, 3, 5, 5, 4, 2, 1]);
 }
 
 /**
- * Virtual time for each call of a run, in milliseconds: while clients are busy, and in lulls. Most runs are dense; in some, minutes pass, so that what is slow has its time.
+ * Draws the busy and idle virtual time per call. Most runs are dense. Some span minutes, so that slow effects
+ * can occur.
  */
 export function drawPace(random: SeededRandom): { readonly busyMs: number; readonly lullMs: number } {
   const busyMs = random.pick([3, 5, 8]);
   return { busyMs, lullMs: random.chance(LONG_RUNS) ? random.pick([40, 80, 120]) : 0 };
 }
 
-/** What a run's workload uses of the data model beside the plain calls: nothing in some runs, each part in many. */
+/** Draws the features that the workload exercises in addition to plain calls. Some runs get none. */
 export function drawParts(random: SeededRandom): LoadPart[] {
   if (random.chance(PLAIN_RUNS)) return [];
   return LOAD_PARTS.filter((part) => random.chance(PART_SHARES[part] ?? 0.6));
 }
 
 /**
- * The limits of the message broker over which the nodes of a run reach each other; undefined: they need none.
- * @param wanted undefined: the seed decides
+ * Draws the limits of the run's message broker. Returns undefined if the run uses no broker.
+ * @param wanted Forces the broker on or off. If undefined, the seed decides.
  */
 export function drawBroker(random: SeededRandom, wanted: boolean | undefined): BrokerLimits | undefined {
   if (!(random.chance(BROKER_RUNS) ? wanted !== false : wanted === true)) return undefined;
   return {
-    // Large frames go in pieces.
+    // Small limits force large frames to be split.
     maxPayloadBytes: often(random, [MIB, 16 * KIB], [2 * KIB]),
-    // More than healthy nodes have under way, and little enough that a paused one reaches it.
+    // More than healthy nodes have in flight, but low enough for a paused node to reach.
     maxPendingBytes: often(random, [8 * MIB], [2 * MIB]),
   };
 }
 
-/** Now and then so little that a few large writes reach the bound; else what the configuration has. */
+/** Occasionally draws a limit that a few large writes can reach. Otherwise keeps the default. */
 function drawUncommitted(random: SeededRandom): { maxUncommittedBytes?: number } {
   return random.chance(0.15) ? { maxUncommittedBytes: random.pick([64 * KIB, 128 * KIB, 256 * KIB]) } : {};
 }
@@ -78,9 +79,9 @@ export function drawConfig(random: SeededRandom): ConfigInput {
       snapshotChunkBytes: often(random, [16 * KIB], [4 * KIB, 256 * KIB]),
       ...drawUncommitted(random.fork('uncommitted')),
     },
-    // So few that sessions of clients that are idle for long make room for others.
+    // The low limits force the eviction of idle sessions.
     limits: { maxSessions: often(random, [10_000], [16, 24]), sessionIdleMs: 1_000 },
-    // Little mostly, so that compaction goes past reads and watchers.
+    // Mostly short, so that compaction overtakes reads and watchers.
     node: { historyRevisions: often(random, [100, 500], [20, 2_000, 0]) },
   };
 }

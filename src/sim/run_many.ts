@@ -1,7 +1,10 @@
 /**
- * Many seeds over several processes: each takes the next few seeds when it is done with its own, and one that dies or hangs costs its seeds only.
+ * Runs many seeds in parallel worker processes, a batch at a time. A worker that crashes or hangs does not
+ * affect the others.
  *
- * Invariants: every seed is reported once, those that the time did not allow left out; a process that gives no report for SILENCE_MS is killed, and the seed that it was at is reported as failed.
+ * Invariants:
+ * - Every seed that runs within the time limit is reported exactly once.
+ * - A worker that reports nothing for `SILENCE_MS` is killed, and its current seed is reported as failed.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
@@ -12,37 +15,40 @@ export interface SeedReport {
   readonly seed: number;
   readonly ok: boolean;
   readonly stats: Pick<RunStats, 'ops' | 'events' | 'simulatedMs'>;
-  /** What is to be told of a failure. */
+  /** The failure report, or empty if the seed passed. */
   readonly text: string;
 }
 
 export interface ManyOptions {
-  /** The words that the processes are given, besides their seeds. */
+  /** Command-line arguments for the workers, in addition to their seed range. */
   readonly args: readonly string[];
   readonly seed: number;
   readonly seeds: number;
   readonly jobs: number;
-  /** By `nowMs`: no seed is begun after it. */
+  /** Deadline on the `nowMs` clock, after which no seed starts. */
   readonly untilMs: number;
   readonly nowMs: () => number;
   report(report: SeedReport): void;
 }
 
 const MAIN = fileURLToPath(new URL('./main.js', import.meta.url));
-/** Most seeds of one process: so many that the seconds which it takes until its code is compiled do not count, and never so many that the loss of a process matters. */
+/**
+ * Maximum seeds per worker. Large enough to amortize JIT warm-up, and small enough that losing a worker is
+ * cheap.
+ */
 const SEEDS_AT_ONCE = 125;
 const SILENCE_MS = 180_000;
 /**
- * Young objects are many and die at once: a larger nursery has them die before they are copied. A larger old space is collected once in several runs instead of several
- * times in each, where all but the little that lives through a run would be marked again. main.ts collects all of it now and then (`gc`), for what V8 does
- * not count: memories of WebAssembly.
+ * Runs allocate many short-lived objects. A larger nursery lets them die before they are copied. A larger old
+ * space needs one major GC every few runs instead of several per run. main.ts calls `gc` periodically to free
+ * WebAssembly memories, which V8 does not count.
  */
 const NODE_FLAGS = ['--max-semi-space-size=32', '--initial-old-space-size=256', '--expose-gc'];
 const NOTHING = { ops: 0, events: 0, simulatedMs: 0 };
 
 export async function runMany(options: ManyOptions): Promise<void> {
   const end = options.seed + options.seeds;
-  // All processes get the same number, more or less: nobody waits long for the last one.
+  // Use batches of about equal size, so that the workers finish at about the same time.
   const rounds = Math.ceil(options.seeds / (options.jobs * SEEDS_AT_ONCE));
   const share = Math.ceil(options.seeds / (options.jobs * rounds));
   let next = options.seed;
@@ -56,7 +62,7 @@ export async function runMany(options: ManyOptions): Promise<void> {
   await Promise.all(Array.from({ length: options.jobs }, work));
 }
 
-/** Runs [from, to); goes on behind a seed that took its process along. */
+/** Runs the seeds in [from, to). If a seed kills its worker, continues with the next seed. */
 async function runRange(options: ManyOptions, from: number, to: number): Promise<void> {
   let at = from;
   while (at < to) {
@@ -106,7 +112,7 @@ async function runProcess(
 function ended(child: ChildProcess): Promise<string> {
   return new Promise((resolve, reject) => {
     child.once('error', reject);
-    // After all of its output was read.
+    // 'close' fires only after all output has been read.
     child.once('close', (code, signal) => resolve(`its process ended with ${signal ?? `status ${code}`}`));
   });
 }

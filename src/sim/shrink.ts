@@ -1,15 +1,19 @@
 /**
- * Makes a failing run small: fewer calls, steps of the fault plan, nodes, and shorter faults, as long as the same invariant is violated.
+ * Shrinks a failing run to fewer calls, fault steps and nodes, and shorter faults, while it still violates
+ * the same invariant.
  *
- * Steps are dropped by delta debugging (ddmin: Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002); calls, durations and nodes by halving, then
- * by smaller amounts. All of it is tried again after any of it helped, since one makes room for the other.
+ * Steps are removed by delta debugging (ddmin: Zeller and Hildebrandt, "Simplifying and Isolating
+ * Failure-Inducing Input", 2002). Calls and durations are reduced by halving, and smaller clusters are tried
+ * in turn. All passes repeat after any success, because one reduction can enable another.
  *
- * Invariants: the result was seen to violate the same invariant (another violation counts as none, and is reported); the same input and runner give the same result,
- * unless time runs out; no more than `maxRuns` runs; nothing is run twice.
+ * Invariants:
+ * - The result has violated the same invariant in a real run. Other violations are reported but do not count.
+ * - The same input and runner produce the same result, unless time runs out.
+ * - At most `maxRuns` candidates run, and none runs twice.
  */
 import { type FaultPlan, type FaultStep, formatFaultPlan, type NodeTarget } from './faults/fault_plan.ts';
 
-/** What decides a run. */
+/** The inputs that determine a run. */
 export interface FailingRun {
   readonly seed: number | string;
   readonly ops: number;
@@ -20,30 +24,30 @@ export interface FailingRun {
 export interface FailureSeen {
   readonly invariant: string;
   readonly message: string;
-  /** Virtual time of the violation; the end of the run for what is found afterwards. */
+  /** Virtual time of the violation. History checks report the end of the run. */
   readonly atMs: number;
 }
 
-/** Runs it; undefined: nothing was violated. */
+/** Executes a run. Returns its failure, or undefined if it passes. */
 export type ShrinkRunner = (run: FailingRun) => Promise<FailureSeen | undefined>;
 
 export interface ShrinkOptions {
   readonly run: FailingRun;
   readonly runner: ShrinkRunner;
-  /** What must be violated. Default: what the first run violates. */
+  /** The invariant that candidates must violate. Default: the one that the first run violates. */
   readonly invariant?: string | undefined;
-  /** Most runs. Default: 500. */
+  /** Maximum number of runs. Default: 500. */
   readonly maxRuns?: number | undefined;
-  /** Most time. Default: no bound. */
+  /** Time limit. Default: none. */
   readonly maxMs?: number | undefined;
   /** The clock for `maxMs`. */
   readonly nowMs?: (() => number) | undefined;
-  /** Told whenever a smaller run was found. */
+  /** Called whenever a smaller failing run is found. */
   readonly onSmaller?: ((run: FailingRun, runs: number) => void) | undefined;
 }
 
 export interface ShrinkResult {
-  /** false: the run as given did not violate the invariant, and nothing was shrunk. */
+  /** False if the original run did not violate the invariant, so nothing was shrunk. */
   readonly reproduced: boolean;
   readonly run: FailingRun;
   readonly failure: FailureSeen | undefined;
@@ -51,22 +55,22 @@ export interface ShrinkResult {
     readonly ops: number;
     readonly nodes: number;
     readonly steps: readonly FaultStep[];
-    /** Ids of the steps that are shorter now. */
+    /** IDs of the steps whose duration was reduced. */
     readonly shortened: readonly number[];
   };
   readonly runs: number;
-  /** What else runs violated, with the first run that did. */
+  /** Other invariants that candidates violated, each with the first run that did so. */
   readonly others: readonly {
     readonly failure: FailureSeen;
     readonly run: FailingRun;
     readonly times: number;
   }[];
-  /** What ended it: nothing smaller fails, or a bound. */
+  /** Why shrinking stopped. 'smallest' means that no smaller candidate fails. */
   readonly ended: 'smallest' | 'runs' | 'time' | 'not reproduced';
 }
 
 const DEFAULT_MAX_RUNS = 500;
-/** A duration below this is not shortened any more. */
+/** Faults are never shortened below this duration. */
 const MIN_DURATION_MS = 1;
 
 /** Finds a smaller run that fails in the same way. Rejects only when the runner does. */
@@ -74,12 +78,12 @@ export async function shrink(options: ShrinkOptions): Promise<ShrinkResult> {
   return new Shrinker(options).shrink();
 }
 
-/** The command that runs it again, given where its plan is kept. */
+/** Returns the command that replays a run whose plan is stored in `planFile`. */
 export function replayCommand({ seed, ops, nodes }: FailingRun, planFile: string): string {
   return `npm run sim -- --seed ${seed} --ops ${ops} --nodes ${nodes} --plan ${planFile}`;
 }
 
-/** What was found, for people. */
+/** Formats a shrink result as a human-readable report. */
 export function describeShrink(result: ShrinkResult, planFile: string): string {
   const { run, removed, failure, runs, others, ended } = result;
   const lines: string[] = [];
@@ -129,10 +133,10 @@ class Shrinker {
       if (this.#ended === 'smallest') this.#ended = 'not reproduced';
       return this.#result(false);
     }
-    // Any of these can make room for the others: all of them again, until none helps.
+    // One reduction can enable another, so repeat all passes until none makes progress.
     for (let before = ''; before !== keyOf(this.#best) && !this.#over(); ) {
       before = keyOf(this.#best);
-      // Calls first: they make every later run cheaper, and end before some of the steps begin.
+      // Reduce calls first. That makes later runs cheaper and ends them before some fault steps start.
       await this.#fewerOps();
       await this.#dropLateSteps();
       await this.#fewerSteps();
@@ -151,11 +155,11 @@ class Shrinker {
     return true;
   }
 
-  /** True when the candidate violates the invariant: it is the best one from then on. */
+  /** Returns true if the candidate violates the invariant, and makes it the new best run. */
   async #fails(candidate: FailingRun): Promise<boolean> {
     const key = keyOf(candidate);
     const known = this.#seen.get(key);
-    // What failed before was the best one then, and is greater than what is the best one now.
+    // A candidate that failed earlier is either the current best or larger than it.
     if (known !== undefined) return known && key === keyOf(this.#best);
     if (this.#over()) return false;
     this.#runs++;
@@ -181,7 +185,10 @@ class Shrinker {
     return { ...this.#best, plan: { version: 1, steps: [...steps] } };
   }
 
-  /** What would begin after the violation can't matter (the plan's time begins later than the run's). */
+  /**
+   * Drops steps that start after the violation. This is conservative, because the plan's clock starts later
+   * than the run's.
+   */
   async #dropLateSteps(): Promise<void> {
     const atMs = this.#failure?.atMs;
     const { steps } = this.#best.plan;
@@ -190,7 +197,7 @@ class Shrinker {
     if (early.length < steps.length) await this.#fails(this.#withSteps(early));
   }
 
-  /** ddmin over the steps. */
+  /** Minimizes the set of fault steps with ddmin. */
   async #fewerSteps(): Promise<void> {
     if (this.#best.plan.steps.length === 0 || (await this.#fails(this.#withSteps([])))) return;
     let parts = 2;
@@ -220,7 +227,7 @@ class Shrinker {
     return false;
   }
 
-  /** Halves the distance to the greatest number that was seen to pass, then takes single calls away. */
+  /** Binary-searches for the smallest failing call count, then tries removing single calls. */
   async #fewerOps(): Promise<void> {
     const tryOps = (ops: number): Promise<boolean> => this.#fails({ ...this.#best, ops });
     let passes = 0;
@@ -228,7 +235,7 @@ class Shrinker {
       const middle = Math.floor((passes + this.#best.ops) / 2);
       if (!(await tryOps(middle))) passes = middle;
     }
-    // Fewer calls do not always fail less: some steps below what the search took for the bound.
+    // Failure is not monotonic in the call count, so also probe below the bound that the search found.
     for (const share of [0.75, 0.5, 0.25]) {
       const ops = Math.floor(this.#best.ops * share);
       if (ops >= 1) await tryOps(ops);
@@ -245,7 +252,7 @@ class Shrinker {
     }
   }
 
-  /** All steps half as long, as long as that works; then each by itself. */
+  /** Halves all durations while the run still fails, then halves each one separately. */
   async #shorterSteps(): Promise<void> {
     const half = (step: FaultStep): FaultStep =>
       step.durationMs < 2 * MIN_DURATION_MS ? step : { ...step, durationMs: Math.floor(step.durationMs / 2) };
@@ -284,14 +291,14 @@ class Shrinker {
   }
 }
 
-/** Nearly equal parts, in order. */
+/** Splits the steps into consecutive chunks of nearly equal size. */
 function chunksOf(steps: readonly FaultStep[], parts: number): FaultStep[][] {
   return Array.from({ length: parts }, (_, i) =>
     steps.slice(Math.floor((i * steps.length) / parts), Math.floor(((i + 1) * steps.length) / parts)),
   );
 }
 
-/** Whether a step makes sense in a cluster of so many founders. */
+/** Returns true if a step is valid for this initial cluster size. */
 function fits(step: FaultStep, nodes: number): boolean {
   const known = (target: NodeTarget): boolean => typeof target !== 'number' || target <= nodes;
   if (step.kind === 'partition') return step.minority.length < nodes && step.minority.every(known);

@@ -1,5 +1,5 @@
 /**
- * A simulated world: machines with nodes of the real code, the network between them, clients, and a test that acts on all of it, in virtual time.
+ * A simulated world in virtual time: machines that run the real node code, a network, and clients.
  *
  *     const world = new World({ seed: 7, nodes: 3 });
  *     await world.run(async () => {
@@ -10,8 +10,8 @@
  *     });
  *     world.trace.hash // the same for the same seed
  *
- * Invariants: everything that could differ between two runs comes from the seed; nothing happens outside `run`; nothing of a world is left in the process after `close`.
- * Methods that give no promise act at once.
+ * Invariants: all randomness comes from the seed. Events run only inside `run`. `close` leaves no state in
+ * the process. Methods that return no promise take effect immediately.
  */
 
 import { type AdminClient, connectAdmin } from '../client/cluster/admin.ts';
@@ -48,69 +48,69 @@ import { SimNode } from './machines/sim_node.ts';
 import { type StreamFault, StreamNetwork } from './machines/streams.ts';
 import { TracedChannel } from './machines/traced_channel.ts';
 
-/** So few that a slow watcher keeps its node waiting, which then has to keep events for it or to read them again. */
+/** Small, so that a slow watcher forces its node to buffer events or read them again from history. */
 const WATCH_WINDOW_BYTES = 8 * 1024;
 
 export interface WorldOptions {
   readonly seed: number | string;
-  /** Founding members: ids 1 to this. Default 3. */
+  /** Initial cluster size. Node IDs start at 1. Default: 3. */
   readonly nodes?: number | undefined;
   /** Overrides of simConfig. */
   readonly config?: ConfigInput | undefined;
-  /** Nodes reach each other over a message broker. Default: over links of their own. */
+  /** If set, nodes communicate through a message broker with these limits. Default: direct links. */
   readonly broker?: BrokerLimits | undefined;
   /** Keeps the events for the timeline. */
   readonly record?: boolean | undefined;
-  /** Who the world's own administrator is, where rights are enforced. */
+  /** Credentials for `admin()`, if authentication is enabled. */
   readonly admin?: { readonly user: string; readonly password: string } | undefined;
 }
 
 export interface SimClient {
   readonly name: string;
   readonly store: Store;
-  /** What the store has no words for. */
+  /** Calls that bypass the Store API. */
   readonly direct: DirectCalls;
   readonly process: SimProcess;
   /** The client's own clock, timers and randomness. */
   readonly ports: Ports;
   close(): Promise<void>;
-  /** Its process ends without a word. */
+  /** Kills the client's process without a graceful close. */
   crash(): void;
 }
 
 export interface ClientOptions {
   /** HOST:PORT of nodes. */
   readonly endpoints?: readonly string[] | undefined;
-  /** For each call that names none. */
+  /** Default timeout for each call. */
   readonly timeoutMs?: number | undefined;
-  /** Who to be, where rights are enforced. */
+  /** Credentials, if authentication is enabled. */
   readonly user?: string | undefined;
   readonly password?: string | undefined;
-  /** Gives the channel that the store is to use, over its own. */
+  /** Wraps the client's channel, for example to record its traffic. */
   readonly overhear?: ((channel: Channel) => Channel) | undefined;
 }
 
 export class World {
   readonly seed: string;
-  /** Of the founders, and of clients. */
+  /** The configuration of the initial members and the clients. */
   readonly config: Config;
-  /** All that nodes have run with. */
+  /** Every configuration that any node has used. */
   readonly configs: Config[] = [];
   readonly scheduler = new Scheduler();
   readonly trace: Trace;
-  /** Between nodes. */
+  /** The network between nodes. */
   readonly network: NodeNetwork;
-  /** undefined: nodes need none. */
+  /** Undefined if nodes use direct links. */
   readonly broker: MessageBroker | undefined;
-  /** Between clients and nodes. */
+  /** The network between clients and nodes. */
   readonly streams: StreamNetwork;
   readonly nodes = new Map<NodeId, SimNode>();
   readonly clients: SimClient[] = [];
-  /** What machines' clocks were set to, and when in the world's time. */
+  /** All changes to machine clocks, with their virtual times. */
   readonly clockSettings: ClockSetting[] = [];
-  /** When nodes were started, in the world's time. */
+  /** The virtual times at which nodes were started. */
   readonly starts: number[] = [];
-  /** Of the seed; fork it, never draw from it. */
+  /** The root random generator. Fork it instead of drawing from it. */
   readonly random: SeededRandom;
   /** The test's own process. */
   readonly process: SimProcess;
@@ -118,7 +118,7 @@ export class World {
   readonly #settings: ConfigInput;
   readonly #adminLogin: WorldOptions['admin'];
   #admin: AdminClient | undefined;
-  /** Machines so far: addresses are never used again. */
+  /** The highest machine number so far. Addresses are never reused. */
   #machines = 0;
   readonly #joined = new Map<NodeId, Identity>();
 
@@ -154,14 +154,14 @@ export class World {
     return this.scheduler.nowMs;
   }
 
-  /** Lets so much virtual time pass. */
+  /** Waits in virtual time. */
   sleep(delayMs: number): Promise<void> {
     return this.process.sleep(delayMs);
   }
 
   /**
-   * Runs a test in this world: virtual time passes until its promise has settled.
-   * @throws what the test throws; SimulationError when the world can't go on; the first error that nobody caught.
+   * Runs a test in this world, advancing virtual time until its promise settles.
+   * @throws The test's error, the first uncaught error, or SimulationError if the run cannot continue.
    */
   run<T>(body: () => Promise<T>, limits?: SchedulerLimits): Promise<T> {
     return this.scheduler.drive(body, limits);
@@ -173,26 +173,26 @@ export class World {
     await this.untilLeader();
   }
 
-  /** Begins a life of a node on the disk that it has. @throws what the node fails to start with. */
+  /** Starts a node on its existing disk. Rejects with the node's startup error. */
   startNode(id: NodeId, disk?: (view: Disk) => Disk): Promise<KvorumNode> {
     this.starts.push(this.nowMs);
     return this.node(id).start(disk);
   }
 
   /**
-   * Ends a node's life between two events. A loss rule: the machine loses its power, its disk what it had not synced, by the rule, and peers find out by themselves.
-   * 'process': the process is killed, the disk loses nothing.
+   * Crashes a node between two events. A loss rule simulates power loss: it decides which unsynced data is
+   * lost, and peers are not notified. 'process' kills only the process and loses no data.
    */
   crash(id: NodeId, rule: LossRule | 'process' = 'random'): void {
     this.node(id).crash(rule);
   }
 
-  /** Ends a node in good order. */
+  /** Shuts a node down gracefully. */
   stop(id: NodeId): Promise<void> {
     return this.node(id).stop();
   }
 
-  /** SIGSTOP: nothing of the node runs; what is sent to it waits. */
+  /** Suspends a node like SIGSTOP. Messages to it queue up. */
   pause(id: NodeId): void {
     this.trace.add('fault', this.node(id).lane, 'pause');
     this.node(id).process?.pause();
@@ -203,7 +203,7 @@ export class World {
     this.node(id).process?.resume();
   }
 
-  /** Sets a machine's wall clock off the world's time, and how fast its clocks run. */
+  /** Sets a machine's wall clock offset from virtual time, and the rate of its clocks. */
   setClock(id: NodeId, change: { readonly offsetMs?: number; readonly rate?: number }): void {
     this.trace.add('fault', this.node(id).lane, 'clock', (change.offsetMs ?? 0) + (change.rate ?? 1));
     const { clock } = this.node(id);
@@ -211,14 +211,14 @@ export class World {
     this.clockSettings.push({ node: id, fromMs: this.nowMs, offsetMs: clock.offsetMs, rate: clock.rate });
   }
 
-  /** The next lives of a node have these settings over those of the world. */
+  /** Overrides the world's settings for a node from its next start on. */
   changeSettings(id: NodeId, settings: ConfigInput): void {
     const config = simConfig(overridden(this.#settings, settings));
     this.configs.push(config);
     this.node(id).config = config;
   }
 
-  /** Whether a node is started by a command that names all founders. */
+  /** Returns true if the node is one of the cluster's initial members. */
   isFounder(id: NodeId): boolean {
     return this.#founders.some((member) => member.id === id);
   }
@@ -233,12 +233,12 @@ export class World {
     return node;
   }
 
-  /** Nodes that run, by id. */
+  /** Returns the running nodes in ID order. */
   running(): SimNode[] {
     return [...this.nodes.values()].filter((node) => node.isUp);
   }
 
-  /** The running node that leads in the newest term. */
+  /** Returns the running leader with the highest term, if any. */
   leader(): SimNode | undefined {
     let best: SimNode | undefined;
     let bestTerm = -1;
@@ -251,7 +251,7 @@ export class World {
     return best;
   }
 
-  /** Waits for a condition, looking every few milliseconds of virtual time. @throws SimulationError after `withinMs`. */
+  /** Polls a condition in virtual time until it holds. Throws SimulationError after `withinMs`. */
   async until(condition: () => boolean, what: string, withinMs = 30_000): Promise<void> {
     const deadlineMs = this.nowMs + withinMs;
     while (!condition()) {
@@ -265,13 +265,13 @@ export class World {
     return this.leader()!;
   }
 
-  /** Cuts every way between the groups, in both directions. */
+  /** Blocks all links between the groups, in both directions. */
   partition(groupA: readonly NodeId[], groupB: readonly NodeId[]): void {
     this.partitionOneWay(groupA, groupB);
     this.partitionOneWay(groupB, groupA);
   }
 
-  /** Cuts every way from the first group to the second; the way back stays. */
+  /** Blocks all links from the first group to the second, but not the reverse direction. */
   partitionOneWay(from: readonly NodeId[], to: readonly NodeId[]): void {
     for (const a of from) {
       for (const b of to) {
@@ -280,7 +280,7 @@ export class World {
     }
   }
 
-  /** Two groups that can't see each other, and nodes in the middle that see both. */
+  /** Partitions two groups from each other. Nodes in neither group still reach both. */
   bridge(groupA: readonly NodeId[], groupB: readonly NodeId[]): void {
     this.partition(groupA, groupB);
   }
@@ -291,7 +291,7 @@ export class World {
     this.network.setLink(from, to, fault);
   }
 
-  /** Lifts every fault of the network. */
+  /** Clears all network faults. */
   heal(): void {
     this.trace.add('fault', 'faults', 'heal');
     this.network.heal();
@@ -299,8 +299,8 @@ export class World {
   }
 
   /**
-   * A client with its own process, over simulated byte streams.
-   * @param options.endpoints default: every member of now.
+   * Creates a client in its own process, connected over simulated byte streams.
+   * @param options.endpoints Default: all current machines.
    */
   client(name: string, options: ClientOptions = {}): SimClient {
     const process = this.#newProcess(name);
@@ -350,7 +350,7 @@ export class World {
     return [...this.nodes.values()].map(({ member }) => member.clientAddress);
   }
 
-  /** Sets what is the matter with the way from a client to a node, or back. */
+  /** Replaces the fault between a client and a node in the given direction. */
   setClientLink(name: string, id: NodeId, direction: 'to' | 'from' | 'both', fault: StreamFault): void {
     const { lane } = this.node(id);
     const text = this.trace.recording ? `${direction} ${JSON.stringify(fault)}` : undefined;
@@ -365,7 +365,7 @@ export class World {
     this.streams.reset(name, this.node(id).lane);
   }
 
-  /** What the command line asks of a cluster, through a client of the test's own. */
+  /** Returns the admin client that the CLI uses, running in the test's process. */
   admin(): AdminClient {
     this.#admin ??= connectAdmin({
       endpoints: this.addresses(),
@@ -377,8 +377,9 @@ export class World {
   }
 
   /**
-   * Adds a member with an empty disk, and starts it: it asks for its vote by itself once it has caught up, or waits as a spare. Gives its id.
-   * @throws KvError of the change, or of the start. After an unknown outcome, ids that the cluster has given away stay unused.
+   * Adds and starts a member with an empty disk, and returns its ID. A voter requests promotion once it has
+   * caught up, and a spare does not. After an unknown outcome, any assigned ID stays unused.
+   * @throws KvError if the membership change or the start fails.
    */
   async addMember(as: 'voter' | 'spare' = 'voter'): Promise<NodeId> {
     this.#machines = Math.max(this.#machines, ...this.nodes.keys()) + 1;
@@ -398,13 +399,13 @@ export class World {
     return added.id;
   }
 
-  /** Takes a member out; its machine goes on until it is crashed or stopped. */
+  /** Removes a member from the cluster. Its machine runs until it is crashed or stopped. */
   async removeMember(id: NodeId): Promise<void> {
     this.trace.add('fault', 'world', 'remove member', id);
     await this.admin().memberRemove(id);
   }
 
-  /** Ends everything at once. */
+  /** Kills all processes immediately. */
   close(): void {
     for (const { process } of this.clients) process.kill();
     for (const node of this.nodes.values()) node.crash('process');

@@ -1,10 +1,10 @@
 /**
- * Merging the pages of several sources into one. The sources are given newest first: of two records with the same key and revision (a memtable
- * on its way into the tree is for a moment in both) the first source's is taken.
+ * Merges pages from several sources, which are listed newest first. A record can briefly exist in both a
+ * flushing memtable and the tree. For such duplicates, the first source wins.
  */
 import { compareKeys, compareRecords, type StoredRecord } from '../record.ts';
 
-/** A place in a list of records that come in the merge's order. */
+/** A position in a list of records that is sorted in merge order. */
 export interface PageCursor {
   readonly records: readonly StoredRecord[];
   at: number;
@@ -15,8 +15,9 @@ export function pageCursor(records: readonly StoredRecord[]): PageCursor {
 }
 
 /**
- * The next key's newest record among sources that hold at most one record per key, ascending or (reverse) descending; moves past it everywhere.
- * undefined at the end.
+ * Returns the newest record of the next key in scan direction, or undefined at the end. Advances all cursors
+ * past that key.
+ * REQUIRES: each source has at most one record per key.
  */
 export function nextByKey(cursors: readonly PageCursor[], reverse: boolean): StoredRecord | undefined {
   let best: StoredRecord | undefined;
@@ -38,7 +39,10 @@ export function nextByKey(cursors: readonly PageCursor[], reverse: boolean): Sto
   return best;
 }
 
-/** The next record in record order; moves past it, and past its doubles, everywhere. undefined at the end. */
+/**
+ * Returns the next record in record order, or undefined at the end. Advances all cursors past it and its
+ * duplicates.
+ */
 export function nextVersion(cursors: readonly PageCursor[]): StoredRecord | undefined {
   let best: StoredRecord | undefined;
   for (const cursor of cursors) {

@@ -1,29 +1,30 @@
 /**
- * How a file of a later format is told from a damaged one. Every format keeps its magic and its version where they are, so a version above the known one means a later
- * release, unless the file's checksum says that this field alone was changed.
+ * Distinguishes a file in a newer format from a corrupt one. The magic and version fields never move, so a
+ * higher version means a newer release, unless the checksum shows that only this field was altered.
  *
- * Such a file is never touched, nor what lies beside it: it is sound, and the release that wrote it reads it.
+ * A newer file and the files next to it are never modified, so the release that wrote them can still read
+ * them.
  */
 import { KvError } from '../errors.ts';
 
 export interface FormatVersion {
   readonly found: number;
   readonly known: number;
-  /** Whether the file's checksum holds when `version` stands in place of the one that was found. */
+  /** Returns true if the file's checksum matches when its version field is set to `version`. */
   readonly holdsWith: (version: number) => boolean;
 }
 
-/** Versions are counted one by one: one that is so far ahead comes from bytes that were written over. */
+/** Versions increase by one, so a larger jump than this indicates corruption. */
 const MAX_AHEAD = 100;
 
-/** Whether the file was written by a later release; otherwise an unknown version is damage. */
+/** Returns true if a newer release wrote the file. Any other unknown version is corruption. */
 export function isNewer({ found, known, holdsWith }: FormatVersion): boolean {
   if (found <= known) return false;
-  // A later format may have another checksum.
+  // A newer format may compute its checksum differently.
   return holdsWith(found) || (found <= known + MAX_AHEAD && !holdsWith(known));
 }
 
-/** `offset`: where the version stands. */
+/** Builds the UNSUPPORTED_VERSION error. `offset` is the position of the version field. */
 export function newerFormat(file: string, offset: number, found: number, known: number): KvError {
   return new KvError(
     'UNSUPPORTED_VERSION',

@@ -1,6 +1,7 @@
 /**
- * Opens the tree that the settings name. The RocksDB tree is loaded only when it is asked for: its binding is an optional dependency. Kvorum's own tables flush and
- * compact on a thread of their own where the disk is the real one, and on this thread, in slices, with any other.
+ * Opens the configured tree. RocksDB is imported on demand because its binding is an optional dependency. The
+ * built-in tables tree flushes and compacts in a worker thread on the real disk, and in time slices on this
+ * thread with any other disk.
  */
 
 import type { StorageConfig } from '../config.ts';
@@ -32,7 +33,10 @@ export async function openTree(
   return RocksDbTree.open({ disk, path, ports });
 }
 
-/** What the tree of tables is told of the configuration: its levels start from as many memtables as make level 0 due. */
+/**
+ * Derives the tables tree's settings from the configuration. The base level size is the level 0 compaction
+ * trigger times the memtable size.
+ */
 export function tablesSettings(config: StorageConfig): TablesTreeSettings {
   const { blockSizeBytes, tableSizeBytes, blockCacheBytes, compression } = config;
   return {

@@ -1,4 +1,4 @@
-/** How much memory the block cache may take when the settings name no size. */
+/** Sizes the block cache from the available memory when no size is configured. */
 import { freemem, totalmem } from 'node:os';
 
 const MIB = 1024 * 1024;

@@ -1,8 +1,8 @@
-/** One after the other: asynchronous work that must not overlap. A failed piece does not stop those behind it. */
+/** A FIFO mutex for asynchronous tasks. A failed task does not block later ones. */
 export class SerialLock {
   #last: Promise<void> = Promise.resolve();
 
-  /** Runs `work` when all that came before has ended, however it ended. */
+  /** Runs `work` after all earlier tasks have settled. */
   async run<T>(work: () => Promise<T>): Promise<T> {
     const before = this.#last;
     let release = (): void => {};

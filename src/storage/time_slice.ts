@@ -1,8 +1,8 @@
 /**
- * Long work in short pieces: how trees flush and merge on the thread of the event loop without holding it up.
+ * Time slicing, so that flushes and merges can run on the event loop thread without blocking it.
  *
- * Invariant: between two `rest`s no more than about SLICE_MS passes, nor more than MAX_CHECKS calls of `isOver` (so that it also holds under a
- * virtual clock, which stands still during a turn).
+ * Invariant: a slice lasts at most about `SLICE_MS` and at most `MAX_CHECKS` calls to `isOver`. The second
+ * limit is for virtual clocks, which do not advance during a turn.
  */
 import type { Ports } from '../ports.ts';
 
@@ -19,12 +19,12 @@ export class TimeSlice {
     this.#endsAtMs = ports.clock.monotonicMs() + SLICE_MS;
   }
 
-  /** Whether it is time to rest. Call it about every 10 to 100 microseconds of work. */
+  /** Returns whether the caller should yield. Call it after about every 10 to 100 microseconds of work. */
   isOver(): boolean {
     return ++this.#checks > MAX_CHECKS || this.#ports.clock.monotonicMs() >= this.#endsAtMs;
   }
 
-  /** Lets pending I/O be handled and begins a new slice. */
+  /** Yields to pending I/O and starts a new slice. */
   async rest(): Promise<void> {
     await new Promise<void>((resolve) => this.#ports.timers.afterIo(resolve));
     this.#checks = 0;

@@ -1,11 +1,12 @@
 /**
- * The tree port: where frozen memtables go. Two kinds of answer are possible: at once, or a promise. Records that are answers own their bytes, but for
- * the key of `get`, which is the caller's.
+ * The interface of the persistent tree into which frozen memtables are flushed. Reads return either a value
+ * or a promise. Returned records own their bytes, except that `get` reuses the caller's key.
  *
- * Invariants that every tree keeps (test/storage/tree_conformance.ts shows them):
- * - a flush is atomic: after a crash either all of its records and its AppliedState are there, or none;
- * - flushes arrive oldest first; the newest record of a key is the one with the largest modRevision;
- * - compaction at revision R may drop a version only when a newer one at or below R exists, or when it is a tombstone at or below R with nothing below it.
+ * Invariants of every implementation (tested in test/storage/tree_conformance.ts):
+ * - A flush is atomic: a crash keeps either all of its records and its `AppliedState`, or none.
+ * - Flushes arrive oldest first. A key's newest record has the largest `modRevision`.
+ * - Compaction at revision R may drop a version only if a newer one at or below R exists, or if it is a
+ *   tombstone at or below R with no older version left.
  */
 import type { Histogram } from '../observability/metrics/instruments.ts';
 import type {
@@ -19,17 +20,17 @@ import type {
 } from '../record.ts';
 import type { WasmMemory } from './wasm_module.ts';
 
-/** A sorted, immutable source of records: a frozen memtable on its way into the tree. */
+/** A sorted, immutable source of records: a frozen memtable being flushed. */
 export interface Run {
-  /** An upper bound, as is `dataBytes`: versions that compaction dropped on the way may be counted. */
+  /** An upper bound, like `dataBytes`: it may include compacted versions that `records` omits. */
   readonly recordCount: number;
   /** Bytes of keys and values. */
   readonly dataBytes: number;
   /** Every version, in record order. The views in a record are valid until the next step of the iterator. */
   records(): IterableIterator<StoredRecord>;
   /**
-   * Where the same records lie, for a tree that writes them straight from there: a frozen memtable's memory, which stays as it is until the flush has ended, and the
-   * compact revision whose superseded versions `records` leaves out.
+   * Lets a tree flush directly from the frozen memtable's memory, which stays unchanged until the flush ends.
+   * `records` omits versions superseded at or below `compactRevision`.
    */
   readonly source?: { readonly memory: WasmMemory; readonly compactRevision: number };
 }
@@ -37,7 +38,7 @@ export interface Run {
 /** A consistent view of the tree at its last flush; holds resources until it is released. */
 export interface TreeSnapshot {
   readonly applied: AppliedState;
-  /** The next records in record order, at most about `maxBytes`; empty at the end. */
+  /** Returns the next records in record order, up to about `maxBytes`. Returns an empty array at the end. */
   next(maxBytes: number): MaybePromise<StoredRecord[]>;
   release(): void;
 }
@@ -46,66 +47,83 @@ export interface TreeStats {
   readonly recordCount: number;
   /** Bytes held on disk. */
   readonly sizeBytes: number;
-  /** Of these, what the newest versions take, by estimate. */
+  /** Estimated part of `sizeBytes` used by the newest versions. */
   readonly liveBytes?: number;
-  /** The largest file: compaction may have to write one of that size before it can remove anything. */
+  /** Size of the largest file. Compaction may need to write this much before it frees any space. */
   readonly largestFileBytes?: number;
-  /** Room that compaction has taken for now, and gives back by itself. */
+  /** Disk space that running compactions use temporarily and release when they finish. */
   readonly borrowedBytes?: number;
-  /** How long the disk takes to make a change of the tree durable once its files are written. */
+  /** Time to durably commit a tree change after its files are written. */
   readonly commitSeconds?: Histogram;
-  /** Whatever else the tree counts, by name (lower case, underscores, the unit last). */
+  /** Implementation-specific metrics. Names are snake_case and end with the unit. */
   readonly metrics?: Readonly<Record<string, number>>;
 }
 
-/** A place among the threads that read a tree's memory beside the tree's own; it goes to such a thread as a message. */
+/** A reader thread's slot in the tree's shared memory. It is posted to that thread as a message. */
 export interface SharedTreePlace {
   readonly memory: WasmMemory;
   readonly reader: number;
   readonly scratch: number;
-  /** Where the files lie. */
+  /** Directory of the table files. */
   readonly directory: string;
 }
 
 export interface SharedTree {
-  /** @throws KvError UNAVAILABLE when there are too many, or no memory. */
+  /** @throws KvError UNAVAILABLE if there are too many readers or memory is exhausted. */
   addReader(): SharedTreePlace;
-  /** REQUIRES: the thread has ended, or reads no more. */
+  /** REQUIRES: the reader thread has exited or stopped reading. */
   removeReader(place: SharedTreePlace): void;
 }
 
 export interface Tree {
   readonly kind: 'tables' | 'rocksdb';
-  /** True while `getNow` and `scanNow` are quick enough to be called in a turn: nothing need be loaded ahead of an entry. May change from turn to turn. */
+  /**
+   * True while `getNow` and `scanNow` are fast enough for the event loop, so log entries can be applied
+   * without preloading their keys. May change between turns.
+   */
   readonly synchronous?: boolean;
-  /** For threads that read beside this one; only of trees that can be read so. */
+  /** Access for reader threads. Present only if the implementation supports them. */
   readonly shared?: SharedTree;
-  /** What a reopened tree would know: the applied index up to which everything is durable here; undefined when nothing is. */
+  /** The applied state that the tree would recover after a restart. Undefined if nothing is durable yet. */
   readonly durable: AppliedState | undefined;
-  /** The newest version of a key at or below `revision`, tombstones included; undefined when there is none. */
+  /**
+   * The newest version of a key at or below `revision`, tombstones included; undefined when there is none.
+   */
   get(key: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined>;
-  /** `get` that answers at once, from the disk if need be. There when `synchronous` may be true, and may be called even while it is not. */
+  /**
+   * Synchronous `get`, which may block on the disk. Required if `synchronous` can be true, and callable even
+   * while it is false.
+   */
   getNow?(key: Uint8Array, revision: number): StoredRecord | undefined;
-  /** `scan` that answers at once; see `getNow`. */
+  /** Synchronous `scan`. See `getNow`. */
   scanNow?(request: ScanRequest): ScanPage;
-  /** False only when no version of the key is here: lets a write of a new key skip the look-up. Must answer at once. */
+  /**
+   * Returns false only if the tree has no version of the key, so that writing a new key can skip the lookup.
+   * Must be synchronous.
+   */
   mayContain(key: Uint8Array): boolean;
   scan(request: ScanRequest): MaybePromise<ScanPage>;
   versions(request: VersionsRequest): MaybePromise<ScanPage>;
   flush(run: Run, applied: AppliedState): Promise<void>;
-  /** How far the tree's own work is behind its flushes: 0 not at all, 1: writers must wait. */
+  /** Write backpressure from background work: 0 means none, 1 means writes must stall. */
   readonly pressure?: number;
-  /** Makes everything that was flushed durable, so that `durable` catches up. A no-op where a flush is durable by itself. */
+  /** Makes all flushed data durable and advances `durable`. A no-op if every flush is already durable. */
   checkpoint(): Promise<void>;
-  /** Versions superseded at or below `revision` may go, now or later. */
+  /** Allows the tree to drop versions superseded at or below `revision`, now or later. */
   compact(revision: number): void;
-  /** What `compact` was last told; 0: nothing, or it is not known. */
+  /** The revision last passed to `compact`, or 0 if there is none or it is unknown. */
   readonly compactRevision: number;
   snapshot(): Promise<TreeSnapshot>;
-  /** Replaces the whole content. Atomic: after a crash the old or the new content is there. `records` come in record order. */
+  /**
+   * Replaces the whole content atomically: a crash leaves either the old or the new content. `records` must
+   * be in record order.
+   */
   install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void>;
   stats(): TreeStats;
-  /** Told of damaged data (KvError CORRUPT with file and offset) that a read or the tree's own work has met; may be told again and again. */
+  /**
+   * Called with a CORRUPT error (file and offset) when a read or background work finds damage. May be called
+   * repeatedly for the same damage.
+   */
   onDamage?: (error: Error) => void;
   close(): Promise<void>;
 }

@@ -2,7 +2,7 @@
  * Copies values out of shared WebAssembly memory.
  *
  * V8 copies shared memory byte by byte unless source and target have the same alignment. So WebAssembly first
- * moves the value to an aligned stage, and JavaScript copies it from there.
+ * moves the value to an aligned staging buffer, and JavaScript copies it from there.
  */
 import { Slab, VALUE_SLAB_BYTES } from '../foundation/slab.ts';
 import type { WasmExports } from './wasm_module.ts';
@@ -14,10 +14,10 @@ export class ValueCopier {
   readonly #copyBytes: WasmExports['copyBytes'];
   readonly #buffer: ArrayBufferLike;
   readonly #stageAt: number;
-  /** Reused while values have the same length. */
+  /** View of the staging buffer, reused while consecutive values have the same length. */
   #staged: Uint8Array = new Uint8Array(0);
 
-  /** `stageAt`: 32 KiB within `buffer` that only this thread uses, 8-aligned. */
+  /** @param stageAt 8-byte aligned offset in `buffer` of a 32 KiB area that only this thread uses. */
   constructor(wasm: WasmExports, buffer: ArrayBufferLike, stageAt: number) {
     this.#copyBytes = wasm.copyBytes;
     this.#buffer = buffer;

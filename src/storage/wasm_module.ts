@@ -1,8 +1,10 @@
 /**
- * Loads the WebAssembly build (assembly/) and makes instances of it, one per memory.
+ * Loads the WebAssembly build (assembly/) and creates one instance per memory.
  *
- * Invariants: a build is read and compiled once per process (a compiled module has no state); an instance never leaves the memory it was
- * made for; a trap of the debug build's assertions surfaces as a KvError INTERNAL that names the place.
+ * Invariants:
+ * - Each build is read and compiled once per thread. A compiled module is stateless.
+ * - An instance stays bound to the memory it was created for.
+ * - A failed assertion in the debug build throws KvError INTERNAL with its source position.
  */
 import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -34,7 +36,7 @@ export type WasmBuild = 'release' | 'debug';
 
 export const WASM_PAGE_BYTES = 65536;
 
-/** Of assembly/flush_abi.ts. */
+/** Exports of assembly/flush_abi.ts. */
 interface FlushExports {
   flushStart(cursor: number): void;
   flushStep(cursor: number, builder: number, compactRevision: number, budgetBytes: number): number;
@@ -63,7 +65,7 @@ const FLUSH_NAMES: readonly (keyof FlushExports)[] = [
   'checkEntries',
 ];
 
-/** Of assembly/lookup_abi.ts. */
+/** Exports of assembly/lookup_abi.ts. */
 interface LookupExports {
   lookup(scratch: number, version: number, keyLength: number, revision: number): number;
   resume(scratch: number, frame: number): number;
@@ -80,7 +82,7 @@ const LOOKUP_NAMES: readonly (keyof LookupExports)[] = [
   'prepareIndex',
 ];
 
-/** Merges of the blocks of tables: assembly/merge.ts says how they run. */
+/** Exports for merging table blocks, documented in assembly/merge.ts. */
 export interface MergeExports {
   beginMerge(
     table: number,
@@ -138,7 +140,10 @@ const MERGE_NAMES: readonly (keyof MergeExports)[] = [
   'setRangesBelow',
 ];
 
-/** The ABI of assembly/index.ts; its documentation stands there. Addresses are below 2 GiB, so they are never negative here. */
+/**
+ * The ABI of assembly/index.ts, documented there. Addresses are below 2 GiB, so they are never negative in
+ * JavaScript.
+ */
 export interface WasmExports extends FlushExports, LookupExports, MergeExports {
   reset(slotsLog2: number, seed: bigint, threads: number): number;
   setSlot(index: number): void;
@@ -255,13 +260,17 @@ function compile(build: WasmBuild): WebAssembly.Module {
   return module;
 }
 
-/** Only tests have it, and bundlers are not to look for it. This file runs as build/src/storage/wasm_module.js. */
+/**
+ * Path of the test-only debug build, computed at run time so that bundlers ignore it. This file runs as
+ * build/src/storage/wasm_module.js.
+ */
 const debugBuild = (): string =>
   join(dirname(fileURLToPath(import.meta.url)), '..', '..', 'wasm', 'kvorum.debug.wasm');
 
 /**
- * A shared memory that starts at `initialBytes` and may grow to `maximumBytes`. The maximum only reserves addresses.
- * @throws KvError UNAVAILABLE when the system has no room for it.
+ * Creates a shared memory of `initialBytes` that can grow to `maximumBytes`. The maximum only reserves
+ * address space.
+ * @throws KvError UNAVAILABLE if the allocation fails.
  */
 export function createWasmMemory(initialBytes: number, maximumBytes: number): WasmMemory {
   const initial = Math.ceil(initialBytes / WASM_PAGE_BYTES);
@@ -269,7 +278,7 @@ export function createWasmMemory(initialBytes: number, maximumBytes: number): Wa
   try {
     return new WebAssembly.Memory({ initial, maximum, shared: true });
   } catch (cause) {
-    // V8 reserves far more addresses than the memory may ever use.
+    // V8 reserves far more address space than the memory can ever use.
     const wayOut =
       'if the address space of the process is limited (ulimit -v), raise the limit or start Node with --disable-wasm-trap-handler';
     throw new KvError('UNAVAILABLE', `no memory for ${initialBytes} bytes of engine data: ${wayOut}`, {
@@ -278,12 +287,12 @@ export function createWasmMemory(initialBytes: number, maximumBytes: number): Wa
   }
 }
 
-/** An instance of a build over a memory. */
+/** Instantiates a build on `memory` and returns its exports. */
 export function instantiateWasm(memory: WasmMemory, build: WasmBuild): WasmExports {
   const abort = (_message: number, _file: number, line: number, column: number): never => {
     throw new KvError('INTERNAL', `an assertion of the engine's memory failed at line ${line}:${column}`);
   };
-  // Its functions as they are: the loader's own way to call them counts their arguments at every call.
+  // Use the raw exports. The loader's wrappers count the arguments on every call.
   const { exports } = instantiateSync(compile(build), { env: { memory, abort } }).instance;
   if (!isWasmExports(exports)) {
     throw new KvError('INTERNAL', `the ${build} build of the engine is of another version: build it again`);

@@ -1,52 +1,56 @@
 /**
- * Byte streams as the clients' protocol sees them: what of a socket is used there, and how connections are made and taken. net_streams.ts makes them over TCP,
- * the simulator in virtual time.
+ * The socket abstraction of the client protocol: byte streams, dialing and listening. net_streams.ts
+ * implements it over TCP, and the simulator implements it in virtual time.
  */
 
-/** A connection. A `net.Socket` is one. */
+/** A connection. `net.Socket` satisfies this interface. */
 export interface ByteStream {
-  /** Bytes given to `write` that have not been passed on yet; 0: the buffers given belong to the caller again. */
+  /** Bytes written but not yet flushed. At 0, the caller may reuse the buffers it passed to `write`. */
   readonly writableLength: number;
   readonly destroyed: boolean;
-  /** Since the beginning, as far as that is counted. */
+  /** Totals for the connection's lifetime, if the implementation counts them. */
   readonly bytesRead?: number | undefined;
   readonly bytesWritten?: number | undefined;
-  /** Of the other side, without the port; undefined: not known. */
+  /** The peer's address without the port, or undefined if unknown. */
   readonly remoteAddress?: string | undefined;
-  /** Of this side, without the port: by it the other side has reached this machine. */
+  /** The local address that the peer connected to, without the port. */
   readonly localAddress?: string | undefined;
-  /** The common name of the other side's certificate, verified by the TLS handshake; undefined: it showed none. */
+  /** Common name of the peer's certificate, verified by the TLS handshake. Undefined if it presented none. */
   readonly certificateName?: string | undefined;
-  /** Whether it is a connection over TLS. */
+  /** Whether the connection uses TLS. */
   readonly encrypted?: boolean | undefined;
   on(event: 'data', listener: (chunk: Uint8Array) => void): unknown;
   on(event: 'error', listener: (error: Error) => void): unknown;
-  /** drain: all that was written has been passed on. end: the other side will send nothing more. close: nothing follows. */
+  /**
+   * `drain`: all writes are flushed. `end`: the peer has finished sending. `close`: no more events follow.
+   */
   on(event: 'drain' | 'end' | 'close', listener: () => void): unknown;
   write(bytes: Uint8Array): unknown;
-  /** Ends this side after what was written; `passedOn` hears when all of it has left. */
+  /** Half-closes the connection after pending writes. Calls `passedOn` once they are flushed. */
   end(passedOn?: () => void): unknown;
   destroy(): unknown;
-  /** Takes no more bytes until `resume`. */
+  /** Stops reading until `resume`. */
   pause(): unknown;
   resume(): unknown;
 }
 
-/** Begins to connect to HOST:PORT. What is written meanwhile waits; a failure comes as `error`, then `close`. */
+/**
+ * Starts connecting to HOST:PORT and buffers writes until connected. A failure emits `error`, then `close`.
+ */
 export type Dial = (address: string) => ByteStream;
 
 export interface StreamListener {
-  /** HOST:PORT, with the real port where 0 was asked for. */
+  /** The bound HOST:PORT, with the assigned port if port 0 was requested. */
   readonly address: string;
-  /** Takes no more connections; resolves when those that it took have ended. */
+  /** Stops accepting connections. Resolves when all accepted connections have closed. */
   close(): Promise<void>;
 }
 
 export interface ListenEvents {
   accept(stream: ByteStream): void;
-  /** Listening has failed after it had begun. */
+  /** Called if the listener fails after it has started. */
   failed(error: Error): void;
 }
 
-/** Listens on HOST:PORT. @throws KvError UNAVAILABLE (as a rejection) when it can't. */
+/** Listens on HOST:PORT. Rejects with KvError UNAVAILABLE on failure. */
 export type Listen = (address: string, events: ListenEvents) => Promise<StreamListener>;

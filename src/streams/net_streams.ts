@@ -4,8 +4,8 @@ import { KvError } from '../errors.ts';
 import type { ByteStream, ListenEvents, StreamListener } from './byte_stream.ts';
 
 /**
- * The operating system asks a silent other side whether it is there: firewalls and address translation between them forget connections that say nothing, and who was cut off without a word would hold
- * one for ever.
+ * TCP keepalive stops firewalls and NAT from dropping idle connections. It also detects peers that
+ * disappeared silently, whose connections would otherwise stay open forever.
  */
 export const SOCKET_OPTIONS = { noDelay: true, keepAlive: true, keepAliveInitialDelay: 30_000 } as const;
 
@@ -14,7 +14,7 @@ export function dialTcp(address: string): ByteStream {
   return connect({ host, port, ...SOCKET_OPTIONS });
 }
 
-/** A connection that does not keep the process alive. */
+/** Like `dialTcp`, but the connection does not keep the process alive. */
 export function dialTcpUnref(address: string): ByteStream {
   const { host, port } = partsOf(address);
   return connect({ host, port, ...SOCKET_OPTIONS }).unref();
@@ -39,8 +39,9 @@ export function listenTcp(address: string, events: ListenEvents): Promise<Stream
 }
 
 /**
- * Looks at the first bytes of a connection that nobody has read from yet, and puts them back: at least `count`, or what there is when the other side sends no more. A stream that is no
- * socket can't be looked at: `then` gets nothing, at once. Never calls back when the connection is lost before.
+ * Passes at least the first `count` bytes of an unread connection to the callback, without consuming them. If
+ * the stream is not a socket, the callback immediately gets an empty array. It is not called if the
+ * connection closes first.
  */
 export function peek(stream: ByteStream, count: number, then: (head: Uint8Array) => void): void {
   if (!(stream instanceof Socket)) {

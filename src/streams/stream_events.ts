@@ -1,9 +1,9 @@
-/** Listeners of a byte stream that is no socket, called in the order in which they were added. */
+/** A minimal event emitter for byte streams that are not sockets. Listeners run in registration order. */
 
 interface Arguments {
   data: [chunk: Uint8Array];
   error: [error: Error];
-  /** Bytes can be sent. */
+  /** The connection is established. */
   connect: [];
   drain: [];
   end: [];
@@ -19,7 +19,7 @@ export abstract class StreamEvents {
   on(event: 'connect' | 'drain' | 'end' | 'close', listener: () => void): void;
   on(event: keyof Arguments, listener: (argument: never) => void): void {
     const known = this.#listeners.get(event) ?? [];
-    // What it takes is what its event gives: the declarations above see to that.
+    // The cast is safe: the overloads above match each listener type to its event.
     known.push(listener as Listener);
     this.#listeners.set(event, known);
   }

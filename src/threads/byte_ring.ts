@@ -1,11 +1,18 @@
 /**
- * A ring of frames in shared memory: one thread puts in, one takes out, nobody waits.
+ * A non-blocking single-producer, single-consumer ring of frames in shared memory.
  *
- *     frame   payloadBytes:u32 kind:u32 id:u32 0:u32 payload, padded to eight bytes      payloadBytes 0xffffffff: the rest of the ring up to its end is skipped
- *     head    bytes ever put in, tail: bytes ever taken out (32 bits, they go round); on cache lines of their own
+ *     frame   payloadBytes:u32 kind:u32 id:u32 0:u32 payload, padded to eight bytes
+ *     head    total bytes produced
+ *     tail    total bytes consumed
  *
- * Invariants: only the putting thread stores `head`, after the frame is written; only the taking thread stores `tail`, when it is done with the frame's bytes. A
- * frame never crosses the end of the ring. What the taking thread reads was written by this process, but lengths are checked against the ring all the same.
+ * `payloadBytes` 0xffffffff means "skip to the end of the ring". `head` and `tail` are wrapping 32-bit
+ * counters on separate cache lines.
+ *
+ * Invariants:
+ * - Only the producer updates `head`, after it has written the frame.
+ * - Only the consumer updates `tail`, after it has finished with the frame.
+ * - A frame never wraps around the end of the ring.
+ * - The consumer bounds-checks lengths, even though the producer is in the same process.
  */
 import { KvError } from '../errors.ts';
 
@@ -16,9 +23,9 @@ const FRAME_HEADER_BYTES = 16;
 const SKIP = -1;
 
 export class ByteRing {
-  /** The largest payload that always finds room once the ring is empty. */
+  /** The largest payload that always fits into an empty ring. */
   readonly maxPayloadBytes: number;
-  /** Of the frame that `next` found. */
+  /** Header fields of the current frame, set by `next`. */
   kind = 0;
   id = 0;
   /** Valid until `release`. */
@@ -30,14 +37,18 @@ export class ByteRing {
   readonly #mask: number;
   #frameBytes = 0;
 
-  /** `sizeBytes`, a power of two, at `dataAt`; the counters at `wordsAt`. */
+  /**
+   * @param wordsAt Offset of the head and tail counters.
+   * @param dataAt Offset of the ring's data.
+   * @param sizeBytes Size of the data. Must be a power of two.
+   */
   constructor(buffer: SharedArrayBuffer, wordsAt: number, dataAt: number, sizeBytes: number) {
     this.#head = new Int32Array(buffer, wordsAt, 1);
     this.#tail = new Int32Array(buffer, wordsAt + RING_WORDS_BYTES / 2, 1);
     this.#words = new Int32Array(buffer, dataAt, sizeBytes >>> 2);
     this.#bytes = new Uint8Array(buffer, dataAt, sizeBytes);
     this.#mask = sizeBytes - 1;
-    // Half: wherever the ring's end is, an empty ring has so much in one piece.
+    // An empty ring always has half its size contiguous, wherever the head is.
     this.maxPayloadBytes = (sizeBytes >>> 1) - 2 * FRAME_HEADER_BYTES;
     this.payload = this.#bytes.subarray(0, 0);
   }
@@ -46,7 +57,7 @@ export class ByteRing {
     return Atomics.load(this.#head, 0) === Atomics.load(this.#tail, 0);
   }
 
-  /** Whether a push of so many bytes would find room now, and so until this thread pushes something else. */
+  /** Returns whether a payload of this size fits. A true result holds until this thread's next push. */
   hasRoom(payloadBytes: number): boolean {
     const frameBytes = FRAME_HEADER_BYTES + ((payloadBytes + 7) & ~7);
     const sizeBytes = this.#mask + 1;
@@ -56,7 +67,7 @@ export class ByteRing {
     return ((head - Atomics.load(this.#tail, 0)) >>> 0) + skipped + frameBytes <= sizeBytes;
   }
 
-  /** False: no room now. */
+  /** Appends a frame. Returns false if it does not fit at the moment. */
   push(kind: number, id: number, payload: Uint8Array): boolean {
     const frameBytes = FRAME_HEADER_BYTES + ((payload.length + 7) & ~7);
     const sizeBytes = this.#mask + 1;
@@ -78,7 +89,10 @@ export class ByteRing {
     return true;
   }
 
-  /** Looks at the oldest frame: true when there is one, which `kind`, `id` and `payload` then show until `release`. */
+  /**
+   * Exposes the oldest frame through `kind`, `id` and `payload` until `release`. Returns false if the ring is
+   * empty.
+   */
   next(): boolean {
     const head = Atomics.load(this.#head, 0);
     let tail = Atomics.load(this.#tail, 0);
@@ -103,7 +117,7 @@ export class ByteRing {
     return true;
   }
 
-  /** Done with the frame that `next` showed. */
+  /** Consumes the current frame and frees its space. */
   release(): void {
     Atomics.store(this.#tail, 0, (Atomics.load(this.#tail, 0) + this.#frameBytes) | 0);
   }

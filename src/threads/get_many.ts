@@ -1,18 +1,20 @@
 /**
- * Many keys at once, at one revision, by several threads: the half that runs in the store's thread, and `getPacked`, which runs in a reader's.
+ * Reads many keys at one revision, in parallel on reader threads. `getMany` runs on the store's thread and
+ * `getPacked` on each reader.
  *
- * Keys and values travel packed: cloning one long array costs far less than many short ones.
+ * Keys and values are packed for transfer, because cloning one long array is much cheaper than cloning many
+ * short ones.
  */
 import type { Key } from '../client/types/store_types.ts';
 import type { Reader } from './reader.ts';
 import type { ReaderThread } from './reader_thread.ts';
 
-/** A thread is worth its messages from so many keys on. */
+/** Below this many keys per thread, the messaging overhead outweighs the gain. */
 const MIN_KEYS_PER_THREAD = 32;
 const ABSENT = 0xffff_ffff;
 
 interface Packed {
-  /** ABSENT: there is none. */
+  /** Length of each item, or `ABSENT` for a missing one. */
   readonly lengths: Uint32Array;
   readonly bytes: Uint8Array;
 }
@@ -34,7 +36,7 @@ function pack(items: readonly (Uint8Array | undefined)[]): Packed {
   return { lengths, bytes };
 }
 
-/** Views of the packed bytes. */
+/** Returns the items as views into the packed bytes. */
 function unpack({ lengths, bytes }: Packed): (Uint8Array | undefined)[] {
   let at = 0;
   return Array.from(lengths, (length) => {
@@ -44,12 +46,12 @@ function unpack({ lengths, bytes }: Packed): (Uint8Array | undefined)[] {
   });
 }
 
-/** Stands for this module, which readers have with them. */
+/** Specifier of this module, which is built into reader threads. */
 export const GET_MANY = 'kvorum:get-many';
 
 /**
- * The values of many keys at a revision, in their order, read by the threads that run.
- * @param here reads one in this thread, where threads are not worth it
+ * Reads `keys` at a revision on the given threads. Returns the values in the order of `keys`.
+ * @param readLocal Reads one key on this thread. Used if there are no threads or too few keys.
  */
 export async function getMany(
   keys: readonly Key[],
@@ -71,7 +73,7 @@ export async function getMany(
   return parts.flat();
 }
 
-/** In a reader's thread. */
+/** Reads one thread's share of the keys. Runs on a reader thread. */
 export function getPacked(reader: Reader, { keys, revision }: GetManyArgs): Packed {
   const snapshot = reader.at(revision);
   return pack(unpack(keys).map((key) => (key === undefined ? undefined : snapshot.get(key))));

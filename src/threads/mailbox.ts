@@ -1,13 +1,22 @@
 /**
- * What a reader thread and the store's thread share for requests: two rings, a signal, and a doorbell that all readers of a store have in common.
+ * Shared memory for requests from a reader thread to the store's thread: two rings and a reply signal per
+ * reader, and one doorbell per store.
  *
- *     mailbox    0 request ring's words    128 reply ring's words    256 signal    320 wish for a wake-up    1024 requests    then replies
- *     request    kind in the low byte, above it the time-out in ms (0: the store's own): WRITE an encoded command, GET writeGet, SCAN writeScan (wire/client/client_codec.ts), LARGE the port brings kind and payload; id: the reader's
- *     reply      kind: OK the request's own result form, FAILED encodeError; id: the request's
+ *     mailbox    0 request ring counters, 128 reply ring counters, 256 signal, 320 wake-up flag,
+ *                1024 requests, then replies
+ *     request    kind in the low byte, timeout in ms above it (0: store default); the reader picks the id
+ *                WRITE       an encoded command
+ *                GET, SCAN   writeGet, writeScan (wire/client/client_codec.ts)
+ *                LARGE       the real kind and payload arrive through the port
+ *     reply      id of the request; kind OK (the request's result encoding) or FAILED (encodeError)
  *
- * A reader pushes a request and rings the doorbell; only who finds it silent sends a message to wake the store's thread. That thread answers many requests
- * in one turn and then raises the signal of each reader it has answered: a reader that waits in place wakes from it, and one that wished for it gets a message.
- * What is too large for a ring goes through the port beside it; a LARGE frame keeps its place in the order of requests.
+ * A reader pushes a request and rings the doorbell. Only the reader that finds the doorbell armed posts a
+ * message to wake the store's thread. That thread handles many requests per turn and then raises the signal
+ * of each reader that has replies. The signal wakes a blocked reader. A reader that set the wake-up flag also
+ * gets a message.
+ *
+ * Payloads too large for a ring go through the message port. A LARGE placeholder frame preserves the request
+ * order.
  */
 import type { MessagePort } from 'node:worker_threads';
 import { KvError } from '../errors.ts';
@@ -19,7 +28,7 @@ export const REPLY = { OK: 1, FAILED: 2 } as const;
 
 const MAX_TIMEOUT_MS = 0xffffff;
 
-/** A request's kind and time-out in one word. */
+/** Packs a request's kind and timeout into one word. */
 export function requestWord(kind: number, timeoutMs: number | undefined): number {
   return kind | (Math.min(Math.ceil(timeoutMs ?? 0), MAX_TIMEOUT_MS) << 8);
 }
@@ -34,7 +43,7 @@ const WISH_AT = 320;
 const DATA_AT = 1024;
 const MAILBOX_BYTES = DATA_AT + 2 * RING_BYTES;
 
-/** The limits of the store that a reader checks by itself. */
+/** Store limits that a reader enforces locally. */
 export interface ReaderLimits {
   readonly maxKeyBytes: number;
   readonly maxValueBytes: number;
@@ -43,7 +52,8 @@ export interface ReaderLimits {
 }
 
 /**
- * A place among a store's readers, for one thread: send it there with `port` in the transfer list, and give it to attachReader.
+ * A handle that lets one thread read a store. Post it to that thread with `port` in the transfer list, then
+ * pass it to `attachReader`.
  */
 export interface ReaderHandle {
   readonly port: MessagePort;
@@ -51,11 +61,11 @@ export interface ReaderHandle {
   readonly mailbox: SharedArrayBuffer;
   readonly doorbell: SharedArrayBuffer;
   readonly limits: ReaderLimits;
-  /** The thread of the store, which can't be the reader's. */
+  /** ID of the store's thread. The reader must run on a different thread. */
   readonly storeThread: number;
 }
 
-/** What goes through a reader's port. */
+/** Messages sent over a reader's port. */
 export type PortMessage =
   | MemoryMessage
   | { readonly type: 'wake' }
@@ -64,7 +74,7 @@ export type PortMessage =
 
 const PORT_MESSAGES = new Set(['memory', 'forget', 'wake', 'large', 'reply']);
 
-/** A message of this file's own making: nobody else has the other end of the port. */
+/** Checks only the message type, because Kvorum owns both ends of the port. */
 export function isPortMessage(message: unknown): message is PortMessage {
   return (
     typeof message === 'object' &&
@@ -95,24 +105,24 @@ export class Mailbox {
     return new SharedArrayBuffer(MAILBOX_BYTES);
   }
 
-  /** Tells the reader of replies; true when it wants a message as well. */
+  /** Signals the reader that replies are ready. Returns true if it also requested a wake-up message. */
   raise(): boolean {
     Atomics.add(this.#signal, 0, 1);
     Atomics.notify(this.#signal, 0);
     return Atomics.load(this.#wish, 0) === 1 && Atomics.exchange(this.#wish, 0, 0) === 1;
   }
 
-  /** The signal as it is now: taken before the replies are looked at, and given to `wait`. */
+  /** The current signal counter. Read it before checking for replies, then pass it to `wait`. */
   get signal(): number {
     return Atomics.load(this.#signal, 0);
   }
 
-  /** Waits in place until the signal differs from `seen`. False: not in time. */
+  /** Blocks until the signal differs from `seen`. Returns false on timeout. */
   wait(seen: number, timeoutMs: number): boolean {
     return Atomics.wait(this.#signal, 0, seen, timeoutMs) !== 'timed-out';
   }
 
-  /** The reader wants a message with the next replies. */
+  /** Requests a wake-up message when the next replies arrive. */
   wish(): void {
     Atomics.store(this.#wish, 0, 1);
   }
@@ -129,17 +139,17 @@ export class Doorbell {
     return new SharedArrayBuffer(4);
   }
 
-  /** True for who has to wake the store's thread. */
+  /** Returns true if the caller must wake the store's thread. */
   ring(): boolean {
     return Atomics.load(this.#word, 0) === 0 && Atomics.exchange(this.#word, 0, 1) === 0;
   }
 
-  /** The store's thread: it comes to look by itself. */
+  /** Suppresses wake-ups. The store's thread calls this when it will poll the rings anyway. */
   mute(): void {
     Atomics.store(this.#word, 0, 1);
   }
 
-  /** The store's thread: it wants to be woken from now on. What was pushed before that it has to look for once more. */
+  /** Enables wake-ups. The store's thread must then poll once more for requests pushed before this call. */
   arm(): void {
     Atomics.store(this.#word, 0, 0);
   }

@@ -1,4 +1,6 @@
-/** The channel of a store in a reader thread: point reads are done in the thread, all else goes through the mailbox. */
+/**
+ * The store's `Channel` on a reader thread. Point reads run locally. Writes and scans go through the mailbox.
+ */
 import { withinOptions } from '../client/requests/call_options.ts';
 import { cancelled } from '../client/requests/deadline.ts';
 import type { Channel, ChannelOptions } from '../client/types/channel.ts';
@@ -40,7 +42,7 @@ export class MailboxChannel implements Channel {
     return options.signal === undefined ? send() : this.#call(options, true, send);
   }
 
-  /** What this thread sees is as new as whatever was acknowledged: all levels are the same. */
+  /** Ignores the consistency level, because this thread sees every acknowledged write. */
   get(request: GetRequest, { signal }: ChannelOptions): GetResponse {
     if (signal?.aborted) throw cancelled(false);
     return this.#read(request.key, request.revision);
@@ -54,7 +56,7 @@ export class MailboxChannel implements Channel {
     );
   }
 
-  /** The mailbox knows time-outs, and no signals. */
+  /** Adds abort signal support. The mailbox itself handles only timeouts. */
   async #call<T>(options: ChannelOptions, changes: boolean, call: () => Promise<T>): Promise<T> {
     return withinOptions(options, changes, undefined, call);
   }

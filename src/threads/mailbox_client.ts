@@ -1,8 +1,12 @@
 /**
- * A reader's end of its mailbox: requests that are waited for in place, and requests that come back as promises.
+ * The reader's side of a mailbox. Supports blocking and promise-based requests.
  *
- * Invariants: requests are carried out in the order in which they were made; every one is settled once: by its reply, by a time-out, or by the end of the store; what
- * waits here because the ring is full is bounded (OVERLOADED beyond). A write that timed out, or was cut off by the end, may have been applied.
+ * Invariants:
+ * - Requests execute in submission order.
+ * - Each request settles exactly once: by its reply, a timeout or the store closing.
+ * - The queue used while the ring is full is bounded. Further requests fail with OVERLOADED.
+ *
+ * A write that timed out or was interrupted by the store closing may have been applied.
  */
 
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
@@ -43,7 +47,7 @@ interface Frame {
 }
 
 export class MailboxClient {
-  /** Takes memories that came with other messages. */
+  /** Receives memory messages, which share the port with replies. */
   onMemory: (message: MemoryMessage) => void = () => {};
   readonly #mailbox: Mailbox;
   readonly #doorbell: Doorbell;
@@ -52,13 +56,13 @@ export class MailboxClient {
   readonly #isClosed: () => boolean;
   readonly #writer = new ByteWriter();
   readonly #pending = new PendingMap<number, Pending>();
-  /** Requests that found the ring full. */
+  /** Requests queued while the ring is full. */
   readonly #waiting: Frame[] = [];
   #waitingBytes = 0;
   #newestId = 0;
   #calls = 0;
 
-  /** `isClosed`: whether the store's thread has said that it answers no more. */
+  /** @param isClosed Returns whether the store's thread has stopped serving requests. */
   constructor(handle: ReaderHandle, clock: Clock, isClosed: () => boolean) {
     this.#mailbox = new Mailbox(handle.mailbox);
     this.#doorbell = new Doorbell(handle.doorbell);
@@ -67,7 +71,7 @@ export class MailboxClient {
     this.#isClosed = isClosed;
   }
 
-  /** Takes the next memory that was sent, without the event loop. */
+  /** Synchronously receives the next memory message from the port, if any. */
   readonly nextMemory = (): MemoryMessage | undefined => {
     for (;;) {
       const received = receiveMessageOnPort(this.#port);
@@ -75,14 +79,14 @@ export class MailboxClient {
       const { message } = received;
       if (isPortMessage(message)) {
         if (message.type === 'memory' || message.type === 'forget') return message;
-        // Taken out of the event loop's hands: what it would have done is done when this thread's code gives way.
+        // The port's listener will never see this message, so drain the replies in a microtask instead.
         if (message.type === 'wake') void WOKEN.then(() => this.#drain());
         else this.#takeReply(message);
       }
     }
   };
 
-  /** A message that the event loop brought. */
+  /** Handles a port message delivered by the event loop. */
   take(message: unknown): void {
     if (!isPortMessage(message)) return;
     if (message.type === 'memory' || message.type === 'forget') this.onMemory(message);
@@ -112,7 +116,10 @@ export class MailboxClient {
     });
   }
 
-  /** Waits in place. @throws KvError TIMEOUT, CLOSED, and what the request failed with. */
+  /**
+   * Sends a request and blocks until its reply arrives.
+   * @throws KvError TIMEOUT, CLOSED, or the request's own error.
+   */
   callSync<T>(kind: number, payload: Uint8Array, decode: (reader: ByteReader) => T, timeoutMs: number): T {
     const deadlineMs = this.#clock.monotonicMs() + timeoutMs;
     let outcome: { value: T } | { error: KvError } | undefined;
@@ -147,7 +154,7 @@ export class MailboxClient {
     return this.callSync(REQUEST.SCAN, this.#writer.view(), readPage, timeoutMs);
   }
 
-  /** Nothing is answered any more. */
+  /** Fails all pending requests with CLOSED. */
   close(): void {
     for (const [id, { isWrite, fail }] of this.#pending) {
       this.#pending.delete(id);
@@ -157,7 +164,7 @@ export class MailboxClient {
     this.#waitingBytes = 0;
   }
 
-  /** A thread stays alive while promises of this file are unsettled. */
+  /** The port keeps the thread alive only while asynchronous calls are pending. */
   #callEnded(): void {
     if (--this.#calls === 0) this.#port.unref();
   }
@@ -175,10 +182,10 @@ export class MailboxClient {
       return id;
     }
     this.#pending.set(id, pending);
-    // Before the request is seen: its reply must find the wish.
+    // Set the wake-up flag before pushing, so that the store's thread sees it when it replies.
     this.#mailbox.wish();
     if (this.#waiting.length > 0 || !this.#push(kind, id, payload)) {
-      // A copy: the caller may use its buffer again.
+      // Copy the payload, because the caller may reuse its buffer.
       this.#waiting.push({ kind, id, payload: new Uint8Array(payload) });
       this.#waitingBytes += payload.length;
     }
@@ -190,7 +197,8 @@ export class MailboxClient {
     if (payload.length <= requests.maxPayloadBytes) {
       if (!requests.push(kind, id, payload)) return false;
     } else {
-      // First the message, then the frame that stands for it: who finds the frame finds the message.
+      // Post the message before its placeholder frame, so that it is available when the store's thread reads
+      // the frame.
       if (!requests.hasRoom(0)) return false;
       const large: PortMessage = { type: 'large', kind, payload };
       this.#port.postMessage(large);
@@ -205,14 +213,14 @@ export class MailboxClient {
     for (;;) {
       while (replies.next()) {
         const { kind, id } = replies;
-        // A copy: what is decoded may keep views.
+        // Copy the payload out of the ring, because the decoded result may keep views into it.
         const payload = new Uint8Array(replies.payload);
         replies.release();
         this.#settle(kind, id, payload);
       }
       this.#pushWaiting();
       if (this.#pending.size === 0) return;
-      // Wish anew, then look again: a reply that came in between did not see the wish.
+      // Set the wake-up flag, then recheck. A reply that arrived just before would trigger no message.
       this.#mailbox.wish();
       if (replies.empty) return;
     }
@@ -228,7 +236,7 @@ export class MailboxClient {
     if (pushed > 0) this.#waiting.splice(0, pushed);
   }
 
-  /** What came through the port, without the event loop. */
+  /** Synchronously processes all messages queued on the port. */
   #receive(): void {
     for (let memory = this.nextMemory(); memory !== undefined; memory = this.nextMemory())
       this.onMemory(memory);
@@ -241,7 +249,7 @@ export class MailboxClient {
 
   #settle(kind: number, id: number, payload: Uint8Array): void {
     const pending = this.#pending.get(id);
-    // Whoever gave up on it has been told so.
+    // Ignore a late reply. The caller has already received an error.
     if (pending === undefined) return;
     this.#pending.delete(id);
     try {

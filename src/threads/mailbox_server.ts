@@ -1,8 +1,10 @@
 /**
- * The store's end of one reader's mailbox: carries out its requests over the service and sends the replies.
+ * The store's side of one reader's mailbox. Executes requests through the service and sends the replies.
  *
- * Invariants: a reader's requests reach the service in order; a reader that ended gets no replies, and whatever it had asked for is done or not as the service decides; replies
- * that the ring has no room for go through the port, so that nothing here ever waits for a reader.
+ * Invariants:
+ * - A reader's requests reach the service in order.
+ * - A reader that has exited gets no replies. Its pending requests may still take effect.
+ * - Replies that do not fit the ring go through the port, so the store never waits for a reader.
  */
 
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
@@ -36,11 +38,11 @@ export class MailboxServer {
   readonly #mailbox: Mailbox;
   readonly #port: MessagePort;
   readonly #service: Service;
-  /** There are replies that `flush` must tell of, and nobody has said so yet. */
+  /** Called for the first reply since the last `flush`, so that the owner schedules another. */
   readonly #onReplies: () => void;
   readonly #slab = new Slab(REQUEST_SLAB_BYTES);
   readonly #writer = new ByteWriter(1024);
-  /** Payloads that came before the frames that stand for them were looked at. */
+  /** Large payloads received before their placeholder frames were read. */
   readonly #large: { kind: number; payload: Uint8Array }[] = [];
   #answered = false;
   #ended = false;
@@ -52,18 +54,18 @@ export class MailboxServer {
     this.#onReplies = onReplies;
   }
 
-  /** A message of the port. */
+  /** Handles a port message. Queues the payload of a large request. */
   take(message: unknown): void {
     if (isPortMessage(message) && message.type === 'large') this.#large.push(message);
   }
 
-  /** Carries out what waits in the ring; gives how many requests that were. */
+  /** Dispatches all requests in the ring and returns their count. */
   drain(): number {
     const { requests } = this.#mailbox;
     let count = 0;
     while (!this.#ended && requests.next()) {
       const { kind: word, id } = requests;
-      // Copied, since the service keeps what it is given.
+      // Copy the payload out of the ring, because the service retains it.
       const bytes = this.#slab.copy(requests.payload);
       requests.release();
       count++;
@@ -73,14 +75,14 @@ export class MailboxServer {
     return count;
   }
 
-  /** Wakes the reader when there is something for it. */
+  /** Wakes the reader if there are new replies. */
   flush(): void {
     if (!this.#answered || this.#ended) return;
     this.#answered = false;
     if (this.#mailbox.raise()) this.#port.postMessage(WAKE);
   }
 
-  /** The reader is gone, or is to hear no more. */
+  /** Stops serving the reader and wakes it if it is blocked. */
   end(): void {
     this.#ended = true;
     this.#mailbox.raise();

@@ -1,10 +1,15 @@
 /**
- * Reading a store from another thread: memtables directly, whatever is not there over the store's thread.
+ * Reads a store from another thread. Memtables and shared tables are read directly. Other reads go through
+ * the store's thread.
  *
- * Consistency: a read sees everything that was acknowledged before it began; revisions that a reader has seen never go back; a transaction is seen whole or not at
- * all. Several reads at one revision (`snapshot`, `at`) show one state.
+ * Consistency:
+ * - A read sees every write acknowledged before it began.
+ * - The revisions that a reader sees never decrease.
+ * - Transactions become visible atomically.
+ * - Reads at one revision (`snapshot`, `at`) see the same state.
  *
- * Invariants: values are copies; a read looks at shared memory only between `enter` and `leave`, and never waits there.
+ * Invariants: returned values are copies. A read accesses memtables only between `enter` and `leave`, and
+ * never blocks there.
  */
 import { threadId } from 'node:worker_threads';
 import { KeyBuffer } from '../client/requests/key_buffer.ts';
@@ -28,16 +33,19 @@ import { MailboxClient } from './mailbox_client.ts';
 import { ownEntry, type ReaderScanOptions, scanPages } from './reader_scan.ts';
 
 export interface ReaderPutOptions {
-  /** The key expires so many milliseconds after the write. */
+  /** The key expires this many milliseconds after the write. */
   readonly ttlMs?: number | undefined;
   /** Default: the store's node.requestTimeoutMs. */
   readonly timeoutMs?: number | undefined;
 }
 
-/** Reads at one revision. */
+/** A read-only view of the store at one revision. */
 export interface ReaderSnapshot {
   readonly revision: number;
-  /** @throws KvError COMPACTED when the revision is not kept any more; CLOSED, TIMEOUT, CORRUPT, KEY_TOO_LARGE, INVALID_ARGUMENT. */
+  /**
+   * @throws KvError COMPACTED if the revision has been compacted; CLOSED, TIMEOUT, CORRUPT, KEY_TOO_LARGE,
+   * INVALID_ARGUMENT.
+   */
   get(key: Key): Uint8Array | undefined;
   getEntry(key: Key): KeyEntry | undefined;
   scan(options?: ReaderScanOptions): IterableIterator<KeyEntry>;
@@ -45,12 +53,12 @@ export interface ReaderSnapshot {
 
 export class Reader {
   /**
-   * The whole store for this thread, with promises: reads are done here, all else goes through the store's thread. `watch` is not there
-   * (UNSUPPORTED). Closing it closes the reader.
+   * The promise-based store API for this thread. Point reads run locally, and other calls go through the
+   * store's thread. `watch` and `range` fail with UNSUPPORTED. Closing this store closes the reader.
    */
   readonly store: Store;
   readonly #view: SharedView;
-  /** undefined: what is in no memtable has to be asked for. */
+  /** Undefined if the tree is not shared. Memtable misses then go to the store's thread. */
   readonly #tables: TableReader | undefined;
   readonly #client: MailboxClient;
   readonly #handle: ReaderHandle;
@@ -58,7 +66,7 @@ export class Reader {
   readonly #keyBuffer = new KeyBuffer();
   #closed = false;
 
-  /** See attachReader. */
+  /** Use `attachReader` to create a reader. */
   constructor(handle: ReaderHandle, ports: Ports) {
     if (handle.storeThread === threadId) {
       throw new KvError('INVALID_ARGUMENT', "a reader belongs into another thread than its store's");
@@ -87,39 +95,41 @@ export class Reader {
     handle.port.unref();
   }
 
-  /** The newest revision that reads show now; never goes back. */
+  /** The latest revision visible to reads. It never decreases. */
   get revision(): number {
     return this.#view.visibleRevision;
   }
 
   /**
-   * The value as a copy, or undefined when there is no such key. At once from memory; else waits in place for the store's thread.
+   * Returns a copy of the value, or undefined if the key does not exist. Reads locally if possible, and
+   * otherwise blocks until the store's thread responds.
    * @throws KvError CLOSED, TIMEOUT, CORRUPT, KEY_TOO_LARGE, INVALID_ARGUMENT
    */
   get(key: Key): Uint8Array | undefined {
     return this.#read(key, 0, copyOfValue, valueOfRecord);
   }
 
-  /** Like `get`, with what is known of the key. */
+  /** Like `get`, but also returns the key's metadata. */
   getEntry(key: Key): KeyEntry | undefined {
     return this.#read(key, 0, entryOfMemtable, entryOfRecord);
   }
 
   /**
-   * Keys in order, as of one revision: the newest one at the first step. Pages are fetched from the store's thread as they are consumed.
-   * @throws KvError as `get` does.
+   * Iterates over keys in order, at the revision that is current when iteration starts. Pages are fetched
+   * from the store's thread on demand.
+   * @throws KvError, with the same codes as `get`.
    */
   scan(options: ReaderScanOptions = {}): IterableIterator<KeyEntry> {
     return scanPages(this.#client, this.#handle.limits, options, () => this.#checkOpen().visibleRevision);
   }
 
-  /** Reads at the newest revision that there is now. */
+  /** Returns a snapshot at the current revision. */
   snapshot(): ReaderSnapshot {
     return this.#snapshotAt(this.#checkOpen().visibleRevision);
   }
 
   /**
-   * Reads at a revision in the past.
+   * Returns a snapshot at a past revision.
    * @throws KvError COMPACTED, FUTURE_REVISION, INVALID_ARGUMENT
    */
   at(revision: number): ReaderSnapshot {
@@ -135,12 +145,15 @@ export class Reader {
     return this.#snapshotAt(revision);
   }
 
-  /** Writes through the store's thread. Writes of one reader are carried out in order. @throws KvError as Store.put does. */
+  /**
+   * Writes a key through the store's thread. One reader's writes execute in order.
+   * @throws KvError, with the same codes as `Store.put`.
+   */
   put(key: Key, value: Value, options?: PutOptions): Promise<{ readonly revision: number }> {
     return this.store.put(key, value, options);
   }
 
-  /** Like `put`, but waits in place. */
+  /** Like `put`, but blocks until the write completes. */
   putSync(key: Key, value: Value, options: ReaderPutOptions = {}): { readonly revision: number } {
     const { limits } = this.#handle;
     this.#checkOpen();
@@ -150,7 +163,7 @@ export class Reader {
     return { revision: this.#writeSync(command, options.timeoutMs).revision };
   }
 
-  /** Deletes a key and waits in place. */
+  /** Deletes a key and blocks until the write completes. */
   deleteSync(
     key: Key,
     options: { readonly timeoutMs?: number | undefined } = {},
@@ -163,7 +176,7 @@ export class Reader {
     return { revision: result.revision, deleted: result.type === 'delete' && result.deleted > 0 };
   }
 
-  /** Gives the place among the store's readers back. The store stays open. */
+  /** Closes the reader and frees its slot. The store stays open. */
   close(): void {
     if (this.#closed) return;
     this.#closed = true;
@@ -193,7 +206,7 @@ export class Reader {
     return result;
   }
 
-  /** `revision` 0: the newest. */
+  /** A `revision` of 0 reads the latest revision. */
   #read<T>(
     key: Key,
     revision: number,
@@ -206,7 +219,7 @@ export class Reader {
       let at = revision;
       view.enter();
       try {
-        // Before the list: the list then has everything up to this revision.
+        // Load the revision before the memtable list, so that the list covers every write up to it.
         if (at === 0) at = view.visibleRevision;
         const memtables = view.memtables();
         for (let i = 0; i < memtables.length; i++) {
@@ -223,12 +236,17 @@ export class Reader {
     }
   }
 
-  /** What is in no memtable. AGAIN: the newest revision of a moment ago has been compacted since. */
+  /**
+   * Looks up a key after a memtable miss. Returns `AGAIN` if the revision of a latest-value read has been
+   * compacted in the meantime.
+   */
   #readTree(stored: Uint8Array, revision: number, newest: boolean): StoredRecord | undefined | typeof AGAIN {
-    // The tables of now, which is after the list of memtables was read: what that lacks has got into them before.
+    // Read the tables after the memtable list. Any memtable missing from that list was already flushed to
+    // them.
     const record = this.#tables?.get(stored, revision) ?? (this.#tables === undefined ? ASK : undefined);
     if (record === ASK) return this.#ask(stored, revision, newest);
-    // Tables are taken away only after this was said.
+    // Check again: the store sets its closed flag before it unpublishes the tables, so this catches a false
+    // miss.
     this.#checkOpen();
     const { compactRevision } = this.#view;
     if (compactRevision > revision) {
@@ -238,7 +256,7 @@ export class Reader {
     return record === undefined || (record.flags & FLAG_TOMBSTONE) !== 0 ? undefined : record;
   }
 
-  /** Reads over the store's thread. */
+  /** Delegates the read to the store's thread. */
   #ask(stored: Uint8Array, revision: number, newest: boolean): StoredRecord | undefined | typeof AGAIN {
     try {
       return this.#client.get(stored, revision, this.#requestTimeoutMs).record;
@@ -254,7 +272,7 @@ export class Reader {
     return { revision: visibleRevision, record };
   }
 
-  /** The stored form of a key, valid until the next call. */
+  /** Returns the key's stored encoding, valid until the next call. */
   #stage(key: Key): Uint8Array {
     return this.#keyBuffer.storedKey(key, this.#handle.limits.maxKeyBytes);
   }
@@ -282,7 +300,7 @@ function entryOfMemtable(memtable: MemtableReads, handle: number, stored: Uint8A
   return ownEntry(recordOfMemtable(memtable, handle, stored));
 }
 
-/** The key of a record may be the staged one. */
+/** Copies the key, because it may point into the reused key buffer. */
 function entryOfRecord(record: StoredRecord): KeyEntry {
   return ownEntry(ownRecord(record));
 }

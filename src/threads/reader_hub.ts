@@ -1,10 +1,12 @@
 /**
- * The store's side of all its reader threads: gives out places, carries out what they ask for in turns, and notices when one is gone.
+ * The store's side of all reader threads. Assigns reader slots, serves their requests and detects when a
+ * reader exits.
  *
- * While requests keep coming the hub looks for them once in every turn of the event loop and nobody has to wake it; after a few turns without any it arms the doorbell.
+ * While requests keep arriving, the hub polls once per event loop turn and needs no wake-up messages. After a
+ * few idle turns, it arms the doorbell.
  *
- * Invariants: a place is held by one thread at a time, and is free again when the other end of its port is closed: Node closes the ports of a thread when it
- * ends, however it ends, and a reader that is closed closes its own.
+ * Invariant: one thread holds a slot at a time. The slot is freed when the reader's end of the port closes,
+ * either through `Reader.close` or because Node closes a thread's ports on any kind of exit.
  */
 import { MessageChannel, type MessagePort, threadId } from 'node:worker_threads';
 import { KvError } from '../errors.ts';
@@ -14,7 +16,7 @@ import type { SharedAttachment, SharedReads } from '../storage/shared/shared_rea
 import { Doorbell, Mailbox, type ReaderHandle, type ReaderLimits } from './mailbox.ts';
 import { MailboxServer } from './mailbox_server.ts';
 
-/** Turns without a request after which the hub waits to be woken. */
+/** Number of idle event loop turns after which the hub stops polling. */
 const IDLE_TURNS = 3;
 
 interface Place {
@@ -53,8 +55,8 @@ export class ReaderHub {
   }
 
   /**
-   * Takes a reader's place for a thread, which gets the handle.
-   * @throws KvError CLOSED; LOCKED when the place is taken.
+   * Claims a reader slot and returns the handle to send to its thread.
+   * @throws KvError CLOSED, or LOCKED if the slot is in use.
    */
   open(reader: number): ReaderHandle {
     if (this.#closed) throw new KvError('CLOSED', 'the store was closed');
@@ -82,7 +84,8 @@ export class ReaderHub {
   }
 
   /**
-   * Frees the place of a thread that has ended. A port that was on its way to a thread which ended before it took it is never closed by Node.
+   * Frees the slot of an exited thread. Node never closes a port that was still in transit when its target
+   * thread exited.
    * REQUIRES: no thread uses the handle any more.
    */
   release(reader: number): void {
@@ -92,7 +95,7 @@ export class ReaderHub {
     place.port.close();
   }
 
-  /** Readers get CLOSED from now on; those that wait are told. */
+  /** Fails all pending and future reader calls with CLOSED. */
   close(): void {
     if (this.#closed) return;
     this.#closed = true;
@@ -105,11 +108,12 @@ export class ReaderHub {
 
   #end(reader: number, place: Place): void {
     place.server.end();
-    // After the store's close a thread may still be in the middle of a read: what it looks at is never used again.
+    // Do not detach after the store has closed: a thread may still be mid-read, so its memory must not be
+    // reused.
     if (this.#closed || this.#places.get(reader) !== place) return;
     this.#places.delete(reader);
     this.#options.shared.detach(reader);
-    // It may have silenced the doorbell and died before it sent its message.
+    // The reader may have rung the doorbell and died before posting the wake-up message.
     if (!this.#polling) this.#turn();
   }
 
@@ -124,13 +128,13 @@ export class ReaderHub {
     });
   }
 
-  /** Requests in, replies out; then either another turn, or the doorbell armed. */
+  /** Serves requests and flushes replies, then either schedules another poll or arms the doorbell. */
   #turn(): void {
     if (this.#closed) return;
     let requests = this.#drain();
     if (requests === 0 && this.#idleTurns >= IDLE_TURNS) {
       this.#doorbell.arm();
-      // Whoever pushed before the bell was armed did not ring it.
+      // Drain again: a request pushed just before arming sent no wake-up.
       requests = this.#drain();
       if (requests === 0) return;
     }

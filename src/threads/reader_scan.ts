@@ -1,7 +1,7 @@
 /**
- * Scans in a reader thread: pages from the store's thread, waited for in place as they are consumed.
+ * Scans on a reader thread. Each page is fetched on demand with a blocking call to the store's thread.
  *
- * Invariants: all pages of a scan show one revision.
+ * Invariant: all pages of a scan are read at the same revision.
  */
 import { rangeOf } from '../client/requests/key_range.ts';
 import type { Key, KeyEntry } from '../client/types/store_types.ts';
@@ -12,9 +12,9 @@ import type { ReaderLimits } from './mailbox.ts';
 import type { MailboxClient } from './mailbox_client.ts';
 
 export interface ReaderScanOptions {
-  /** First key, included. With `prefix`: the scan starts at the greater of both. */
+  /** Inclusive lower bound. If `prefix` is also set, the scan starts at the greater of the two. */
   readonly start?: Key | undefined;
-  /** First key that is not included. */
+  /** Exclusive upper bound. */
   readonly end?: Key | undefined;
   readonly prefix?: Key | undefined;
   readonly reverse?: boolean | undefined;
@@ -23,10 +23,10 @@ export interface ReaderScanOptions {
 }
 
 const PAGE_RECORDS = 500;
-/** A page fits into the ring of replies, unless single values are large. */
+/** Sized so that a page fits the reply ring, unless individual values are large. */
 const PAGE_BYTES = 64 * 1024;
 
-/** The entry of a record whose bytes are the caller's own. */
+/** Converts a record to a `KeyEntry` without copying. The caller must own the record's bytes. */
 export function ownEntry(record: StoredRecord): KeyEntry {
   const { value, createRevision, modRevision, version, expiresAtMs, lease } = record;
   return {
@@ -40,7 +40,10 @@ export function ownEntry(record: StoredRecord): KeyEntry {
   };
 }
 
-/** `revision` is asked at the first step. @throws KvError at once for wrong options, and while it is consumed. */
+/**
+ * Returns a lazy scan iterator. Calls `revision` when iteration starts.
+ * @throws KvError immediately for invalid options, or during iteration if a read fails.
+ */
 export function scanPages(
   client: MailboxClient,
   limits: ReaderLimits,

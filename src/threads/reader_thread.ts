@@ -1,8 +1,10 @@
 /**
- * One reader of an open store, seen from the store's thread: a place that either a worker thread of the store's own takes, started at the first `run`, or a
- * thread of the caller, by `handle`.
+ * One reader slot of an open store, as seen from the store's thread. It is used either by a store-managed
+ * worker, started by the first `run`, or by the caller's own thread through `handle`.
  *
- * Invariants: every run settles: with what the code gave, with what it threw, or with the end of its thread. A worker that ended is replaced at the next run.
+ * Invariants:
+ * - Every `run` settles: with the function's result or error, or with an error if the thread exits.
+ * - The next `run` replaces a worker that has exited.
  */
 import { Worker } from 'node:worker_threads';
 import { KvError } from '../errors.ts';
@@ -12,7 +14,7 @@ import type { Reader } from './reader.ts';
 import type { ReaderHub } from './reader_hub.ts';
 import { kvErrorOf, type RunMessage, type RunOutcome, type WorkerStart } from './thread_messages.ts';
 
-/** The default export of a module that `run` names. */
+/** The default export of a module passed to `run`. */
 export type ReaderFunction<Args = unknown, Result = unknown> = (
   reader: Reader,
   args: Args,
@@ -23,37 +25,39 @@ interface Run {
   readonly reject: (error: unknown) => void;
 }
 
-/** undefined: the program was bundled. */
+/** Undefined in a bundled application, which uses the embedded worker code instead. */
 const SCRIPT = workerFile(import.meta.url, 'reader_thread.js', './reader_worker.js');
 let bundledCode: string | undefined;
 
 export class ReaderThread {
-  /** Its number among the store's readers. */
+  /** Index of this reader among the store's readers. */
   readonly index: number;
   readonly #hub: ReaderHub;
   readonly #runs = new Map<number, Run>();
   #worker: Worker | undefined;
-  /** When the worker has ended and its place is free. */
+  /** Resolves when the worker has exited and its slot is free. */
   #ended: Promise<void> = Promise.resolve();
   #newestRun = 0;
 
-  /** Made by `open`. */
+  /** Instances are created by `open`. */
   constructor(hub: ReaderHub, index: number) {
     this.#hub = hub;
     this.index = index;
   }
 
-  /** Whether a worker of the store's own is there. */
+  /** Whether a store-managed worker is running. */
   get running(): boolean {
     return this.#worker !== undefined;
   }
 
   /**
-   * Imports a module in the reader's thread and calls its default export with the reader and `args`; resolves with what that gives. Arguments and results are
-   * copied between the threads (structured clone). Calls may overlap where the code waits for promises.
-   * @param moduleUrl absolute: `new URL('./report.js', import.meta.url)`
-   * @throws KvError CLOSED; LOCKED when another thread has this reader; UNAVAILABLE when the thread ended meanwhile; INVALID_ARGUMENT for a URL that is none or a
-   * module without a function; and whatever the code throws.
+   * Imports a module on the reader's thread, calls its default export with the reader and `args`, and
+   * resolves with the result. Arguments and results are copied by structured clone. Calls may interleave at
+   * `await` points.
+   * @param moduleUrl An absolute URL, such as `new URL('./report.js', import.meta.url)`.
+   * @throws KvError CLOSED; LOCKED if another thread holds this reader; UNAVAILABLE if the thread exits
+   * during the call; INVALID_ARGUMENT if the URL is invalid or the default export is not a function.
+   * @throws Any error that the module throws.
    */
   async run<Result = unknown>(moduleUrl: URL | string, args?: unknown): Promise<Result>;
   async run(moduleUrl: URL | string, args?: unknown): Promise<unknown> {
@@ -71,22 +75,24 @@ export class ReaderThread {
   }
 
   /**
-   * The place for a thread of the caller's own: `worker.postMessage({ handle }, [handle.port])`, there `attachReader(handle)`. It is free again when the
-   * reader is closed or that thread has ended.
-   * @throws KvError CLOSED; LOCKED when a thread has this reader already.
+   * Returns a handle for the caller's own thread. Send it with `worker.postMessage({ handle },
+   * [handle.port])` and call `attachReader(handle)` there. The slot is freed when the reader closes or that
+   * thread exits.
+   * @throws KvError CLOSED, or LOCKED if a thread already holds this reader.
    */
   handle(): ReaderHandle {
     return this.#hub.open(this.index);
   }
 
   /**
-   * Frees the place of a handle whose thread has ended without having taken it. REQUIRES: no thread has it.
+   * Frees the slot if the target thread exited before it received the handle.
+   * REQUIRES: no thread holds the handle.
    */
   release(): void {
     if (this.#worker === undefined) this.#hub.release(this.index);
   }
 
-  /** Ends the worker, in the middle of whatever it does; its runs fail with UNAVAILABLE. Nothing when there is none. */
+  /** Terminates the worker immediately, if there is one. Its pending runs fail with UNAVAILABLE. */
   async terminate(): Promise<void> {
     const ended = this.#ended;
     await this.#worker?.terminate();
@@ -97,7 +103,8 @@ export class ReaderThread {
     const handle = this.#hub.open(this.index);
     const start: WorkerStart = { handle };
     const options = { workerData: start, transferList: [handle.port], name: `kvorum reader ${this.index}` };
-    // The program's flags hold here, too, as the modules of `run` are its own. With --input-type among them Node runs no file, only a text.
+    // The worker inherits the application's flags, because it runs application modules. With --input-type,
+    // Node accepts only source text, not a file.
     const text = SCRIPT === undefined ? bundledCode : `import(${JSON.stringify(SCRIPT.href)})`;
     const worker =
       SCRIPT === undefined || hasInputType()
@@ -109,7 +116,7 @@ export class ReaderThread {
     worker.on('error', (error) => {
       failure = error;
     });
-    // Not events.once: it would reject with the worker's error.
+    // Avoid events.once, which would reject on the worker's 'error' event.
     const exit = new Promise((resolve) => worker.on('exit', resolve));
     this.#ended = exit.then(() => {
       this.#worker = undefined;
@@ -123,7 +130,7 @@ export class ReaderThread {
     const run = this.#runs.get(outcome.id);
     if (run === undefined) return;
     this.#runs.delete(outcome.id);
-    // An idle thread does not keep the process going.
+    // An idle worker must not keep the process alive.
     if (this.#runs.size === 0) this.#worker?.unref();
     if ('result' in outcome) run.resolve(outcome.result);
     else run.reject('kvError' in outcome ? kvErrorOf(outcome.kvError) : outcome.error);

@@ -1,4 +1,7 @@
-/** The worker thread of one reader: runs the modules that the store's thread names, one call after the other as they come, with the reader. */
+/**
+ * Entry point of a reader's worker thread. For each message from the store's thread, it imports the given
+ * module and calls it with the reader.
+ */
 import { parentPort, workerData } from 'node:worker_threads';
 import { KvError } from '../errors.ts';
 import { realPorts } from '../real_ports.ts';
@@ -14,7 +17,7 @@ parentPort?.on('message', (message: RunMessage) => {
     try {
       parentPort?.postMessage(outcome);
     } catch (error) {
-      // The result, or the error, is nothing that can be sent.
+      // The result or error cannot be structured-cloned.
       parentPort?.postMessage({ id: message.id, error: new TypeError(String(error)) });
     }
   });

@@ -1,25 +1,25 @@
 /**
- * What a store and the worker thread of one of its readers tell each other beside the mailbox: which code to run, and what came of it.
+ * Messages between a store and a reader's worker, outside the mailbox: run requests and their outcomes.
  *
- * A KvError loses its class and its fields on the way between threads, so it travels as plain values.
+ * Structured clone drops a KvError's class and fields, so it is sent as a plain object.
  */
 import { type ErrorCode, KvError } from '../errors.ts';
 import type { ReaderHandle } from './mailbox.ts';
 
-/** To the worker, at its start. */
+/** Passed to the worker as `workerData`. */
 export interface WorkerStart {
   readonly handle: ReaderHandle;
 }
 
-/** To the worker. */
+/** Asks the worker to run a module. */
 export interface RunMessage {
   readonly id: number;
-  /** Absolute: a file: or data: URL. */
+  /** An absolute file: or data: URL. */
   readonly moduleUrl: string;
   readonly args: unknown;
 }
 
-/** From the worker. */
+/** The worker's response to a `RunMessage`. */
 export type RunOutcome =
   | { readonly id: number; readonly result: unknown }
   | { readonly id: number; readonly kvError: PlainKvError }

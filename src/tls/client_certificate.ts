@@ -1,9 +1,11 @@
 /**
- * What a port makes of the certificate that a client has shown, or has not.
+ * Validates a client's TLS certificate and extracts its user name.
  *
- * The port looks at it after the handshake: within it, a client could only be told a code, and often nothing.
+ * Validation runs after the handshake. A rejection during the handshake gives the client only an alert code,
+ * and often not even that.
  *
- * Invariant: whoever has to show a certificate gets in with a valid one only. A resumed session counts as valid even if no certificate was shown when it began, so there has to be one.
+ * Invariant: if certificates are required, only clients with a valid one are accepted. Node reports a resumed
+ * session as authorized even if it began without a certificate, so its presence is checked too.
  */
 import type { TLSSocket } from 'node:tls';
 import { namesOf } from '../certificates/names.ts';
@@ -11,13 +13,13 @@ import { KvError, messageOf } from '../errors.ts';
 
 const MAX_SHOWN_LENGTH = 64;
 
-/** Whether clients must show a certificate; one that is shown is always checked. */
+/** Whether clients must present a certificate. With 'optional', a presented one must still be valid. */
 export type ClientCertificates = 'no' | 'optional' | 'yes';
 
 export interface ShownCertificate {
-  /** The user; undefined: none is shown, or one that names nobody. */
+  /** The user name. Undefined if there is no certificate or it has no common name. */
   readonly name: string | undefined;
-  /** Why the client is not served. */
+  /** Why the client is rejected, or undefined if it is accepted. */
   readonly refusal: KvError | undefined;
 }
 
@@ -37,7 +39,7 @@ export function judgeClient(socket: TLSSocket, wanted: ClientCertificates): Show
   let name: string | undefined;
   let problem = socket.authorized ? undefined : String(socket.authorizationError);
   try {
-    // The empty name is the cluster's own.
+    // The empty name is reserved for the cluster's internal identity.
     name = namesOf(certificate.raw).commonName || undefined;
   } catch (error) {
     problem ??= messageOf(error);

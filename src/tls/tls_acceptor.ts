@@ -1,9 +1,14 @@
 /**
- * The accepting end of TLS on a port that may take plain connections, too.
+ * Server-side TLS for a port that may also accept plaintext connections.
  *
- * A TLS connection begins with the bytes 22 and 3. No plain protocol here does: read as the length of a first frame of ours they would say 790 bytes at least, and those of HTTP begin with letters.
+ * A TLS connection starts with the bytes 22 and 3. No supported plaintext protocol does: as a Kvorum frame
+ * length they would mean a first frame of at least 790 bytes, and HTTP starts with letters.
  *
- * Invariants: TLS 1.3 or nothing; a handshake is bounded in time; after the files have changed, new connections are judged by the new ones, resumed sessions included.
+ * Invariants:
+ * - TLS 1.3 is required.
+ * - Handshakes have a timeout.
+ * - After a certificate reload, new connections are validated against the new files, including resumed
+ *   sessions.
  */
 import { Socket } from 'node:net';
 import { createServer, type Server, type TLSSocket } from 'node:tls';
@@ -14,20 +19,23 @@ import type { TlsCredentials } from './tls_credentials.ts';
 const HANDSHAKE = 22;
 const MAJOR_VERSION = 3;
 
-/** Whether the other end is asked for a certificate. `judged`: by `accept`, which gets every connection and can tell the other end what is wrong. */
+/**
+ * Whether to request a client certificate. With 'judged', `accept` receives every connection and must
+ * validate the certificate, so it can explain a rejection to the peer.
+ */
 export type AskedCertificates = 'no' | 'judged';
 
 export interface TlsAcceptorOptions {
   readonly credentials: TlsCredentials;
   readonly clientCertificates: AskedCertificates;
-  /** Whether plain connections are taken as well. */
+  /** Whether plaintext connections are also accepted. */
   readonly takesPlain: boolean;
   readonly handshakeTimeoutMs: number;
-  /** Protocols offered to clients that ask for one by ALPN, best first. */
+  /** ALPN protocols, in order of preference. */
   readonly protocols?: readonly string[] | undefined;
-  /** Takes a connection whose bytes nobody has read yet: decrypted, or plain. `taken` is what `take` was given for it. */
+  /** Receives an unread TLS or plaintext connection. The second argument is the underlying TCP socket. */
   readonly accept: (stream: Socket, taken: Socket) => void;
-  /** A handshake has failed, or a plain connection was refused. */
+  /** Called when a handshake fails or a plaintext connection is rejected. */
   readonly refused: (reason: string, remoteAddress: string | undefined) => void;
 }
 
@@ -35,7 +43,10 @@ export class TlsAcceptor {
   readonly #options: TlsAcceptorOptions;
   readonly #server: Server;
   readonly #forget: () => void;
-  /** Connections in their handshake, by their two ends: node:tls does not say which one a TLS socket was made of. */
+  /**
+   * TCP sockets with a pending handshake, keyed by address 4-tuple. node:tls does not expose the socket under
+   * a TLS socket.
+   */
   readonly #handshakes = new Map<string, Socket>();
 
   constructor(options: TlsAcceptorOptions) {
@@ -54,7 +65,7 @@ export class TlsAcceptor {
     this.#forget = credentials.onChange(() => this.#server.setSecureContext(this.#contextOptions()));
   }
 
-  /** Takes a connection that nobody has read from yet. */
+  /** Handles a new connection, which must not have been read from yet. */
   take(stream: ByteStream): void {
     if (!(stream instanceof Socket)) {
       stream.destroy();
@@ -87,12 +98,12 @@ export class TlsAcceptor {
     const ends = endsOf(socket);
     const taken = this.#handshakes.get(ends);
     this.#handshakes.delete(ends);
-    // Without the other end's address the connection is lost already.
+    // The lookup fails only if the remote address is gone, which means the connection is already closed.
     if (taken === undefined) socket.destroy();
     else this.#options.accept(socket, taken);
   }
 
-  /** All of them: a context forgets what it is not given again. */
+  /** Returns the complete options, because `setSecureContext` resets any that are omitted. */
   #contextOptions() {
     const { credentials, clientCertificates } = this.#options;
     return {
@@ -106,6 +117,6 @@ export class TlsAcceptor {
 const endsOf = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
   [remoteAddress, remotePort, localAddress, localPort].join();
 
-/** OpenSSL's messages hold places in its source: its codes are easier to read. */
+/** Prefers the error code, because OpenSSL messages are cluttered with source locations. */
 const reasonOf = (error: Error): string =>
   'code' in error && typeof error.code === 'string' ? error.code : error.message;

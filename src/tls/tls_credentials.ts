@@ -1,8 +1,11 @@
 /**
- * Certificates and keys in use, reread while the program runs.
+ * Holds the current certificates and keys, and reloads them when their files change.
  *
- * Invariants: what is in use always fits together; files that do not fit leave it as it is, which is logged once; each change gives new options as a whole, so that a server forgets the session
- * tickets of before, and with them clients whose authority or certificate is no longer valid.
+ * Invariants:
+ * - The active certificate and key always match.
+ * - Invalid files leave the active credentials in place. The error is logged once.
+ * - Each reload replaces all options, which invalidates old session tickets. Clients whose CA or certificate
+ *   is no longer valid cannot resume.
  */
 import { createSecureContext, type SecureContext } from 'node:tls';
 import { messageOf } from '../errors.ts';
@@ -27,7 +30,10 @@ export class TlsCredentials {
   #material: TlsMaterial;
   #context: SecureContext | undefined;
   #version: string;
-  /** Files that were seen to differ, and are read once they stay as they are: a key is replaced after its certificate. */
+  /**
+   * File version at the last reload attempt. A failure is logged only once the version is stable, because the
+   * certificate and key are not replaced atomically.
+   */
   #changing: string | undefined;
   #warnedAtMs = Number.NEGATIVE_INFINITY;
 
@@ -40,18 +46,18 @@ export class TlsCredentials {
     this.#timer = options.ports.timers.every(LOOK_EVERY_MS, () => this.#look());
   }
 
-  /** As node:tls takes them for a server or a client. */
+  /** The current credentials, in the form that node:tls servers and clients accept. */
   get material(): TlsMaterial {
     return this.#material;
   }
 
-  /** For connections that this side begins: made once, not for each. */
+  /** A cached context shared by all outgoing connections. */
   get clientContext(): SecureContext {
     this.#context ??= createSecureContext(this.#material.options);
     return this.#context;
   }
 
-  /** Calls `listener` after each change. Gives what ends that. */
+  /** Calls `listener` after each reload. Returns a function that unsubscribes it. */
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);
@@ -72,7 +78,7 @@ export class TlsCredentials {
     try {
       this.#material = readTlsFiles(files);
     } catch (error) {
-      // One of several files may not be there yet.
+      // Some files may not have been replaced yet. Retry at the next poll.
       if (!settled) return;
       this.#version = version;
       logger.error('changed certificates do not fit: the earlier ones stay in use', {

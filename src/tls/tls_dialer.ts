@@ -1,8 +1,12 @@
 /**
- * The dialing end of TLS, for clients.
+ * Opens TLS connections for clients.
  *
- * Invariants: TLS 1.3 or nothing; a node's certificate is checked against the host that is dialed. Node.js does not check it again on a resumed session, so a session is used for its own address only;
- * one context serves all connections until a file changes; changed files that do not fit leave it as it is, which the next failure says.
+ * Invariants:
+ * - TLS 1.3 is required.
+ * - The node's certificate is verified against the dialed host. Node.js skips this check on resumption, so a
+ *   session is reused only for the same address.
+ * - All connections share one context until a file changes.
+ * - If the changed files are invalid, the old context stays in use, and later connection errors mention this.
  */
 import { isIP } from 'node:net';
 import {
@@ -22,7 +26,10 @@ import type { TlsOptions } from './tls_options.ts';
 
 const MAX_SESSIONS = 256;
 
-/** Connections do not keep the process alive. @throws KvError INVALID_ARGUMENT, CONFIG_INVALID */
+/**
+ * Returns a dialer whose connections do not keep the process alive.
+ * @throws KvError INVALID_ARGUMENT, CONFIG_INVALID
+ */
 export function tlsDialer(options: TlsOptions): Dial {
   const dialer = new TlsDialer(options);
   return (address) => dialer.dial(address);
@@ -33,7 +40,7 @@ class TlsDialer {
   readonly #sessions = new Map<string, Buffer>();
   #context: SecureContext;
   #version: string;
-  /** Why changed files are not in use. */
+  /** Why the last certificate reload failed, if it did. */
   #problem: string | undefined;
 
   constructor(options: TlsOptions) {
@@ -48,7 +55,7 @@ class TlsDialer {
     const { host, port } = parseAddress(address);
     const { serverName = host } = this.#options;
     const session = this.#sessions.get(address);
-    // A session is for one connection.
+    // Session tickets are single-use.
     this.#sessions.delete(address);
     const context = this.#context;
     const socket = connect({
@@ -82,12 +89,12 @@ class TlsDialer {
   }
 }
 
-/** A TLS socket whose failures say what to do. */
+/** Wraps a TLS socket and translates its errors into actionable messages. */
 class TlsStream implements ByteStream {
   readonly #socket: TLSSocket;
   readonly #problem: string | undefined;
   #failed: ((error: Error) => void) | undefined;
-  /** The node has said something: it has taken this client. */
+  /** Set when the first data arrives, which shows that the node accepted the handshake. */
   #isHeard = false;
   #isSecured = false;
 
@@ -125,7 +132,7 @@ class TlsStream implements ByteStream {
     return this.#socket.localAddress;
   }
 
-  /** One listener hears of errors: the last. */
+  /** Only the most recently added 'error' listener is called. */
   on(
     event: 'data' | 'error' | 'drain' | 'end' | 'close',
     listener: (value: Uint8Array & Error) => void,
@@ -174,7 +181,7 @@ function checkOptions(options: TlsOptions): void {
     throw new KvError('INVALID_ARGUMENT', 'tls: a certificate and its key go together');
 }
 
-/** @throws KvError INVALID_ARGUMENT, CONFIG_INVALID for files */
+/** @throws KvError INVALID_ARGUMENT, or CONFIG_INVALID for invalid files. */
 function contextOf({ ca, cert, key, caFile, certFile, keyFile }: TlsOptions): SecureContext {
   const given = {
     ...(ca && { ca: pemOf(ca) }),

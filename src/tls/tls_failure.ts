@@ -1,18 +1,19 @@
 /**
- * Why a TLS connection to a node has failed, in words that say what to do.
+ * Translates TLS connection failures into actionable error messages.
  *
- * With TLS 1.3 a client has finished its handshake before the node looks at its certificate: a refusal comes afterwards, as an alert or as the end of the connection.
+ * In TLS 1.3, the client finishes its handshake before the node checks the client certificate. A rejection
+ * therefore arrives later, as an alert or a closed connection.
  */
 import { KvError } from '../errors.ts';
 
-/** What OpenSSL says when the other side speaks something else. */
+/** OpenSSL errors that indicate a peer that does not use TLS. */
 const NO_TLS = /WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG|HTTP_REQUEST/;
 const NOT_TRUSTED = /^(CERT_|CRL_|SELF_SIGNED|DEPTH_ZERO|UNABLE_TO_|INVALID_CA|INVALID_PURPOSE|PATH_LENGTH)/;
 
-/** `isSecured`: the handshake was over on this side. */
+/** @param isSecured Whether the client had completed its side of the handshake. */
 export function tlsFailure(cause: Error, isSecured: boolean): KvError {
   const code = 'code' in cause && typeof cause.code === 'string' ? cause.code : '';
-  // A failed write has OpenSSL's reason in its message only.
+  // For a failed write, the OpenSSL reason appears only in the message.
   const reason = `${code} ${cause.message}`.toUpperCase().replaceAll(' ', '_');
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
     return new KvError(
@@ -48,7 +49,7 @@ export function tlsFailure(cause: Error, isSecured: boolean): KvError {
   return isSecured ? closedAfterHandshake(cause) : new KvError('UNAVAILABLE', cause.message, { cause });
 }
 
-/** A node that stops does that as well as one that refuses the client's certificate. */
+/** The cause is ambiguous: the node may be shutting down, or may have rejected the client certificate. */
 export function closedAfterHandshake(cause?: Error): KvError {
   return new KvError(
     'UNAVAILABLE',

@@ -1,7 +1,8 @@
 /**
- * Reads certificates and keys from files, and checks that they fit together before anybody uses them.
+ * Reads certificates and keys from files, and checks that they match before use.
  *
- * Files are PEM as people save it: with a byte order mark, CRLF, text between the blocks. A certificate in DER is taken, too.
+ * PEM files may contain a byte order mark, CRLF line endings and text between blocks. DER certificates are
+ * also accepted.
  */
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
@@ -11,19 +12,19 @@ import { KvError, messageOf } from '../errors.ts';
 import { checkPrivateFile } from '../foundation/private_file.ts';
 import { savedText } from '../foundation/text_file.ts';
 
-/** Paths. A side without a certificate of its own has neither certificate nor key. */
+/** Paths of the TLS files. `certFile` and `keyFile` must be both set or both omitted. */
 export interface TlsFiles {
-  /** The certificate, followed by those between it and its authority. */
+  /** The leaf certificate, followed by any intermediate certificates. */
   readonly certFile?: string | undefined;
   readonly keyFile?: string | undefined;
-  /** The authorities that the other side's certificate must come from. Missing: those of Node.js. */
+  /** CAs trusted to issue the peer's certificate. Default: the CAs built into Node.js. */
   readonly caFile?: string | undefined;
-  /** Certificates that are revoked. */
+  /** Certificate revocation lists. */
   readonly crlFile?: string | undefined;
 }
 
 export interface TlsMaterial {
-  /** What node:tls takes; everything that is configured, since a context forgets what it is not given again. */
+  /** The complete options for node:tls. Replacing a context resets any option that is omitted. */
   readonly options: SecureContextOptions;
   /** The first certificate of `certFile`. */
   readonly certificate: X509Certificate | undefined;
@@ -31,7 +32,7 @@ export interface TlsMaterial {
 
 const DER_SEQUENCE = 0x30;
 export const LEAST_VERSION = 'TLSv1.3';
-/** Key exchanges, the quickest first: some systems prefer secp384r1, which doubles the time of a handshake. */
+/** Key exchange groups, fastest first. Some systems prefer secp384r1, which doubles the handshake time. */
 const KEY_EXCHANGES = 'X25519:P-256:P-384';
 
 /** @throws KvError CONFIG_INVALID, which names the file and what is wrong with it */
@@ -60,7 +61,10 @@ export function readTlsFiles({ certFile, keyFile, caFile, crlFile }: TlsFiles): 
   return { options, certificate };
 }
 
-/** Changes whenever one of the files does: links are followed, as Kubernetes replaces secrets by moving one. */
+/**
+ * Returns a string that changes whenever one of the files does. Follows symlinks, because Kubernetes updates
+ * secrets by swapping one.
+ */
 export function versionOf(files: TlsFiles): string {
   const paths = [files.certFile, files.keyFile, files.caFile, files.crlFile];
   return paths
@@ -100,7 +104,7 @@ function keyIn(path: string): KeyObject {
   try {
     return createPrivateKey(block.pem);
   } catch {
-    // The cause may repeat parts of the key.
+    // Omit the cause, which may contain key material.
     throw wrong(path, 'holds a private key that is damaged');
   }
 }

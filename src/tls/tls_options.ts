@@ -1,15 +1,15 @@
-/** TLS as a client's program asks for it. */
+/** TLS options of the client API. */
 
-/** Certificates in PEM, or the paths of files that hold them: those are reread when they change. */
+/** Certificates and keys as PEM data or as file paths. Files are reloaded when they change. */
 export interface TlsOptions {
-  /** Authorities that the nodes' certificates must come from. Default: those of Node.js. */
+  /** CAs trusted to issue the nodes' certificates. Default: the CAs built into Node.js. */
   readonly ca?: string | Uint8Array | undefined;
-  /** Certificate of this client, whose common name is its user. With its key. */
+  /** The client certificate. Its common name is the user name. Requires `key` or `keyFile`. */
   readonly cert?: string | Uint8Array | undefined;
   readonly key?: string | Uint8Array | undefined;
   readonly caFile?: string | undefined;
   readonly certFile?: string | undefined;
   readonly keyFile?: string | undefined;
-  /** The name that the nodes' certificates must be for. Default: the host that is dialed. */
+  /** The name that the nodes' certificates must match. Default: the dialed host. */
   readonly serverName?: string | undefined;
 }

@@ -1,10 +1,10 @@
 /**
- * The byte form of a KvError: shared by the client protocol and by requests between nodes.
+ * Wire encoding of a KvError, shared by the client and peer protocols.
  *
  *     error := code:u16 flags:u8 message:string detailCount:varint { name:string value:string }
  *     flags    1 retryable (informative: the code implies it), 2 maybeApplied
  *
- * A detail's value is its JSON text, so that numbers and truth values come back as such.
+ * Detail values are JSON-encoded, so numbers and booleans keep their types.
  */
 import { errorCodeOf, errorNumber, KvError, messageOf } from '../errors.ts';
 import { type ByteReader, type ByteWriter, malformed } from './bytes/varint.ts';
@@ -21,12 +21,15 @@ export function encodeError(writer: ByteWriter, error: KvError): void {
   for (const [name, value] of details) writer.string(name).string(JSON.stringify(sayable(value)));
 }
 
-/** JSON has no word for a number that is not finite: the other side would refuse the whole error. */
+/**
+ * Converts non-finite numbers to strings. JSON would turn them into null, and the receiver would reject the
+ * whole error.
+ */
 function sayable(value: string | number | boolean): string | number | boolean {
   return typeof value === 'number' && !Number.isFinite(value) ? String(value) : value;
 }
 
-/** @throws KvError PROTOCOL when the bytes are not an error. */
+/** @throws KvError PROTOCOL on malformed input. */
 export function decodeError(reader: ByteReader): KvError {
   const code = errorCodeOf(reader.u16());
   const flags = reader.u8();
@@ -51,7 +54,7 @@ function detailValue(text: string): string | number | boolean {
   throw malformed('an error detail is not a string, number or truth value');
 }
 
-/** Anything that was thrown, as a KvError: unforeseen errors become INTERNAL. */
+/** Converts any thrown value to a KvError. Unexpected errors become INTERNAL. */
 export function asKvError(error: unknown): KvError {
   if (error instanceof KvError) return error;
   const text = messageOf(error);

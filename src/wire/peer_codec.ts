@@ -1,16 +1,20 @@
 /**
- * What a frame between two nodes holds: a Raft message, or a request of one node to another (a forwarded write, a status) and its answer.
+ * Wire encoding of peer frames: Raft messages, and node-to-node requests and responses such as forwarded
+ * writes and status queries.
  *
  *     payload  := 0 raftMessage (raft_codec.ts)
  *               | 1 id:varint operation:u8 timeoutMs:varint body
  *               | 2 id:varint ok:u8(1) body
  *               | 2 id:varint ok:u8(0) error (error_codec.ts)
- *               | 3 address:string                             where the sender is reached by other nodes
- *               | 4 term:varint timeMs:u64                     the store's time, told by the leader of a term; term 0: by another node
+ *               | 3 address:string            the sender's peer address
+ *               | 4 term:varint timeMs:u64    store time from that term's leader (term 0: a non-leader)
  *
- * The body of PEER_WRITE is an encoded command (PEER_TRACED_WRITE: traceparent:string tracestate:string before it), its answer an encoded result, that of PEER_SNAPSHOT_READ the snapshot's bytes; PEER_LEASE_RENEW
- * has count*lease:u64, its answer count*ttlMs:varint (0: no such lease);
- * all other bodies are JSON in UTF-8 (cold paths).
+ * Bodies:
+ * - `PEER_WRITE`: an encoded command. The response is an encoded result.
+ * - `PEER_TRACED_WRITE`: the same, with traceparent:string tracestate:string before the command.
+ * - `PEER_SNAPSHOT_READ`: the response is raw snapshot data.
+ * - `PEER_LEASE_RENEW`: count*lease:u64. The response is count*ttlMs:varint, with 0 for an unknown lease.
+ * - All other bodies are UTF-8 JSON, since they are not on hot paths.
  */
 import type { KvError } from '../errors.ts';
 import { ByteReader, ByteWriter, malformed } from './bytes/varint.ts';
@@ -29,18 +33,24 @@ export const PEER_MEMBER_ADD = 4;
 export const PEER_MEMBER_PROMOTE = 5;
 export const PEER_MEMBER_REMOVE = 6;
 export const PEER_MOVE_LEADER = 7;
-/** The leader tells a member that its removal is committed: it would not hear of it otherwise, since nothing is replicated to it any more. */
+/**
+ * The leader notifies a member that its removal is committed. Replication to that member has stopped, so it
+ * cannot learn this from the log.
+ */
 export const PEER_REMOVED = 8;
-/** Asks for a snapshot that covers an index, to repair a damaged store from; and for its bytes. */
+/**
+ * Requests a snapshot that covers a given index, to repair a damaged store. `PEER_SNAPSHOT_READ` fetches its
+ * data.
+ */
 export const PEER_SNAPSHOT = 9;
 export const PEER_SNAPSHOT_READ = 10;
-/** Asks for the hash of the key space (node/upkeep_service.ts). */
+/** Requests the hash of the key space (node/upkeep_service.ts). */
 export const PEER_HASH = 11;
-/** Keep-alives of leases, gathered. */
+/** A batch of lease keep-alives. */
 export const PEER_LEASE_RENEW = 12;
-/** Changes the address of a member for its peers. */
+/** Changes a member's peer address. */
 export const PEER_MEMBER_UPDATE = 13;
-/** A PEER_WRITE with its trace, for a node that says in its status that it traces. */
+/** A `PEER_WRITE` with trace context. Sent only to nodes whose status advertises tracing. */
 export const PEER_TRACED_WRITE = 14;
 export type PeerOperation =
   | typeof PEER_WRITE
@@ -70,7 +80,7 @@ export type PeerAnswer =
   | { readonly id: number; readonly ok: true; readonly body: Uint8Array }
   | { readonly id: number; readonly ok: false; readonly error: KvError };
 
-/** Reused for the head of every request and answer. */
+/** Reused to encode the header of every request and response. */
 const head = new ByteWriter();
 
 export function encodeRequest(request: PeerRequest): Uint8Array[] {
@@ -129,7 +139,10 @@ export function encodeIntroduction(address: string): Uint8Array {
   return new ByteWriter(64).u8(FRAME_INTRODUCTION).string(address).finish();
 }
 
-/** The sender's address, unchecked. @throws KvError PROTOCOL */
+/**
+ * Returns the sender's address without validating it.
+ * @throws KvError PROTOCOL
+ */
 export function decodeIntroduction(payload: Uint8Array): string {
   const reader = new ByteReader(payload);
   if (reader.u8() !== FRAME_INTRODUCTION) throw malformed('no introduction');
@@ -138,9 +151,9 @@ export function decodeIntroduction(payload: Uint8Array): string {
   return address;
 }
 
-/** The store's time, as told to other nodes. */
+/** The store's clock, as sent to other nodes. */
 export interface StoreTime {
-  /** 0: the sender does not lead. */
+  /** The sender's term if it is the leader, otherwise 0. */
   readonly term: number;
   readonly timeMs: number;
 }

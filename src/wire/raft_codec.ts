@@ -1,30 +1,35 @@
 /**
- * Raft messages as bytes. docs/formats/peer_protocol.md shows them beside the frames that carry them.
+ * Wire encoding of Raft messages. docs/formats/peer_protocol.md also describes the enclosing frames.
  *
- *   message   := version u8 (1), type u8, from varint, to varint, term varint, body
- *   body of
- *     1 preVoteRequest          lastIndex varint, lastTerm varint
- *     2 preVoteResponse         granted bool
- *     3 voteRequest             lastIndex varint, lastTerm varint, transfer bool
- *     4 voteResponse            granted bool
- *     5 appendRequest           prevIndex varint, prevTerm varint, commit varint, count varint, header[count], data of the entries, joined
- *     6 appendResponse          rejected bool, index varint, hintIndex varint, hintTerm varint
- *     7 heartbeatRequest        commit varint, readRound varint
- *     8 heartbeatResponse       readRound varint
- *     9 readIndexRequest        context varint
- *    10 readIndexResponse       context varint, index varint
- *    11 snapshotChunkRequest    snapshot, offset varint, data (all the rest)
- *    12 snapshotChunkResponse   snapshotIndex varint, nextOffset varint
- *    13 timeoutNowRequest       (nothing)
- *   header    := term varint, kind u8, dataBytes varint         (entry i has index prevIndex + 1 + i)
- *   snapshot  := index varint, term varint, sizeBytes varint, configuration
- *   configuration := ids voters, ids votersOutgoing, ids learners, count varint, member[count], lastId varint
- *   ids       := count varint, id varint[count]
- *   member    := id varint, peerAddress string, clientAddress string
+ *     message   := version u8 (1), type u8, from varint, to varint, term varint, body
+ *     body of
+ *       1 preVoteRequest          lastIndex varint, lastTerm varint
+ *       2 preVoteResponse         granted bool
+ *       3 voteRequest             lastIndex varint, lastTerm varint, transfer bool
+ *       4 voteResponse            granted bool
+ *       5 appendRequest           prevIndex varint, prevTerm varint, commit varint, count varint,
+ *                                 header[count], concatenated entry data
+ *       6 appendResponse          rejected bool, index varint, hintIndex varint, hintTerm varint
+ *       7 heartbeatRequest        commit varint, readRound varint
+ *       8 heartbeatResponse       readRound varint
+ *       9 readIndexRequest        context varint
+ *      10 readIndexResponse       context varint, index varint
+ *      11 snapshotChunkRequest    snapshot, offset varint, data (rest of the payload)
+ *      12 snapshotChunkResponse   snapshotIndex varint, nextOffset varint
+ *      13 timeoutNowRequest       (empty)
+ *     header    := term varint, kind u8, dataBytes varint         (entry i has index prevIndex + 1 + i)
+ *     snapshot  := index varint, term varint, sizeBytes varint, configuration
+ *     configuration := ids voters, ids votersOutgoing, ids learners, count varint, member[count],
+ *                  lastId varint
+ *     ids       := count varint, id varint[count]
+ *     member    := id varint, peerAddress string, clientAddress string
  *
- * Invariants: entry data and snapshot data are neither copied when encoding (they become parts of their own) nor when decoding (they are views of
- * the payload); a message has one encoding; decoding throws KvError PROTOCOL (or UNSUPPORTED_VERSION) and nothing else, and takes no memory that the
- * payload's size does not warrant.
+ * Invariants:
+ * - Entry and snapshot data is never copied. Encoding returns it as separate parts, and decoding returns
+ *   views.
+ * - The encoding is canonical.
+ * - Decoding throws only KvError PROTOCOL or UNSUPPORTED_VERSION, and allocates memory in proportion to the
+ *   payload size.
  */
 import { KvError } from '../errors.ts';
 import {
@@ -40,7 +45,7 @@ import {
 } from '../raft/types.ts';
 import { ByteReader, ByteWriter, malformed } from './bytes/varint.ts';
 
-/** Version of the encoding; a node refuses others. */
+/** Encoding version. A node rejects messages of any other version. */
 export const RAFT_MESSAGE_VERSION = 1;
 
 /** Wire numbers of the message types; never reused. */
@@ -60,15 +65,18 @@ export const TYPE_NUMBERS = {
   timeoutNowRequest: 13,
 } as const satisfies Record<Message['type'], number>;
 
-/** Most bytes that one field list of a small message takes: enough that the header never grows its buffer. */
+/** Initial header buffer size, large enough that small messages never grow it. */
 const HEADER_BYTES = 64;
 const ENTRY_HEADER_BYTES = 20;
 const MIN_ENTRY_HEADER_BYTES = 3;
 const MIN_MEMBER_BYTES = 3;
-/** Ids or members in one list: far more than any cluster has, and little memory. */
+/** Maximum length of an ID or member list. Far above any real cluster size, yet cheap to allocate. */
 const MAX_LISTED = 4096;
 
-/** Encodes a message as parts to be sent joined: the header first, then the data of the entries or of the snapshot chunk as it is, without a copy. */
+/**
+ * Encodes a message as buffers to send in order: the header, then any entry or snapshot data, which is not
+ * copied.
+ */
 export function encodeMessage(message: Message): Uint8Array[] {
   const entryCount = message.type === 'appendRequest' ? message.entries.length : 0;
   const writer = new ByteWriter(HEADER_BYTES + entryCount * ENTRY_HEADER_BYTES);
@@ -136,8 +144,9 @@ function encodeAppend(writer: ByteWriter, message: AppendRequest): Uint8Array[] 
 }
 
 /**
- * Decodes one message. `data` of entries and chunks are views of `payload`: it must not be changed afterwards.
- * @throws KvError PROTOCOL for bytes that are not one message; UNSUPPORTED_VERSION for a message of another version.
+ * Decodes one message. Entry and chunk data are views into `payload`, so the caller must not modify it
+ * afterwards.
+ * @throws KvError PROTOCOL on malformed input, or UNSUPPORTED_VERSION for another encoding version.
  */
 export function decodeMessage(payload: Uint8Array): Message {
   const reader = new ByteReader(payload);
@@ -228,7 +237,8 @@ function decodeAppend(reader: ByteReader, from: NodeId, to: NodeId, term: number
   const count = reader.count(MIN_ENTRY_HEADER_BYTES);
   if (prevIndex + count > Number.MAX_SAFE_INTEGER) throw malformed('entry index above 2^53 - 1');
   const headersAt = reader.offset;
-  // The data lies behind the last header: a first pass finds it, the second takes both together.
+  // Entry data follows the last header. The first pass finds where it starts, and the second builds the
+  // entries.
   let dataBytes = 0;
   for (let i = 0; i < count; i++) {
     if (reader.varint() > term) throw malformed("an entry's term is above the message's");
@@ -276,7 +286,6 @@ function decodeSnapshotChunk(reader: ByteReader, from: NodeId, to: NodeId, term:
   return { type: 'snapshotChunkRequest', from, to, term, snapshot, offset, data };
 }
 
-/** Appends a snapshot's description. */
 export function putSnapshotMeta(writer: ByteWriter, snapshot: SnapshotMeta): void {
   writer.varint(snapshot.index).varint(snapshot.term).varint(snapshot.sizeBytes);
   putConfiguration(writer, snapshot.configuration);

@@ -1,14 +1,17 @@
 /**
- * The byte form of the state machine's own state: goes to disk with every flush and travels in snapshots.
+ * Binary encoding of the state machine's metadata. It is persisted with every flush and included in
+ * snapshots.
  *
- *     state   := version:u8(2) revision:varint compactRevision:varint timeMs:varint lastSessionId:varint count*session count*section
+ *     state   := version:u8(2) revision:varint compactRevision:varint timeMs:varint lastSessionId:varint
+ *                count*session count*section
  *     session := id:varint acknowledgedBelow:varint lastActiveMs:varint count*(sequence:varint result)
- *     section := tag:u8 body:byteString                  one for each part of the model that is not empty (SECTIONS), by ascending tag
+ *     section := tag:u8 body:byteString      one per non-empty entry of SECTIONS, sorted by tag
  *
- * Version 1 ends before the sections.
+ * Version 1 has no sections. result_codec.ts defines `result`.
  *
- * Results as in result_codec.ts. Invariants: sessions by ascending id, results by ascending sequence, so that equal states have equal bytes; decoding
- * refuses what no state machine can have captured.
+ * Invariants:
+ * - Sessions are sorted by ID and results by sequence, so equal states have equal bytes.
+ * - Decoding rejects states that the state machine cannot produce.
  */
 import { KvError } from '../errors.ts';
 import type { CommandResult } from '../kv/model/command.ts';
@@ -37,13 +40,13 @@ const ALARMS_SECTION = 3;
 const QUOTAS_SECTION = 4;
 const TIMES_SECTION = 5;
 
-/** A part of the model that has state of its own. */
+/** A separately encoded part of the state, such as leases or quotas. */
 interface Section {
   readonly tag: number;
-  /** No bytes: empty, and left out. */
+  /** Returns an empty array to omit the section. */
   readonly encode: (state: KvState) => Uint8Array;
 }
-/** By ascending tag. Tags: 1 leases, 2 users and roles, 3 alarms, 4 quotas, 5 times of revisions; never reused. */
+/** Must be sorted by tag. Tags are never reused. */
 const SECTIONS: readonly Section[] = [
   { tag: LEASES_SECTION, encode: (state) => encodeLeases(state.leases) },
   { tag: AUTH_SECTION, encode: (state) => encodeAuthState(state.auth) },
@@ -53,7 +56,7 @@ const SECTIONS: readonly Section[] = [
 ];
 const NO_SECTIONS: ReadonlyMap<number, Uint8Array> = new Map();
 
-/** The bytes of a state, in memory of their own. */
+/** Encodes the state into a new buffer. */
 export function encodeState(state: KvState): Uint8Array {
   const writer = new ByteWriter(1024);
   writer.u8(STATE_VERSION).varint(state.revision).varint(state.compactRevision).varint(state.timeMs);
@@ -77,7 +80,7 @@ function writeSections(writer: ByteWriter, state: KvState): void {
   for (const { tag, body } of present) writer.u8(tag).byteString(body);
 }
 
-/** The bodies by their tags. */
+/** Returns the section bodies, keyed by tag. */
 function readSections(reader: ByteReader): Map<number, Uint8Array> {
   const bodies = new Map<number, Uint8Array>();
   let before = 0;
@@ -94,9 +97,12 @@ function readSections(reader: ByteReader): Map<number, Uint8Array> {
   return bodies;
 }
 
-/** Records in kept results are copies. @throws KvError UNSUPPORTED_VERSION, UNSUPPORTED, PROTOCOL. */
+/**
+ * Decodes a state. The result shares no memory with `bytes`.
+ * @throws KvError UNSUPPORTED_VERSION, UNSUPPORTED, PROTOCOL.
+ */
 export function decodeState(bytes: Uint8Array): KvState {
-  // Kept results live as long as their session: they must not hold on to the caller's buffer.
+  // Copy the input: cached results live as long as their session and must not retain the caller's buffer.
   const reader = new ByteReader(new Uint8Array(bytes));
   const version = reader.u8();
   if (version < OLDEST_VERSION || version > STATE_VERSION) {

@@ -1,6 +1,6 @@
 /**
- * LevelDB (classic-level), without its compression (the values do not compress). Of the settings tried, its defaults among them, these served it best: larger
- * files and a larger write buffer and cache.
+ * Benchmark adapter for LevelDB (classic-level). Compression is off because the values are incompressible.
+ * Larger files, write buffer and cache performed best among the settings tried, including the defaults.
  */
 import { ClassicLevel } from 'classic-level';
 import type { Data } from '../data.ts';
@@ -11,7 +11,7 @@ const LOAD_BATCH = 1_000;
 const LOADS_IN_FLIGHT = 2;
 const SCAN_ENTRIES = 1_000;
 
-/** The database with the settings of this benchmark; also for the threads of threads_worker.ts. */
+/** Opens the database with the benchmark's settings. The threads section uses it too. */
 export async function openClassicLevelDatabase(
   directory: string,
   multithreading: boolean,

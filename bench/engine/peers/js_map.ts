@@ -1,8 +1,11 @@
-/** A JavaScript Map that copies values in and out: what costs nothing but memory, and keeps nothing. Keys come as bytes; making strings of them is part of its work. */
+/**
+ * A baseline without persistence: a JavaScript Map that copies values in and out. The measurement includes
+ * converting the byte keys to strings.
+ */
 import type { Data } from '../data.ts';
 import { type EngineStore, mustBeAbsent, type Totals } from '../peer.ts';
 
-/** What the directory closed last held: a reopened store has the same content. */
+/** Contents of the most recently closed store, by directory, so that reopening restores them. */
 const closed = new Map<string, Map<string, Buffer>>();
 
 export async function openJsMap(directory: string, _durability: unknown, data: Data): Promise<EngineStore> {

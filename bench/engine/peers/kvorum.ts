@@ -1,4 +1,7 @@
-/** Kvorum through its public interface, with its settings as they come, except for the durability that the case names, and the tree where --tree names one. */
+/**
+ * Benchmark adapter for Kvorum's public API. It uses the default settings, except for the case's durability
+ * and the --tree option.
+ */
 
 import { z } from 'zod';
 import { type ConfigInput, open } from '../../../src/index.ts';
@@ -14,7 +17,7 @@ import {
 
 const LOADS_IN_FLIGHT = 1;
 
-/** The variable that carries --tree to the processes that measure. */
+/** The environment variable that passes --tree to the child processes. */
 export const TREE_VARIABLE = 'KVORUM_BENCH_TREE';
 
 const treeSchema = z.enum(['tables', 'rocksdb']).optional();

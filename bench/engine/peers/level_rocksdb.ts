@@ -1,6 +1,7 @@
 /**
- * RocksDB (level-rocksdb 5, optional), without its compression (the values do not compress) and with the memory of Kvorum's memtable for its own.
- * It has asynchronous reads only. Loading it can end the process: the parent probes it first.
+ * Benchmark adapter for RocksDB (level-rocksdb 5, optional), which has only asynchronous reads. Compression
+ * is off because the values are incompressible, and the memtable is as large as Kvorum's. Loading the binding
+ * can crash the process, so the parent probes it first.
  */
 import { z } from 'zod';
 import type { Data } from '../data.ts';
@@ -69,7 +70,7 @@ async function getOrNothing(database: Database, key: Uint8Array): Promise<Buffer
   }
 }
 
-/** Reads to the end by callbacks: most rows come out of what was read ahead. */
+/** Scans the whole database. It uses callbacks because most rows come straight from the read-ahead buffer. */
 function scanDatabase(database: Database): Promise<Totals> {
   const iterator = database.iterator({ highWaterMark: 4 * MIB });
   let entries = 0;

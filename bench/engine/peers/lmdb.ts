@@ -1,6 +1,7 @@
 /**
- * LMDB (lmdb-js). `os`: noSync, a transaction per write. `fsync`: asynchronous puts, gathered into synced commits; overlappingSync off, since with it a put is acknowledged
- * before the disk has it.
+ * Benchmark adapter for LMDB (lmdb-js). Durability `os` uses noSync and one transaction per write. Durability
+ * `fsync` batches asynchronous puts into synced commits. overlappingSync is off, because it acknowledges a
+ * put before it is on disk.
  */
 import { open } from 'lmdb';
 import type { Data } from '../data.ts';
@@ -8,7 +9,7 @@ import { type Durability, type EngineStore, mustBeAbsent, type PutMode, type Tot
 
 const LOAD_BATCH = 10_000;
 
-/** The database with the settings of this benchmark; also for the threads of threads_worker.ts. */
+/** Opens the database with the benchmark's settings. The threads section uses it too. */
 export function openLmdbDatabase(directory: string, durability: Durability) {
   return open<Uint8Array, Uint8Array>({
     path: directory,

@@ -1,4 +1,4 @@
-/** LevelDB from several threads: its binding shares one open database within a process. */
+/** Multi-threaded adapter for LevelDB. Its binding shares one open database within a process. */
 import { z } from 'zod';
 import { openClassicLevelDatabase } from '../peers/classic_level.ts';
 import type { ThreadedPeer } from './threaded_peer.ts';

@@ -1,4 +1,7 @@
-/** Kvorum from several threads: reader threads read the shared memory, writes go to the thread that opened the store and are waited for in place. */
+/**
+ * Multi-threaded adapter for Kvorum. Reader threads read shared memory directly and forward writes to the
+ * thread that opened the store.
+ */
 import { z } from 'zod';
 import { attachReader } from '../../../src/readers.ts';
 import type { ReaderHandle } from '../../../src/threads/mailbox.ts';
@@ -11,7 +14,7 @@ const handleSchema = z.custom<ReaderHandle>(
 
 export const kvorumThreads: ThreadedPeer = {
   async openOwner(directory, data) {
-    // Workers load only `kvorum/readers`.
+    // Import lazily, so that workers load only `kvorum/readers`.
     const { open } = await import('../../../src/index.ts');
     const { kvorumConfig } = await import('../peers/kvorum.ts');
     const store = await open({ path: directory, config: kvorumConfig('os'), readers: MAX_THREADS });

@@ -1,4 +1,6 @@
-/** LMDB from several threads: every thread opens the same files; writers take turns by LMDB's lock. */
+/**
+ * Multi-threaded adapter for LMDB. Every thread opens the same files, and LMDB's lock serializes the writers.
+ */
 import { z } from 'zod';
 import { openLmdbDatabase } from '../peers/lmdb.ts';
 import type { ThreadedPeer } from './threaded_peer.ts';

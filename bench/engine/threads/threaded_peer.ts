@@ -1,7 +1,9 @@
 /**
- * What a peer must offer to be measured from several worker threads of one process. A new peer is a row in `THREADED_PEERS`.
+ * The interface that a peer implements to be measured from several worker threads. Register new peers in
+ * `THREADED_PEERS`.
  *
- * `openOwner` runs in the process's main thread and loads the keys; every worker then opens its end with what `handle` gave, which is sent to it as a message.
+ * The main thread calls `openOwner` and loads the keys. It sends the result of `handle` to each worker, which
+ * passes it to `openEnd`.
  */
 import type { Transferable } from 'node:worker_threads';
 import type { Data } from '../data.ts';
@@ -11,7 +13,7 @@ export const MAX_THREADS = 8;
 
 export interface ThreadHandle {
   readonly message: unknown;
-  /** Parts of the message that move to the worker. */
+  /** The transfer list for `message`. */
   readonly transfer?: readonly Transferable[];
 }
 
@@ -19,17 +21,17 @@ export interface ThreadOwner {
   readonly note: string;
   /** Writes the key at a position. */
   put(n: number): unknown;
-  /** For the worker of that number, counted from 0: what it opens its end with. */
+  /** Returns the handle with which worker `index` (from 0) opens the store. */
   handle(index: number): Promise<ThreadHandle>;
   close(): Promise<void>;
 }
 
-/** A worker's end. An answer that is not at once a value is awaited. */
+/** A worker's view of the store. Results are awaited only if they are promises. */
 export interface ThreadEnd {
   get(key: Uint8Array): Answer | Promise<Answer>;
-  /** Resolves, or returns, when the write is acknowledged, or taken into a window of writes under way. */
+  /** Completes when the write is acknowledged or added to the window of in-flight writes. */
   put(key: Uint8Array, value: Uint8Array): unknown;
-  /** Resolves when every write is acknowledged; there where `put` has a window. */
+  /** Resolves when all writes are acknowledged. Required if `put` uses a write window. */
   drain?(): Promise<void>;
   close(): unknown;
 }

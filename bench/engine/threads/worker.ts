@@ -1,7 +1,9 @@
 /**
- * A worker thread of the threads section: opens its end of a peer, and on each `go` reads (and writes) random keys until the time is up.
+ * A worker of the threads section. It opens the peer's store, and on each `go` message reads and writes
+ * random keys for a fixed time.
  *
- * Protocol: workerData is a ThreadTask; it posts {ready}; each {go: share of reads} is answered by {operations, elapsedMs, counts}; {stop} closes its end and ends it.
+ * Protocol: workerData matches `taskSchema`. The worker posts {ready}, and responds to each {go: read
+ * fraction} with {operations, elapsedMs, counts}. On {stop} it closes the store and exits.
  */
 
 import { parentPort, workerData } from 'node:worker_threads';
@@ -17,7 +19,7 @@ const taskSchema = z.object({
   message: z.unknown(),
   keys: z.int().min(1),
   seconds: z.number().positive(),
-  /** Different for each thread: where its random numbers begin. */
+  /** PRNG seed, different for each thread. */
   seed: z.int(),
 });
 const requestSchema = z.union([z.object({ go: z.number() }), z.object({ stop: z.literal(true) })]);
@@ -26,7 +28,7 @@ const task = taskSchema.parse(workerData);
 const data = new Data(new KeySet(task.keys, 'shuffled'));
 let state = task.seed;
 
-/** A number from 0 up to 1, from a linear congruential generator. */
+/** Returns a number in [0, 1) from a linear congruential generator. */
 function random(): number {
   state = (Math.imul(state, 1_664_525) + 1_013_904_223) >>> 0;
   return state / 2 ** 32;
@@ -59,7 +61,7 @@ async function measure(end: ThreadEnd, readShare: number) {
 const open = THREADED_PEERS[task.peer];
 if (open === undefined) throw new Error(`${task.peer} cannot be used from several threads`);
 const end = await (await open()).openEnd(task.message);
-// What fails here is thrown, and reaches the parent as the worker's error.
+// An exception here reaches the parent as the worker's `error` event.
 parentPort?.on('message', async (message) => {
   const request = requestSchema.parse(message);
   if ('go' in request) parentPort?.postMessage(await measure(end, request.go));

@@ -1,6 +1,4 @@
-/**
- * Writes of a thread that are sent without waiting for each: at most `size` of them are not acknowledged, and all are before `drain` resolves.
- */
+/** Pipelines a thread's writes, with at most `size` in flight. `drain` resolves when all are acknowledged. */
 export class WriteWindow {
   readonly #size: number;
   #waiting: Promise<unknown>[] = [];
@@ -9,7 +7,7 @@ export class WriteWindow {
     this.#size = size;
   }
 
-  /** Waits for every write of the window when it is full. */
+  /** Adds a write. If the window is now full, returns a promise for all its writes. */
   add(write: Promise<unknown>): Promise<void> | undefined {
     this.#waiting.push(write);
     return this.#waiting.length < this.#size ? undefined : this.drain();
@@ -22,5 +20,5 @@ export class WriteWindow {
   }
 }
 
-/** Unacknowledged writes of one thread. */
+/** Maximum number of unacknowledged writes per thread. */
 export const WINDOW = 64;

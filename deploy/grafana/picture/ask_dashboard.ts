@@ -1,4 +1,4 @@
-/** A dashboard's file and a Prometheus make a picture: it shows what the dashboard asks. */
+/** Runs a dashboard's queries against Prometheus and renders the results. */
 import { type DashboardFile, type FilePanel, fillIn, legendOf } from './dashboard_file.ts';
 import { type Curve, drawDashboard, type PanelData } from './draw_dashboard.ts';
 import type { PrometheusClient, Range } from './prometheus_client.ts';
@@ -12,13 +12,13 @@ export interface PictureOptions {
   readonly nowMs: number;
 }
 
-/** The SVG of a dashboard over the last minutes. */
+/** Renders a dashboard as SVG for the last `options.minutes` minutes. */
 export async function pictureOf(file: DashboardFile, options: PictureOptions): Promise<string> {
   const { prometheus, job, minutes, nowMs } = options;
   const endSeconds = Math.floor(nowMs / 1_000);
   const stepSeconds = Math.max(1, Math.round((minutes * 60) / POINTS));
   const range: Range = { startSeconds: endSeconds - minutes * 60, endSeconds, stepSeconds };
-  // Grafana takes four times the interval of scrapes, or a step if that is longer.
+  // Approximates Grafana's $__rate_interval: four scrape intervals, or one step if that is longer.
   const rateInterval = `${Math.max(4 * stepSeconds, 10)}s`;
   const ask = async (panel: FilePanel): Promise<PanelData> => {
     const answers = (panel.targets ?? []).map(async ({ expr, legendFormat }): Promise<Curve[]> => {

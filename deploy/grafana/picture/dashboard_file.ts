@@ -1,8 +1,8 @@
-/** What a picture needs of a dashboard's file, and the values of its variables. */
+/** The subset of Grafana's dashboard JSON that the renderer needs, and variable substitution. */
 
 export interface Threshold {
   readonly color: string;
-  /** null: no lower end. */
+  /** Lower bound of the step. null means unbounded. */
   readonly value: number | null;
 }
 
@@ -10,7 +10,7 @@ export interface FilePanel {
   readonly type: 'row' | 'stat' | 'timeseries';
   readonly title: string;
   readonly gridPos: { readonly x: number; readonly y: number; readonly w: number; readonly h: number };
-  /** Not in rows. */
+  /** Absent in panels of type `row`. */
   readonly targets?: readonly { readonly expr: string; readonly legendFormat: string }[];
   readonly fieldConfig?: {
     readonly defaults: {
@@ -26,7 +26,7 @@ export interface DashboardFile {
   readonly panels: readonly FilePanel[];
 }
 
-/** Puts values in the place of variables, as Grafana does when all clusters and nodes are chosen. */
+/** Substitutes dashboard variables as Grafana does with all clusters and nodes selected. */
 export function fillIn(expr: string, job: string, rateInterval: string): string {
   return expr
     .replaceAll('$__rate_interval', rateInterval)
@@ -35,7 +35,7 @@ export function fillIn(expr: string, job: string, rateInterval: string): string 
     .replaceAll('$instance', '.*');
 }
 
-/** `{{instance}}` and others become values of labels. */
+/** Replaces placeholders such as `{{instance}}` with label values. */
 export function legendOf(format: string, labels: Readonly<Record<string, string>>): string {
   return format.replaceAll(/\{\{\s*(\w+)\s*\}\}/g, (_all, name: string) => labels[name] ?? '');
 }

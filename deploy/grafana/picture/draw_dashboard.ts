@@ -1,14 +1,15 @@
 /**
- * A dashboard as an SVG, laid out as Grafana does it.
+ * Renders a dashboard as SVG with Grafana's layout.
  *
- * Invariants: the text is XML whatever the labels hold; nothing comes from elsewhere, neither fonts nor scripts; it is readable on light and dark pages.
+ * The output is valid XML for any labels, references no external fonts or scripts, and is readable on light
+ * and dark pages.
  */
 import { escapeXml } from '../../../bench/engine/chart.ts';
 import type { DashboardFile, FilePanel } from './dashboard_file.ts';
 import type { Point, Range } from './prometheus_client.ts';
 import { formatValue, stepFor, ticks } from './units.ts';
 
-/** A line with its name in the legend; of numbers only the last point is shown. */
+/** A time series and its legend name. Stat panels show only the last point. */
 export interface Curve {
   readonly name: string;
   readonly points: readonly Point[];
@@ -24,7 +25,7 @@ const COLUMN = WIDTH / 24;
 const LINE = 26;
 const GAP = 8;
 const TOP = 40;
-/** Of a chart within its panel. */
+/** Padding between a chart and its panel's border. */
 const INSET = { left: 58, right: 14, top: 34, bottom: 44 };
 
 const CURVE_COLORS = ['#e8590c', '#3b82c4', '#2f9e77', '#9c6ade', '#b08d2e', '#d6457f', '#8b949e'];
@@ -87,7 +88,7 @@ function drawNumber({ panel, curves }: PanelData, box: Box): string[] {
   return [text(middle, box.y + 66, `number ${color}`, shown, 'middle')];
 }
 
-/** Values that are no numbers interrupt a curve. */
+/** Builds SVG path data. Non-finite values leave a gap in the curve. */
 function path(points: readonly Point[], at: (point: Point) => readonly [number, number]): string {
   let isDrawing = false;
   return points
@@ -103,7 +104,7 @@ function path(points: readonly Point[], at: (point: Point) => readonly [number, 
     .join('');
 }
 
-/** Names that find no room are counted only. */
+/** Draws the legend. Names that do not fit are replaced by a count. */
 function drawLegend(curves: readonly Curve[], x: number, y: number, right: number): string[] {
   const drawn: string[] = [];
   let left = x;
@@ -159,7 +160,7 @@ function drawPanel(data: PanelData, range: Range): string[] {
   return [frame, text(x + 12, y + 21, 'title', panel.title), ...drawLines(data, box, range)];
 }
 
-/** All panels with their data. */
+/** Renders all panels into one SVG document. */
 export function drawDashboard(file: DashboardFile, panels: readonly PanelData[], range: Range): string {
   const lowest = Math.max(...file.panels.map(({ gridPos }) => gridPos.y + gridPos.h));
   const height = TOP + lowest * LINE + GAP / 2;

@@ -1,7 +1,8 @@
 /**
- * Draws a dashboard from the data of a Prometheus, without Grafana:
+ * Renders a dashboard from Prometheus data, without Grafana:
  *
- *     node build/deploy/grafana/picture/main.js --dashboard deploy/grafana/overview.json --prometheus http://localhost:9090 --job kvorum --minutes 60 > overview.svg
+ *     node build/deploy/grafana/picture/main.js --dashboard deploy/grafana/overview.json \
+ *       --prometheus http://localhost:9090 --job kvorum --minutes 60 > overview.svg
  */
 import { readFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';

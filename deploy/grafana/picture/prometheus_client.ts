@@ -1,4 +1,4 @@
-/** Questions to a Prometheus over its HTTP interface. */
+/** A client for the Prometheus HTTP query API. */
 
 export type Labels = Readonly<Record<string, string>>;
 
@@ -7,7 +7,7 @@ export interface Sample {
   readonly value: number;
 }
 
-/** Seconds since 1970, and a value that may be NaN. */
+/** A Unix timestamp in seconds, and a value that may be NaN. */
 export type Point = readonly [timeSeconds: number, value: number];
 
 export interface Line {
@@ -37,13 +37,12 @@ export class PrometheusClient {
     this.#address = address;
   }
 
-  /** The values of an expression now. */
+  /** Runs an instant query at the current time. */
   async query(expr: string): Promise<Sample[]> {
     const { result } = await this.get<Result<{ value: [number, string] }>>('query', { query: expr });
     return result.map(({ metric, value }) => ({ labels: metric, value: Number(value[1]) }));
   }
 
-  /** The values of an expression over a time. */
   async queryRange(expr: string, range: Range): Promise<Line[]> {
     const { result } = await this.get<Result<{ values: [number, string][] }>>('query_range', {
       query: expr,
@@ -57,7 +56,7 @@ export class PrometheusClient {
     }));
   }
 
-  /** @throws Error with what Prometheus says about the question */
+  /** @throws Error with Prometheus's error message if the request fails */
   async get<Data>(path: string, parameters: Readonly<Record<string, string>> = {}): Promise<Data> {
     const url = `${this.#address}/api/v1/${path}?${new URLSearchParams(parameters)}`;
     const answer = (await (await fetch(url)).json()) as Answer<Data>;

@@ -1,4 +1,4 @@
-/** Numbers with Grafana's units, as people read them: 0.0123 seconds are `12.3 ms`. */
+/** Formats numbers in Grafana's units: 0.0123 seconds becomes `12.3 ms`. */
 
 interface Step {
   readonly size: number;
@@ -8,7 +8,7 @@ interface Step {
 const steps = (base: number, suffixes: readonly string[]): Step[] =>
   suffixes.map((suffix, power) => ({ size: base ** power, suffix })).reverse();
 
-/** Largest first. */
+/** The scales of each unit, largest first. */
 const STEPS: Readonly<Record<string, readonly Step[]>> = {
   bytes: steps(1_024, [' B', ' KiB', ' MiB', ' GiB', ' TiB']),
   Bps: steps(1_000, [' B/s', ' kB/s', ' MB/s', ' GB/s']),
@@ -22,7 +22,7 @@ const STEPS: Readonly<Record<string, readonly Step[]>> = {
 };
 const PLAIN = steps(1_000, ['', ' K', ' M', ' G']);
 
-/** The step in which a value of this size is written; numbers on one axis share it. */
+/** Returns the scale (such as KiB or ms) for displaying a value. All labels on an axis share one scale. */
 export function stepFor(unit: string, value: number): Step {
   const all = STEPS[unit] ?? PLAIN;
   return all.find(({ size }) => Math.abs(value) >= size) ?? (all.at(-1) as Step);
@@ -31,12 +31,12 @@ export function stepFor(unit: string, value: number): Step {
 export function formatValue(value: number, { size, suffix }: Step): string {
   const scaled = value / size;
   const digits = Math.abs(scaled) >= 99.95 ? 0 : Math.abs(scaled) >= 9.995 ? 1 : 2;
-  // Number(...) drops zeros at the end. No unit after a 0: it says nothing.
+  // Number() drops trailing zeros. Zero is shown without a unit.
   const text = String(Number(scaled.toFixed(digits)));
   return text === '0' ? '0' : `${text}${suffix}`;
 }
 
-/** Round values from 0 up to at least `highest`, for the lines of a grid: 3 to 6 of them. */
+/** Returns 3 to 6 round grid line values, from 0 to at least `highest`. */
 export function ticks(unit: string, highest: number): number[] {
   const top = highest > 0 ? highest : 1;
   const { size } = stepFor(unit, top);

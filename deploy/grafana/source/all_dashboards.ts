@@ -1,4 +1,4 @@
-/** All dashboards, and the text of their files by name. */
+/** Lists all dashboards and generates their JSON files. */
 import { CAPACITY } from './capacity.ts';
 import { CLIENTS } from './clients.ts';
 import type { Dashboard } from './dashboard.ts';
@@ -9,7 +9,7 @@ import { STORAGE } from './storage.ts';
 
 export const DASHBOARDS: readonly Dashboard[] = [OVERVIEW, RAFT, STORAGE, CLIENTS, CAPACITY];
 
-/** `overview.json` and its text, and so on. */
+/** Returns each dashboard's JSON text by file name, such as `overview.json`. */
 export function dashboardFiles(): Map<string, string> {
   return new Map(DASHBOARDS.map((dashboard) => [`${dashboard.name}.json`, grafanaJson(dashboard)]));
 }

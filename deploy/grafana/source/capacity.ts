@@ -1,4 +1,4 @@
-/** What runs out first, and when: disk, memory, processor, file descriptors, certificates. */
+/** The capacity dashboard: headroom in disk, memory, CPU and file descriptors, and certificate expiry. */
 import { cluster, type Dashboard, lines, nodes, number, quantile, RED_FROM_ONE, rate } from './dashboard.ts';
 
 const NODE = '{{instance}}';

@@ -1,4 +1,4 @@
-/** What clients do and how they fare: calls, errors, connections, watches, and what is kept for them. */
+/** The clients dashboard: calls, errors, connections, watches, leases, sessions and quotas. */
 import { cluster, type Dashboard, lines, nodes, number, quantile, rate } from './dashboard.ts';
 
 const NODE = '{{instance}}';

@@ -1,19 +1,22 @@
 /**
- * What a dashboard is made of, and short ways to write its queries. grafana_json.ts turns it into Grafana's format.
+ * The dashboard model and PromQL builders. grafana_json.ts converts the model to Grafana's format.
  *
- * Every query selects by the dashboard's variables: a cluster, a job, and some nodes of it.
+ * Every query filters by the dashboard's variables: cluster, job and selected nodes.
  */
 
-/** Names of Grafana. `s`: seconds, `Bps`: bytes a second, `ops`: a number a second, `percentunit`: 1 is 100 %. */
+/**
+ * Grafana unit ids. `s`: seconds, `Bps`: bytes per second, `ops`: events per second, `percentunit`: 1 is 100
+ * %.
+ */
 export type Unit = 'short' | 'none' | 's' | 'bytes' | 'Bps' | 'ops' | 'percentunit' | 'dateTimeFromNow';
 
 export interface Query {
   readonly expr: string;
-  /** `{{instance}}` stands for the value of that label. */
+  /** Legend template. `{{instance}}` expands to the value of that label. */
   readonly legend: string;
 }
 
-/** From this value on the number is shown in this colour. */
+/** Values at or above `from` are shown in `color`. */
 export interface Threshold {
   readonly from: number;
   readonly color: 'text' | 'green' | 'yellow' | 'red';
@@ -21,17 +24,17 @@ export interface Threshold {
 
 export interface Panel {
   readonly title: string;
-  /** What the panel shows, for people who meet it the first time. */
+  /** Help text that explains the panel to a first-time reader. */
   readonly description: string;
   readonly unit: Unit;
   readonly queries: readonly Query[];
-  /** `number`: the newest value in large digits; `lines`: values over time. */
+  /** 'number' shows the latest value as a stat panel. 'lines' shows a time series. */
   readonly kind: 'number' | 'lines';
-  /** Of numbers; the first one holds for all values below the second. Without any, a number has the colour of text. */
+  /** Colours for a stat panel. The first threshold has no lower bound. Default: the text colour. */
   readonly thresholds?: readonly Threshold[];
-  /** Text instead of some values. */
+  /** Maps specific values to display text. */
   readonly texts?: Readonly<Record<string, string>>;
-  /** The scale begins at 0, unless the panel is about small changes of a large number. */
+  /** Fits the y-axis to the data instead of starting it at 0. Use it for small changes in a large value. */
   readonly scaleFromData?: boolean;
 }
 
@@ -41,7 +44,7 @@ export interface Row {
 }
 
 export interface Dashboard {
-  /** The name of its file, and the end of its address in Grafana. */
+  /** Base name of the JSON file, and suffix of the Grafana uid. */
   readonly name: string;
   readonly title: string;
   readonly description: string;
@@ -50,28 +53,28 @@ export interface Dashboard {
 
 const CLUSTER = 'cluster=~"$cluster", job=~"$job"';
 
-/** The nodes that are chosen on the dashboard. `labels` narrows further: `code!="OK"`. */
+/** Builds a selector for the nodes selected on the dashboard. `labels` adds matchers such as `code!="OK"`. */
 export function nodes(metric: string, labels = ''): string {
   return `${metric}{${CLUSTER}, instance=~"$instance"${labels === '' ? '' : `, ${labels}`}}`;
 }
 
-/** All nodes of the cluster, whichever are chosen: for what concerns the cluster as a whole. */
+/** Builds a selector for all nodes of the cluster, ignoring the node selection. */
 export function cluster(metric: string, labels = ''): string {
   return `${metric}{${CLUSTER}${labels === '' ? '' : `, ${labels}`}}`;
 }
 
-/** How fast a counter grows, added up to one value for each combination of the labels in `by`. */
+/** Builds a query for a counter's rate, summed by the labels in `by`. */
 export function rate(counter: string, by: string, labels = ''): string {
   return `sum by (${by}) (rate(${nodes(counter, labels)}[$__rate_interval]))`;
 }
 
-/** The value of a histogram that this share of all measured values stays below. */
+/** Builds a query for a quantile (0 to 1) of a histogram. */
 export function quantile(share: number, histogram: string, by: string, labels = ''): string {
   const labelNames = by === '' ? 'le' : `le, ${by}`;
   return `histogram_quantile(${share}, ${rate(`${histogram}_bucket`, labelNames, labels)})`;
 }
 
-/** The mean of what a histogram has measured. */
+/** Builds a query for the mean of a histogram. */
 export function mean(histogram: string, by: string, labels = ''): string {
   return `${rate(`${histogram}_sum`, by, labels)} / ${rate(`${histogram}_count`, by, labels)}`;
 }
@@ -103,7 +106,7 @@ export function number(
   return { title, unit, description, kind: 'number', queries: [{ legend: title, expr }], ...more };
 }
 
-/** For numbers that are 0 while all is well. */
+/** Thresholds for values that are 0 when healthy. */
 export const RED_FROM_ONE: readonly Threshold[] = [
   { from: 0, color: 'green' },
   { from: 1, color: 'red' },

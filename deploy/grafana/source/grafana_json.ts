@@ -1,8 +1,11 @@
 /**
- * Dashboards in Grafana's JSON, as Grafana 9 and later import them.
+ * Converts dashboards to the JSON that Grafana 9 and later import.
  *
- * Invariants: no id of a data source or of an installation is in it: the data source is a variable, which the reader chooses. Panels don't overlap, and fill
- * the rows of the 24 columns that Grafana has. The same dashboard gives the same text.
+ * Invariants:
+ * - The JSON contains no data source or installation ids. The user selects the data source through a
+ *   variable.
+ * - Panels do not overlap, and they fill Grafana's 24 columns.
+ * - The output is deterministic.
  */
 import type { Dashboard, Panel, Row, Threshold } from './dashboard.ts';
 
@@ -11,7 +14,7 @@ const NUMBER_HEIGHT = 4;
 const LINES_HEIGHT = 8;
 const LINES_WIDTH = 12;
 const ROW_TITLE_HEIGHT = 1;
-/** The version of the format that Grafana 9.0 writes; later ones convert it. */
+/** The schema version of Grafana 9.0. Later versions migrate it. */
 const SCHEMA_VERSION = 36;
 
 type Json = string | number | boolean | null | readonly Json[] | { readonly [name: string]: Json };
@@ -33,7 +36,7 @@ function variable(name: string, label: string, query: string, more: Record<strin
     datasource: SOURCE,
     definition: query,
     query: { query, refId: name },
-    // When the time range changes: nodes come and go.
+    // Refresh when the time range changes, because the set of nodes varies over time.
     refresh: 2,
     sort: 1,
     ...more,
@@ -44,7 +47,7 @@ const ALL = { selected: true, text: 'All', value: '$__all' };
 
 const VARIABLES: readonly Json[] = [
   { name: 'datasource', label: 'Data source', type: 'datasource', query: 'prometheus', refresh: 1 },
-  // Many installations have no such label: `.*` selects series without it, too.
+  // Many installations have no `cluster` label. `.*` also matches series without it.
   variable('cluster', 'Cluster', 'label_values(kvorum_up, cluster)', {
     includeAll: true,
     allValue: '.*',
@@ -61,7 +64,7 @@ const VARIABLES: readonly Json[] = [
 
 function thresholds(steps: readonly Threshold[] | undefined): Json {
   const list = steps ?? [{ from: 0, color: 'text' }];
-  // The first one has no lower end.
+  // The first threshold has no lower bound.
   return {
     mode: 'absolute',
     steps: list.map(({ from, color }, at) => ({ color, value: at === 0 ? null : from })),
@@ -138,7 +141,10 @@ function panelJson(panel: Panel, id: number, gridPos: GridPosition): Json {
   };
 }
 
-/** Where the panels of a row stand, from `top` on: numbers share a line, others stand in pairs, and the last one alone. */
+/**
+ * Positions a row's panels from `top` down. Stat panels share one line. Charts come in pairs, and an unpaired
+ * last chart takes the full width.
+ */
 function layOut(panels: readonly Panel[], top: number): { places: GridPosition[]; bottom: number } {
   const numbers = panels.filter(({ kind }) => kind === 'number').length;
   const numberWidth = numbers === 0 ? 0 : Math.floor(COLUMNS / numbers);
@@ -181,10 +187,10 @@ function rowsJson(rows: readonly Row[]): Json[] {
   return panels;
 }
 
-/** The text of the dashboard's file. */
+/** Returns the contents of a dashboard's JSON file. */
 export function grafanaJson(dashboard: Dashboard): string {
   const json: Json = {
-    // Grafana gives it an id of its own. By the uid a newer version of the file replaces an older one.
+    // Grafana assigns the id. The stable uid lets a new import replace the old dashboard.
     id: null,
     uid: `kvorum-${dashboard.name}`,
     title: dashboard.title,

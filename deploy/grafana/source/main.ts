@@ -1,9 +1,12 @@
-/** Writes the dashboards next to this folder: `npm run dashboards`, after a change here. A test compares the files with what this makes. */
+/**
+ * Generates the dashboard JSON files in deploy/grafana/. Run `npm run dashboards` after changing these
+ * sources. A test checks that the files are up to date.
+ */
 import { writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { dashboardFiles } from './all_dashboards.ts';
 
-// From build/deploy/grafana/source/ back to the sources.
+// Resolves from build/deploy/grafana/source/ to the source tree.
 const folder = new URL('../../../../deploy/grafana/', import.meta.url);
 
 for (const [name, text] of dashboardFiles()) {

@@ -1,4 +1,4 @@
-/** The first dashboard to look at: whether the cluster works, how busy it is, and which resource gets short. */
+/** The overview dashboard: cluster health, load and resource use. */
 import { cluster, type Dashboard, lines, nodes, number, quantile, RED_FROM_ONE, rate } from './dashboard.ts';
 
 const CALLS = 'kvorum_calls_total';

@@ -1,4 +1,4 @@
-/** Consensus: who leads and since when, how far the nodes are, and what goes between them. */
+/** The Raft dashboard: leadership, replication progress and peer traffic. */
 import { cluster, type Dashboard, lines, mean, nodes, number, quantile, rate } from './dashboard.ts';
 
 const NODE = '{{instance}}';

@@ -1,4 +1,4 @@
-/** The engine of each node: how much it holds, how flushes and compaction keep up, and where reads come from. */
+/** The storage dashboard: each node's data size, flush and compaction backlog, and block cache hits. */
 import { type Dashboard, lines, mean, nodes, quantile, rate } from './dashboard.ts';
 
 const NODE = '{{instance}}';

@@ -1,10 +1,13 @@
 /**
- * The door for clients of etcd: gRPC and its JSON gateway over HTTP/2 and HTTP/1.1, on one port.
+ * The door for etcd clients: gRPC and the JSON gateway, over HTTP/2 and HTTP/1.1 on one port.
  *
- * What a connection speaks is known by its first bytes: HTTP/2 begins with `PRI `, which no method of HTTP/1.1 does.
+ * The first bytes identify the protocol: HTTP/2 starts with `PRI `, which is not an HTTP/1.1 method.
  *
- * Invariants: connections, of all and of each address, and what all of them hold of unfinished requests, are bounded; one timer looks after all; close() stops to accept, tells
- * clients to move on, lets running requests finish within a bound, and leaves no socket open.
+ * Invariants:
+ * - Total connections, connections per address, and the bytes of incomplete requests are bounded.
+ * - A single timer checks the liveness of all connections.
+ * - `close` stops accepting, asks clients to disconnect, waits a bounded time for running requests, and
+ *   leaves no socket open.
  */
 
 import type { DoorConfig, Limits } from '../../config.ts';
@@ -30,20 +33,22 @@ import { beginCall, isGrpc, RunningCalls } from './grpc_call.ts';
 import { GrpcCounts } from './grpc_counts.ts';
 import { etcdMethods } from './services/methods.ts';
 
-/** A client that has not said anything by then is closed. */
+/** A connection that sends nothing for this long is closed. */
 const HANDSHAKE_TIMEOUT_MS = 5_000;
 const REQUEST_TIMEOUT_MS = 60_000;
 const MAX_SWEEP_MS = 1_000;
 const CLOSE_TIMEOUT_MS = 5_000;
-/** What the fields of a message take beside keys and values. */
+/** Allowance for a message's fields other than keys and values. */
 const MESSAGE_OVERHEAD_BYTES = 512 * 1024;
-/** By how much a comparison and an operation of either branch are larger here than in a command, together. */
+/** Extra bytes that one compare plus one operation per branch take in protobuf, relative to a command. */
 const OPERATION_OVERHEAD_BYTES = 32;
-/** Unfinished requests of all connections together may hold so many of the largest ones. */
+/** Budget for the incomplete requests of all connections, in maximum-size messages. */
 const UNFINISHED_MESSAGES = 8;
-/** Most streams wait for something that may happen, and cost little: watches, keep-alives, locks. One connection may have so many for each request that it may have at work over our own protocol. */
+/**
+ * The stream limit, as a multiple of the native protocol's request limit per connection. Most streams
+ * (watches, keep-alives, locks) are idle and cheap.
+ */
 const STREAMS_PER_REQUEST = 16;
-/** "PRI ", the beginning of HTTP/2's preface. */
 const HTTP2_BEGINS = Buffer.from('PRI ', 'latin1');
 
 export interface EtcdDoorOptions {
@@ -51,29 +56,29 @@ export interface EtcdDoorOptions {
   readonly config: DoorConfig;
   readonly limits: Limits;
   readonly ports: Ports;
-  /** Serves HTTP/1.1; without it only HTTP/2 is spoken. */
+  /** Creates the HTTP/1.1 server. Without it, the door serves only HTTP/2. */
   readonly http1?: ((options: Http1Options) => Http1) | undefined;
-  /** Serves more over HTTP than etcd does, and gives what it does not know to `others`. */
+  /** Middleware that adds HTTP routes beyond etcd's. It passes unmatched requests to `others`. */
   readonly moreHttp?: ((others: HttpHandler) => HttpHandler) | undefined;
-  /** Gives `/metrics`, in the text format of Prometheus. */
+  /** Returns the body of `/metrics` in the Prometheus text format. */
   readonly metrics?: (() => string) | undefined;
-  /** For probes. Default: the node has started. */
+  /** The node's lifecycle state for health probes. Default: started. */
   readonly life?: NodeLife | undefined;
-  /** Default: over TCP. */
+  /** Default: listen on TCP. */
   readonly listen?: Listen | undefined;
   readonly log?: ((message: string, details?: Readonly<Record<string, unknown>>) => void) | undefined;
-  /** The memory of answers, shared with other doors. Default: this door has its own. */
+  /** The response memory budget shared with other doors. Default: a separate one for this door. */
   readonly answers?: AnswerBudget | undefined;
-  /** Connections by address, shared with other doors. Default: this door counts its own. */
+  /** Per-address connection counts shared with other doors. Default: separate counts for this door. */
   readonly addresses?: ConnectionCounts | undefined;
-  /** Logs clients that are refused, shared with other doors. Default: this door has its own. */
+  /** Logs clients rejected by a limit; shared with other doors. Default: a separate one for this door. */
   readonly bounds?: MetBounds | undefined;
   readonly handshakeTimeoutMs?: number | undefined;
   readonly closeTimeoutMs?: number | undefined;
 }
 
 export class EtcdDoor {
-  /** For metrics. */
+  /** Call and byte counters for metrics. */
   readonly counts: GrpcCounts;
   readonly #options: EtcdDoorOptions;
   readonly #budget: ByteBudget;
@@ -86,7 +91,7 @@ export class EtcdDoor {
   readonly #http1: Http1 | undefined;
   readonly #handler: ReturnType<typeof gateway>;
   readonly #http2 = new Set<Http2Connection>();
-  /** Not known yet what they speak, or HTTP/1.1. */
+  /** HTTP/1.1 connections, and connections whose protocol is not yet detected. */
   readonly #sockets = new Set<ByteStream>();
   readonly #leaving = new LeavingClients<Http2Connection>((one) => one.announceGoAway(CERTIFICATES_CHANGED));
   readonly #listeners: StreamListener[] = [];
@@ -138,17 +143,20 @@ export class EtcdDoor {
     this.#sweeper = ports.timers.every(Math.max(1, sweepMs), () => this.#sweep());
   }
 
-  /** Answers requests over HTTP that came another way. */
+  /** The HTTP handler, for requests that arrive through another listener. */
   get pages(): HttpHandler {
     return this.#handler;
   }
 
-  /** Connections that are open. */
+  /** Number of open connections. */
   get connections(): number {
     return this.#http2.size + this.#sockets.size;
   }
 
-  /** Listens on an address; gives it with the real port. @throws KvError UNAVAILABLE when it can't. */
+  /**
+   * Starts listening and resolves to the bound address, with the actual port.
+   * @throws KvError UNAVAILABLE if it cannot listen
+   */
   async listen(address: string): Promise<string> {
     const { listen = listenTcp, log } = this.#options;
     const listener = await listen(address, {
@@ -159,7 +167,7 @@ export class EtcdDoor {
     return listener.address;
   }
 
-  /** Takes a connection whose bytes nobody has read yet. */
+  /** Accepts a connection from which nothing has been read yet. */
   accept(stream: ByteStream): void {
     const { maxConnections } = this.#options.config;
     let refusal: string | undefined;
@@ -171,7 +179,7 @@ export class EtcdDoor {
       this.#bounds.met('connections_per_address', refusal, stream.remoteAddress);
     }
     if (this.#closing !== undefined || refusal !== undefined) {
-      // There is no way to say why that every kind of client understands.
+      // Close without a reason: no error format suits every client protocol.
       stream.on('error', () => undefined);
       stream.destroy();
       return;
@@ -194,7 +202,7 @@ export class EtcdDoor {
     });
   }
 
-  /** Asks clients that have shown a certificate to connect again, so that it is judged anew. */
+  /** Asks clients that presented a certificate to reconnect, so that it is verified again. */
   recheckCertificates(): void {
     this.#leaving.begin([...this.#http2].filter(({ remote }) => showedCertificate(remote)));
     for (const stream of this.#sockets) if (showedCertificate(stream)) this.#http1?.leave(stream);

@@ -1,7 +1,6 @@
 /**
- * etcd's errors: codes and texts, word for word, as its package rpctypes has them (3.4, 3.5). Clients compare the texts.
- *
- * And how errors of Kvorum become errors of etcd: the one place that knows both.
+ * etcd's error codes and messages, verbatim from its rpctypes package (3.4, 3.5), because clients compare the
+ * messages. This is also the only place that maps Kvorum errors to etcd errors.
  */
 import { type ErrorCode, KvError } from '../../errors.ts';
 import { CODE, type Code, GrpcError } from './status.ts';
@@ -83,7 +82,7 @@ export function etcdError(name: EtcdErrorName): GrpcError {
   return new GrpcError(code, text);
 }
 
-/** Errors of Kvorum that have a text of etcd. */
+/** Kvorum errors that have an etcd equivalent. */
 const NAMED: Partial<Record<ErrorCode, EtcdErrorName>> = {
   KEY_TOO_LARGE: 'RequestTooLarge',
   VALUE_TOO_LARGE: 'RequestTooLarge',
@@ -129,7 +128,7 @@ const NAMED: Partial<Record<ErrorCode, EtcdErrorName>> = {
   RATE_LIMITED: 'RequestTooManyRequests',
 };
 
-/** The rest, with their own texts. */
+/** gRPC codes for the remaining errors, which keep their Kvorum message. */
 const CODES: Partial<Record<ErrorCode, Code>> = {
   INVALID_ARGUMENT,
   CANCELLED,
@@ -146,8 +145,8 @@ const CODES: Partial<Record<ErrorCode, Code>> = {
 };
 
 /**
- * Any error as clients of etcd see it.
- * @param deadline the client had set a deadline, which explains a time-out.
+ * Converts any error to the gRPC error that etcd clients expect.
+ * @param deadline true if the client set a deadline; TIMEOUT then maps to DEADLINE_EXCEEDED
  */
 export function grpcErrorOf(error: unknown, deadline = false): GrpcError {
   if (error instanceof GrpcError) return error;
@@ -158,7 +157,7 @@ export function grpcErrorOf(error: unknown, deadline = false): GrpcError {
   if (error.code === 'PROTOCOL') {
     return new GrpcError(CODE.INTERNAL, `grpc: error unmarshalling request: ${error.message}`);
   }
-  // The leader, or the way to it, was lost under a write.
+  // The leader failed or became unreachable while a write was in flight.
   if (error.code === 'UNAVAILABLE' && error.maybeApplied) return etcdError('TimeoutDueToLeaderFail');
   const name = NAMED[error.code];
   if (name !== undefined) return etcdError(name);

@@ -1,8 +1,8 @@
 /**
- * One call of gRPC over a stream of HTTP/2: messages in, messages out, a status at the end.
+ * One gRPC call on an HTTP/2 stream: request messages, response messages and a final status.
  *
- * Invariants: a call is answered exactly once; a unary call's message is decoded when its request is complete; a handler that throws ends its call, never the connection; once a
- * client has cancelled nothing is written any more.
+ * Invariants: each call completes exactly once. A unary request is decoded only when complete. A handler
+ * exception fails the call, never the connection. Nothing is written after the client cancels.
  */
 
 import type { Caller } from '../../service/caller.ts';
@@ -24,23 +24,22 @@ import { WireReader } from './protobuf/wire_reader.ts';
 import { CODE, type Code, errorTrailers, GrpcError, timeoutMsOf } from './status.ts';
 
 export interface CallHost {
-  /** The methods, and what is counted of them. */
+  /** The methods and their metrics. */
   readonly counts: GrpcCounts;
-  /** Longest message taken. */
   readonly maxMessageBytes: number;
   readonly budget: ByteBudget;
-  /** Calls that are being worked on, those of clients that have gone away included. */
+  /** Calls whose handlers are still running, even if the client has disconnected. */
   readonly running: RunningCalls;
-  /** The host by which the client has reached this node. */
+  /** The local address that the client connected to. */
   readonly reachedAt?: string | undefined;
   readonly caller?: Caller | undefined;
-  /** Where large answers get their memory. */
+  /** The memory budget for large responses. */
   readonly room?: AnswerRoom | undefined;
-  /** A mistake of ours, for the log. */
+  /** Logs an internal error. */
   failed(error: unknown, requestId?: string): void;
 }
 
-/** How many handlers run: what resets and lost connections leave behind is counted until it has ended. */
+/** Limits concurrent handlers. A handler counts until it ends, even after a reset or disconnect. */
 export class RunningCalls {
   readonly #limit: number;
   #count = 0;
@@ -75,7 +74,7 @@ export function isGrpc(contentType: string | undefined): boolean {
   );
 }
 
-/** Begins a call; undefined when it has been answered already. */
+/** Starts a call. Returns undefined if the call was rejected immediately. */
 export function beginCall(
   host: CallHost,
   stream: Http2Stream,
@@ -100,7 +99,7 @@ export function beginCall(
   }
 }
 
-/** An answer without a message: trailers only. */
+/** Sends a trailers-only error response. */
 function refuse(stream: Http2Stream, error: GrpcError, more: readonly string[] = []): void {
   stream.headers(200, ['content-type', 'application/grpc', ...errorTrailers(error), ...more], true);
 }
@@ -142,7 +141,7 @@ class GrpcContext extends LazySignal implements CallContext {
   }
 }
 
-/** Writes a message with its prefix as data of the stream, and counts its bytes. @throws what encoding throws; nothing is written then. */
+/** Writes a length-prefixed message and counts its bytes. Writes nothing if encoding throws. */
 function writeMessage(stream: Http2Stream, method: Method, message: object, counts: GrpcCounts): void {
   const { out } = stream;
   if (method.kind === 'unary' && method.weigh !== undefined) out.ensure(method.weigh(message));
@@ -171,7 +170,7 @@ class UnaryCall implements StreamReceiver {
   readonly #counted: CountedMethod;
   #startedMs: number;
   #message: Buffer | undefined;
-  /** Of an answer that is sent as the client takes it. */
+  /** Applies backpressure while a large response is streamed. */
   #turnstile: Turnstile | undefined;
 
   constructor(
@@ -282,7 +281,7 @@ class UnaryCall implements StreamReceiver {
       writeMessage(stream, this.#method, message, this.#host.counts);
     } catch (error) {
       this.#ended(CODE.INTERNAL);
-      // The encoder's table may have been added to: what was written stays, the call ends with an error.
+      // Keep any headers already written, because they may have changed the HPACK table.
       this.#host.failed(error, this.#context.request?.id);
       if (out.length === start) refuse(stream, grpcErrorOf(error));
       else stream.trailers(errorTrailers(grpcErrorOf(error)));
@@ -328,7 +327,6 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
   #over = false;
   #isRunning = false;
 
-  /** @throws GrpcError */
   constructor(
     host: CallHost,
     stream: Http2Stream,
@@ -424,7 +422,7 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
 
   #take(bytes: Buffer): void {
     if (this.#over) return;
-    // Who asks on and on and does not read the answers.
+    // Reject a client that keeps sending requests without reading the responses.
     if (this.#stream.isOverloaded) {
       throw new GrpcError(CODE.RESOURCE_EXHAUSTED, 'grpc: too many answers wait to be read');
     }

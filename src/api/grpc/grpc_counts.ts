@@ -1,24 +1,23 @@
 /**
- * Counts the calls and bytes of gRPC, as etcd does: `started` less all of `handled` are the calls under way, open streams among them.
- *
- * Invariant: bounded by the methods there are.
+ * Counts gRPC calls and bytes as etcd does. `started` minus the sum of `handled` is the number of calls in
+ * flight, including open streams. The number of counters is bounded by the number of methods.
  */
 import { Histogram } from '../../observability/metrics/instruments.ts';
 import type { Clock } from '../../ports.ts';
 import type { Method } from './method.ts';
 import { CODE, type Code } from './status.ts';
 
-/** In seconds, as gRPC for Go has them. */
+/** Histogram bucket bounds in seconds, the same as in gRPC for Go. */
 const HANDLING_BOUNDS = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 const HAS_ENDED = -1;
 
-/** A method with what is counted of it. */
+/** A method and its call metrics. */
 export class CountedMethod {
   readonly method: Method;
-  /** With its package. */
+  /** The service name, including its package. */
   readonly service: string;
   started = 0;
-  /** By code. */
+  /** Completed calls, indexed by status code. */
   readonly handled = new Float64Array(Object.keys(CODE).length);
   readonly seconds = new Histogram(HANDLING_BOUNDS);
   readonly #clock: Clock;
@@ -35,13 +34,16 @@ export class CountedMethod {
     return method.clientStreams ? 'bidi_stream' : 'server_stream';
   }
 
-  /** Counts a call that begins. Gives what `end` is to be called with. */
+  /** Counts a started call. Returns the start time to pass to `end`. */
   begin(): number {
     this.started++;
     return this.#clock.monotonicMs();
   }
 
-  /** Counts a call that ends, once: the caller keeps what this gives in place of what `begin` gave. */
+  /**
+   * Counts a completed call. The caller overwrites its start time with the result, which makes a second `end`
+   * a no-op.
+   */
   end(startedMs: number, code: Code): number {
     if (startedMs !== HAS_ENDED) {
       (this.handled[code] as number)++;
@@ -52,10 +54,10 @@ export class CountedMethod {
 }
 
 export class GrpcCounts {
-  /** Bytes of messages. */
+  /** Total size of the messages in each direction. */
   receivedBytes = 0;
   sentBytes = 0;
-  /** By path. */
+  /** Methods by gRPC path. */
   readonly methods: ReadonlyMap<string, CountedMethod>;
 
   constructor(methods: ReadonlyMap<string, Method>, clock: Clock) {

@@ -1,9 +1,14 @@
 /**
- * Answers that are too large to be held: one message whose last field, a list, is read while the client takes it.
+ * Streams responses that are too large to buffer. The message's last field is a list, which is read page by
+ * page as the client consumes it.
  *
- * gRPC says how long a message is before it begins, so the entries have been measured, and must come again as they were.
+ * gRPC sends a message's length first, so the entries are measured in advance and must be identical when read
+ * again.
  *
- * Invariants: no more than a page waits for a client; a client that is gone ends the reading; an answer that can't be finished is cut off, never ended as if it were whole.
+ * Invariants:
+ * - At most one page is buffered for the client.
+ * - Reading stops when the client disconnects.
+ * - A response that cannot be finished is aborted, so it never looks complete.
  */
 import { KvError } from '../../errors.ts';
 import type { HttpParts } from '../http/exchange.ts';
@@ -14,17 +19,17 @@ import type { Turnstile } from '../turnstile.ts';
 import { toJson } from './protobuf/json.ts';
 import { type AnyMessageType, genericOf } from './protobuf/message_type.ts';
 
-/** The length of a gRPC message is a number of 32 bits. */
+/** The length prefix of a gRPC message has 32 bits. */
 export const MAX_MESSAGE_BYTES = 2 ** 32 - 1;
 
 export interface LongAnswerOptions {
   /** The message without its list. */
   readonly head: object;
-  /** The name of the list. */
+  /** The name of the list field. */
   readonly list: string;
-  /** What the entries take, encoded. */
+  /** The encoded size of all list entries. */
   readonly listBytes: number;
-  /** Messages that have nothing but entries of the list. */
+  /** Yields messages that contain only list entries. */
   pages(): AsyncIterable<object>;
 }
 
@@ -36,7 +41,10 @@ export class LongAnswer {
   }
 }
 
-/** Answers a gRPC call; gives the length of its message. @throws what reading throws; the stream has been reset then */
+/**
+ * Streams the response to a gRPC call and returns the message length. If reading a page fails, resets the
+ * stream and rethrows.
+ */
 export async function sendLongMessage(
   stream: Http2Stream,
   type: AnyMessageType,
@@ -75,7 +83,7 @@ export async function sendLongMessage(
   return bytes;
 }
 
-/** Answers a request for JSON. @throws what reading throws; the answer has been cut off then */
+/** Streams the response as JSON. If reading a page fails, aborts the response and rethrows. */
 export async function sendLongJson(
   parts: HttpParts,
   type: AnyMessageType,

@@ -1,10 +1,12 @@
 /**
- * gRPC's messages out of a stream of bytes.
+ * Reassembles gRPC messages from a byte stream.
  *
  *     message := compressed:u8 length:u32be bytes
  *
- * Invariants: no message longer than the bound, before and after decompression; memory is taken as bytes arrive, not as lengths announce it; what incomplete messages hold is counted in a
- * budget that all connections of a door share.
+ * Invariants:
+ * - The size limit applies both before and after decompression.
+ * - Memory is allocated as bytes arrive, not from the declared length.
+ * - Incomplete messages are charged to a budget that all connections of a door share.
  */
 
 import { gunzipSync } from 'node:zlib';
@@ -20,19 +22,22 @@ export class MessageAssembler {
   #parts: Buffer[] = [];
   #held = 0;
 
-  /** @param gzip messages that are marked as compressed are so with gzip. */
+  /** @param gzip whether the client declared gzip as the encoding of compressed messages */
   constructor(maxBytes: number, budget: ByteBudget, gzip: boolean) {
     this.#maxBytes = maxBytes;
     this.#budget = budget;
     this.#gzip = gzip;
   }
 
-  /** Whether part of a message is held. */
+  /** True if an incomplete message is buffered. */
   get isPartial(): boolean {
     return this.#held > 0;
   }
 
-  /** Hands every message that is whole now to `take`, as a view of what was given or of a buffer of its own. @throws GrpcError */
+  /**
+   * Adds bytes and calls `take` for each complete message, which may be a view of `bytes`.
+   * @throws GrpcError
+   */
   push(bytes: Buffer, take: (message: Buffer) => void): void {
     if (bytes.length === 0) return;
     if (this.#held === 0) {
@@ -51,14 +56,14 @@ export class MessageAssembler {
     if (rest.length > 0) this.#hold(rest);
   }
 
-  /** Gives back what is held. */
+  /** Discards the buffered bytes and returns them to the budget. */
   release(): void {
     this.#budget.give(this.#held);
     this.#held = 0;
     this.#parts = [];
   }
 
-  /** Takes whole messages from the front; gives what is left. */
+  /** Emits the complete messages at the start of `bytes` and returns the remainder. */
   #whole(bytes: Buffer, take: (message: Buffer) => void): Buffer {
     let at = 0;
     while (bytes.length - at >= PREFIX_BYTES) {
@@ -89,7 +94,7 @@ export class MessageAssembler {
       throw new GrpcError(CODE.RESOURCE_EXHAUSTED, 'grpc: too many requests are being received');
     }
     this.#held += bytes.length;
-    // A small part must not keep the chunk alive that it came in.
+    // Copy, so that a small part does not retain the whole received chunk.
     this.#parts.push(Buffer.from(bytes));
   }
 

@@ -1,5 +1,6 @@
 /**
- * What a service of gRPC consists of, apart from how it is reached: the same methods serve gRPC (grpc_call.ts) and the JSON gateway (gateway/).
+ * Transport-independent definitions of gRPC services. The same methods serve gRPC (grpc_call.ts) and the JSON
+ * gateway (gateway/).
  */
 import type { MaybePromise } from '../../record.ts';
 import type { Identity } from '../../security/identity.ts';
@@ -14,44 +15,49 @@ import {
   type MessageType,
 } from './protobuf/message_type.ts';
 
-/** Gives who calls; undefined: nobody is named. @throws KvError why the client's token is refused */
+/**
+ * Returns the caller's identity, or undefined for an unauthenticated caller.
+ * @throws KvError if the client's token is rejected
+ */
 export type Asker = () => Identity | undefined;
 
-/** What a method knows of the call beside its request. */
+/** The per-call information that a method receives with its request. */
 export interface CallContext {
-  /** The first value of a metadata field (lower case); undefined when there is none. */
+  /** Returns the first value of a metadata field, or undefined if it is absent. `name` must be lower case. */
   metadata(name: string): string | undefined;
-  /** Set where the client's token was looked at before the method began (services/context/caller_identity.ts). */
+  /**
+   * Set if the client's token was verified before the method started (services/context/caller_identity.ts).
+   */
   asker?: Asker | undefined;
-  /** What the client leaves us; undefined: no deadline. */
+  /** The client's timeout. Undefined means no deadline. */
   readonly timeoutMs: number | undefined;
-  /** The host by which the client has reached this node; undefined: not known. */
+  /** The local address that the client connected to, if known. */
   readonly reachedAt?: string | undefined;
   readonly caller?: Caller | undefined;
-  /** Its id and trace, where it has any. */
+  /** The request id and trace context, if any. */
   readonly request?: RequestContext | undefined;
-  /** Where large answers get their memory. */
+  /** The memory budget for large responses. */
   readonly room?: AnswerRoom | undefined;
-  /** For what waits for others: aborts, with a KvError, when the client has gone away or the node is closing. */
+  /** Cancels blocking calls. Aborts with a KvError when the client disconnects or the node is closing. */
   readonly signal: AbortSignal;
 }
 
-/** Where a streaming method's answers go. */
+/** The response side of a streaming call. */
 export interface StreamCall<Response> {
   readonly context: CallContext;
-  /** False: send nothing more until `roomAgain`, what can wait. */
+  /** False under backpressure: hold back deferrable messages until `roomAgain` is called. */
   readonly hasRoom: boolean;
   send(response: Response): void;
-  /** Ends the call; nothing follows. */
+  /** Ends the call. Nothing can be sent afterwards. */
   end(error?: unknown): void;
 }
 
-/** What a streaming method does with what its client sends. What these throw ends the call with that error. */
+/** The callbacks of a streaming method. An exception from a callback ends the call with that error. */
 export interface StreamHandler<Request> {
   message(request: Request): void;
-  /** The client sends nothing more. */
+  /** Called when the client half-closes the stream. */
   clientEnded(): void;
-  /** The call is over, by whatever: let go of everything. Called once, in any case. */
+  /** Called exactly once when the call ends for any reason. Must release all resources. */
   over(): void;
   roomAgain(): void;
 }
@@ -61,9 +67,9 @@ export interface UnaryMethod {
   readonly name: string;
   readonly request: AnyMessageType;
   readonly response: AnyMessageType;
-  /** Gives a message, or a LongAnswer. */
+  /** Returns a response message or a `LongAnswer`. */
   handle(request: GenericMessage, context: CallContext): MaybePromise<object>;
-  /** About how many bytes an answer takes, for methods whose answers may be large. */
+  /** Estimates a response's size in bytes. Defined for methods whose responses may be large. */
   weigh?(response: object): number;
 }
 export interface StreamMethod {
@@ -71,14 +77,14 @@ export interface StreamMethod {
   readonly name: string;
   readonly request: AnyMessageType;
   readonly response: AnyMessageType;
-  /** Whether the client sends a stream, too, or one request. */
+  /** True if the client streams requests, false if it sends exactly one. */
   readonly clientStreams: boolean;
   open(call: StreamCall<object>): StreamHandler<GenericMessage>;
 }
 export type Method = UnaryMethod | StreamMethod;
 
 export interface ServiceTable {
-  /** With its package. */
+  /** The service name, including its package. */
   readonly name: string;
   readonly methods: readonly Method[];
 }

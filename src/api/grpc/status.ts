@@ -1,4 +1,4 @@
-/** How a call of gRPC ended: codes, the error that carries one, and how they stand in trailers. */
+/** gRPC status codes, the error that carries one, and their encoding in trailers. */
 
 export const CODE = {
   OK: 0,
@@ -22,9 +22,9 @@ export const CODE = {
 
 export type Code = (typeof CODE)[keyof typeof CODE];
 
-/** The name of a code as gRPC for Go prints it: `InvalidArgument`. */
+/** Returns a code's name as gRPC for Go prints it, such as `InvalidArgument`. */
 export function goNameOf(code: Code): string {
-  // Go has American spelling.
+  // Go uses the American spelling.
   if (code === CODE.CANCELLED) return 'Canceled';
   const name = Object.entries(CODE).find(([, number]) => number === code)?.[0] ?? 'UNKNOWN';
   return name === 'OK'
@@ -32,7 +32,7 @@ export function goNameOf(code: Code): string {
     : name.replace(/_?([A-Z])([A-Z]*)/g, (_all, first, rest) => first + rest.toLowerCase());
 }
 
-/** The text is what clients compare: it is part of the answer, not a hint. */
+/** An error with a gRPC status. Clients compare the message, so its exact text is part of the protocol. */
 export class GrpcError extends Error {
   override readonly name = 'GrpcError';
   readonly code: Code;
@@ -43,10 +43,10 @@ export class GrpcError extends Error {
   }
 }
 
-/** A frame of trailers must hold it. */
+/** Status messages are truncated to this size, so that the trailers fit in one frame. */
 const MAX_MESSAGE_BYTES = 4_096;
 
-/** grpc-message: UTF-8, with everything but printable ASCII percent-encoded, and the percent sign too. */
+/** Encodes `grpc-message` as UTF-8, percent-encoding `%` and all bytes outside printable ASCII. */
 export function encodeMessage(message: string): string {
   let encoded = '';
   for (const byte of Buffer.from(message, 'utf8').subarray(0, MAX_MESSAGE_BYTES)) {
@@ -56,7 +56,7 @@ export function encodeMessage(message: string): string {
   return encoded;
 }
 
-/** Trailers of a call that failed; names and values in turn. */
+/** Returns the trailers of a failed call as alternating names and values. */
 export function errorTrailers(error: GrpcError): string[] {
   return ['grpc-status', String(error.code), 'grpc-message', encodeMessage(error.message)];
 }
@@ -71,7 +71,10 @@ const UNIT_MS: Readonly<Record<string, number>> = {
   n: 0.000_001,
 };
 
-/** `grpc-timeout` in milliseconds, at least 1. @throws GrpcError for what is none */
+/**
+ * Parses `grpc-timeout` into milliseconds, at least 1.
+ * @throws GrpcError if it is malformed
+ */
 export function timeoutMsOf(text: string): number {
   const match = TIMEOUT.exec(text);
   if (match === null) throw new GrpcError(CODE.INTERNAL, `malformed grpc-timeout: ${text}`);

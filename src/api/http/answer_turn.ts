@@ -1,8 +1,8 @@
 /**
- * Small answers of one turn of the event loop, sent one right after the other at its end.
+ * Batches the small responses of one event loop turn and sends them together at its end.
  *
- * Sent each by itself, between the work of two requests, an answer finds its client asleep and has to wake it, which costs more than the write: gathered, they double the requests that a node
- * answers.
+ * A response sent on its own has to wake the sleeping client, which costs more than the write. Batching
+ * doubles a node's request throughput.
  */
 import type { ServerResponse } from 'node:http';
 import type { Timers } from '../../ports.ts';
@@ -22,7 +22,10 @@ export class AnswerTurn {
     this.#timers = timers;
   }
 
-  /** Ends a response whose head has been written; as text, which Node joins to the head. */
+  /**
+   * Queues the body of a response whose headers are set. It is sent as a string, which Node joins with the
+   * headers into one write.
+   */
   end(response: ServerResponse, body: string | Buffer, sent: () => void): void {
     if (this.#waiting.length === 0) this.#timers.afterIo(() => this.#send());
     const isText = typeof body === 'string';

@@ -1,4 +1,4 @@
-/** A request over HTTP and its answer, whichever version of HTTP it came with (http1.ts, http2.ts). */
+/** HTTP request and response interfaces that are independent of the HTTP version (http1.ts, http2.ts). */
 
 import type { Timers } from '../../ports.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
@@ -12,59 +12,59 @@ const NO_QUERY = new URLSearchParams();
 
 export interface HttpRequest {
   readonly method: string;
-  /** Without its query. */
+  /** The URL path without the query string. */
   readonly path: string;
   readonly query: URLSearchParams;
-  /** The value of a header field (lower case); undefined when there is none. */
+  /** Returns a header's value, or undefined if it is absent. `name` must be lower case. */
   header(name: string): string | undefined;
-  /** All of it. */
+  /** The fully buffered request body. */
   readonly body: Buffer;
-  /** The host by which the client has reached this node; undefined: not known. */
+  /** The local address that the client connected to, if known. */
   readonly reachedAt: string | undefined;
   readonly remote: RemoteEnd;
-  /** Where large answers get their memory. */
+  /** The memory budget for large responses. */
   readonly room: AnswerRoom | undefined;
-  /** Its id, which the answer repeats, and its trace. */
+  /** The request id, which the response echoes, and the trace context. */
   readonly context: RequestContext | undefined;
 }
 
-/** Names in lower case. */
+/** Header values by lower-case name. */
 export type HttpHeaders = Readonly<Record<string, string>>;
 
 export interface HttpAnswer {
-  /** Stands in its headers. */
+  /** The request id sent in the response headers. */
   readonly requestId?: string | undefined;
-  /** Answers, once. */
+  /** Sends a complete response. Only the first call has an effect. */
   send(status: number, contentType: string, body: string | Buffer, headers?: HttpHeaders): void;
-  /** Begins an answer in parts instead. */
+  /** Starts a streaming response, as an alternative to `send`. */
   begin(status: number, contentType: string, headers?: HttpHeaders): HttpParts;
-  /** Hears when the client is gone. */
+  /** Registers a callback for when the client disconnects. */
   onAborted(run: () => void): void;
-  /** Hears when there is room for more parts. */
+  /** Registers a callback for when backpressure ends. */
   onRoom(run: () => void): void;
-  /** Hears when the server closes: an answer in parts should end. */
+  /** Registers a callback for server shutdown, which should end a streaming response. */
   onGoingAway(run: () => void): void;
 }
 
 export interface HttpParts {
   readonly hasRoom: boolean;
-  /** The bytes stay as they are until they have been sent. */
+  /** Writes a chunk. The caller must not modify the bytes until they are sent. */
   part(part: string | Uint8Array): void;
   end(): void;
-  /** Cuts the answer off, so that nobody takes what came for all of it. */
+  /** Aborts the response, so that the client cannot mistake it for a complete one. */
   abort(): void;
 }
 
-/** Answers a request. Must not throw. */
+/** Handles a request. Must not throw. */
 export type HttpHandler = (request: HttpRequest, answer: HttpAnswer) => void;
 
-/** A server of HTTP/1.1 that is given its connections. */
+/** An HTTP/1.1 server for connections accepted elsewhere. */
 export interface Http1 {
-  /** Takes a connection whose first bytes have been put back. */
+  /** Serves a connection. Any bytes peeked from it must have been pushed back. */
   take(stream: ByteStream): void;
-  /** Closes a connection behind its next answer, and ends those in parts. */
+  /** Ends a connection's streaming responses, and closes it after its next response. */
   leave(stream: ByteStream): void;
-  /** Ends idle connections and answers in parts; other requests are answered first. */
+  /** Closes idle connections and ends streaming responses. Other requests complete first. */
   goAway(): void;
   destroy(): void;
 }

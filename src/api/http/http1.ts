@@ -1,4 +1,4 @@
-/** The gateway over HTTP/1.1: Node's own server, given sockets that were found to speak it. */
+/** Serves the gateway over HTTP/1.1, by passing sockets detected as HTTP/1.1 to Node's HTTP server. */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { Socket } from 'node:net';
 import type { ByteStream } from '../../streams/byte_stream.ts';
@@ -22,7 +22,7 @@ class Http1Server implements Http1 {
   readonly #server: Server;
   readonly #options: Http1Options;
   readonly #turn: AnswerTurn;
-  /** Ends answers that would go on and on. */
+  /** Callbacks that end long-lived responses, each with its socket. */
   readonly #goingAway = new Map<() => void, Socket>();
   readonly #leaving = new WeakSet<ByteStream>();
   readonly #outputs = new WeakMap<Socket, Http1Output>();
@@ -40,7 +40,8 @@ class Http1Server implements Http1 {
       },
       (request, response) => this.#read(request, response),
     );
-    // It never listens itself: without this it would not keep count of its connections, close idle ones, or end slow ones.
+    // This server never calls listen(). Without the event, Node would not track connections or enforce the
+    // idle and request timeouts.
     this.#server.emit('listening');
   }
 
@@ -73,7 +74,7 @@ class Http1Server implements Http1 {
     const output = this.#outputs.get(request.socket);
     if (output === undefined) throw new TypeError('a request of a connection that was not taken');
     if (this.#leaving.has(request.socket)) response.setHeader('connection', 'close');
-    // The response hears of it, too.
+    // Ignore the error here, because the response is notified too.
     request.on('error', () => undefined);
     const header = (name: string): string | undefined => {
       const value = request.headers[name];
@@ -96,7 +97,7 @@ class Http1Server implements Http1 {
       );
     };
     const { 'content-length': length, 'transfer-encoding': coding } = request.headers;
-    // The request has no body, as most reads: it is handled at once.
+    // Fast path for requests without a body, which includes most reads.
     if (length === undefined && coding === undefined) handle(NO_BODY);
     else this.#readBody(request, response, handle);
   }

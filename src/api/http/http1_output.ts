@@ -1,7 +1,8 @@
 /**
- * What one connection of HTTP/1.1 has to send: reports to the budget of all answers what its client has not taken, and sends large bodies in pieces, which show whether the client takes them.
+ * The output of one HTTP/1.1 connection. It charges unread bytes to the response budget, and sends large
+ * bodies in chunks to detect whether the client is reading.
  *
- * Invariants: a body leaves in the order of its pieces; what is left of one when its connection closes is given back at once.
+ * Invariants: chunks are sent in order. Closing the connection immediately releases the unsent remainder.
  */
 import type { ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
@@ -15,7 +16,7 @@ export class Http1Output {
   readonly answers: ConnectionAnswers;
   readonly #socket: Socket;
   readonly #turn: AnswerTurn;
-  /** Of bodies: not handed to the socket yet. */
+  /** Body bytes not yet written to the socket. */
   #waitingBytes = 0;
 
   constructor(socket: Socket, budget: AnswerBudget, turn: AnswerTurn) {
@@ -29,12 +30,12 @@ export class Http1Output {
     socket.on('close', () => this.answers.close());
   }
 
-  /** False: nothing that can wait should be written. */
+  /** False under backpressure: deferrable writes should wait. */
   get hasRoom(): boolean {
     return this.answers.mayAddTo(this.#unreadBytes);
   }
 
-  /** To be called after anything was written. */
+  /** Reports the unread output to the budget. Call it after every write. */
   report(): void {
     this.answers.setOutput(this.#unreadBytes);
   }
@@ -43,7 +44,7 @@ export class Http1Output {
     return this.#waitingBytes + this.#socket.writableLength;
   }
 
-  /** Ends a response whose head has been written. */
+  /** Sends the body and ends a response whose headers are set. */
   sendBody(response: ServerResponse, body: string | Buffer): void {
     this.answers.writtenBytes += body.length;
     if (body.length <= SMALL_BYTES) {

@@ -1,4 +1,4 @@
-/** The gateway over HTTP/2: for requests that are no gRPC. */
+/** Serves the gateway's non-gRPC requests over HTTP/2. */
 import type { RemoteEnd } from '../../service/caller.ts';
 import type { AnswerRoom } from '../../service/service.ts';
 import type { ByteBudget } from '../byte_budget.ts';
@@ -13,14 +13,14 @@ export interface Http2GatewayOptions {
   readonly maxBodyBytes: number;
   readonly budget: ByteBudget;
   readonly ids: RequestIds;
-  /** The host by which the client has reached this node. */
+  /** The local address that the client connected to. */
   readonly reachedAt?: string | undefined;
   readonly remote: RemoteEnd;
-  /** Where large answers get their memory. */
+  /** The memory budget for large responses. */
   readonly room?: AnswerRoom | undefined;
 }
 
-/** Reads a request and has it answered; undefined when that has happened already. */
+/** Returns a receiver that buffers the request body and then calls the handler. */
 export function beginExchange(
   options: Http2GatewayOptions,
   stream: Http2Stream,

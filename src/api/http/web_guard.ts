@@ -1,9 +1,12 @@
 /**
- * Rejects requests that a web page sends without being allowed to: any page in a browser can reach the ports of its user's machine, and of the network that the machine is in.
+ * Rejects requests that a web page sends without being allowed to: any page in a browser can reach the ports
+ * of its user's machine, and of the network that the machine is in.
  *
- * - A page names itself in `Origin`, and browsers say in `Sec-Fetch-Site` where a request comes from. Both must be the node's own, or allowed by `server.allowedOrigins`.
- * - A page can also point a name of its own to the node's address (DNS rebinding), and is the node's own then. So browsers must use a host that is known:
- *   an address, `localhost`, a name of a member, or one of `server.allowedHosts`.
+ * - A page names itself in `Origin`, and browsers say in `Sec-Fetch-Site` where a request comes from. Both
+ *   must be the node's own, or allowed by `server.allowedOrigins`.
+ * - A page can also point a name of its own to the node's address (DNS rebinding), and is the node's own
+ *   then. So browsers must use a host that is known: an address, `localhost`, a name of a member, or one of
+ *   `server.allowedHosts`.
  *
  * Programs send none of these headers, and notice nothing.
  */
@@ -13,16 +16,16 @@ import type { HttpAnswer, HttpHandler, HttpRequest } from './exchange.ts';
 const GRPC_PERMISSION_DENIED = 7;
 
 export interface WebGuardOptions {
-  /** `https://HOST[:PORT]`, separated by commas; `*`: every page. */
+  /** Comma-separated origins of the form `https://HOST[:PORT]`. `*` allows all. */
   readonly allowedOrigins: string;
-  /** Names of this node beside those of its members, separated by commas. */
+  /** Comma-separated host names to accept in addition to the members' hosts. */
   readonly allowedHosts: string;
-  /** HOST:PORT of the members. */
+  /** Returns HOST:PORT of each member. */
   readonly addresses: () => Iterable<string>;
 }
 
 const ANY = '*';
-/** Of IPv4, or of IPv6 without its brackets. */
+/** Matches an IPv4 address, or an IPv6 address without brackets. */
 const ADDRESS = /^[\d.]+$|:/;
 const MAX_AGE_SECONDS = '600';
 
@@ -98,7 +101,7 @@ const listOf = (text: string): string[] =>
     .map((one) => one.trim().toLowerCase())
     .filter((one) => one !== '');
 
-/** Of HOST, HOST:PORT, [IPv6] and [IPv6]:PORT. */
+/** Extracts the host from HOST, HOST:PORT, [IPv6] or [IPv6]:PORT. */
 function hostOf(authority: string): string {
   const [, wrapped, plain] = /^(?:\[([^\]]*)\]|([^:]*))/.exec(authority) ?? [];
   return (wrapped ?? plain ?? '').toLowerCase().replace(/\.$/, '');

@@ -1,9 +1,11 @@
 /**
- * How much a client may ask for without getting anything done: frames that cost work and move no request on (pings, settings, resets, empty data, ...) take tokens, which come
- * back with time and with each answer. Whoever runs out of them is cut off. This is what bounds the floods that HTTP/2 servers met in 2019 (CVE-2019-9512 to 9518) and 2023 (rapid reset,
- * CVE-2023-44487).
+ * A token bucket against HTTP/2 floods (CVE-2019-9512 to 9518; rapid reset, CVE-2023-44487).
  *
- * Honest clients stay below at any speed: the most talkative ones (those built on gRPC's C core) send two WINDOW_UPDATEs and a ping for an answer.
+ * Frames that cost work without advancing a request, such as pings, settings, resets and empty data, consume
+ * tokens. Tokens refill over time and with each response. A client that runs out is disconnected.
+ *
+ * Legitimate clients stay within the limit at any request rate. The chattiest, those built on gRPC's C core,
+ * send two WINDOW_UPDATEs and a ping per response.
  */
 export class Allowance {
   readonly #burst: number;
@@ -18,12 +20,12 @@ export class Allowance {
     this.#lastMs = nowMs;
   }
 
-  /** Gives tokens back for something that was done. */
+  /** Adds tokens for completed work, up to the burst size. */
   earn(tokens: number): void {
     this.#tokens = Math.min(this.#burst, this.#tokens + tokens);
   }
 
-  /** False: used up. */
+  /** Consumes `cost` tokens. Returns false if the bucket is exhausted. */
   take(cost: number, nowMs: () => number): boolean {
     this.#tokens -= cost;
     if (this.#tokens >= 0) return true;

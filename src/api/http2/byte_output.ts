@@ -1,23 +1,23 @@
 /**
- * Bytes on their way out, shared by all that writes to one connection in one turn: HTTP/2 frames, gRPC prefixes and Protobuf messages lie behind one another in one
- * buffer, so that a turn's answers leave with one write and no value is copied twice.
+ * A connection's growable output buffer. HTTP/2 frames, gRPC prefixes and protobuf messages are appended to
+ * the same buffer, so all responses of an event loop turn need one write and no value is copied twice.
  *
- * Numbers are big-endian as HTTP/2 has them; varints are Protobuf's.
+ * Fixed-size integers are big-endian, as in HTTP/2. Varints use the protobuf encoding.
  */
 import { putVarint } from '../../wire/bytes/varint.ts';
 
 const MIN_CAPACITY = 1024;
 const NEW_CAPACITY = 16 * 1024;
-/** Less is copied out: it must not keep a large buffer alive. */
+/** `takeFrom` copies smaller ranges, so that they do not retain a large buffer. */
 const MIN_TAKEN_BYTES = 256 * 1024;
-/** A uint64 takes at most so many bytes. */
+/** Maximum encoded size of a uint64. */
 const MAX_VARINT_BYTES = 10;
-/** Up to here a loop is quicker than a call of a built-in. */
+/** Up to this length, a byte loop is faster than `buffer.set`. */
 const SHORT_BYTES = 24;
 const MASK_64 = (1n << 64n) - 1n;
 
 export class ByteOutput {
-  /** What was written is `buffer[0, length)`. Replaced when it grows. */
+  /** Holds the written bytes in `[0, length)`. Growing replaces the buffer. */
   buffer: Buffer;
   length = 0;
 
@@ -25,7 +25,7 @@ export class ByteOutput {
     this.buffer = Buffer.allocUnsafe(Math.max(capacity, MIN_CAPACITY));
   }
 
-  /** Makes room for `size` more bytes. */
+  /** Ensures capacity for `size` more bytes. */
   ensure(size: number): void {
     const needed = this.length + size;
     if (needed <= this.buffer.length) return;
@@ -50,7 +50,7 @@ export class ByteOutput {
     this.length += 4;
   }
 
-  /** Writes over four bytes that are there. */
+  /** Overwrites the four bytes at `at`. */
   patchU32(at: number, value: number): void {
     const { buffer } = this;
     buffer[at] = value >>> 24;
@@ -74,20 +74,20 @@ export class ByteOutput {
     this.length += text.length;
   }
 
-  /** REQUIRES: a safe integer from 0. */
+  /** REQUIRES: `value` is a non-negative safe integer. */
   varint(value: number): void {
     this.ensure(MAX_VARINT_BYTES);
     if (value < 0x80) this.buffer[this.length++] = value;
     else this.length = putVarint(this.buffer, this.length, value);
   }
 
-  /** An int64 that is a safe integer: negative ones take ten bytes. */
+  /** Writes a safe integer as an int64 varint. Negative values take ten bytes. */
   varint64(value: number): void {
     if (value >= 0) this.varint(value);
     else this.bigVarint(BigInt(value));
   }
 
-  /** An int64 or uint64. */
+  /** Writes an int64 or uint64 as a varint. */
   bigVarint(value: bigint): void {
     this.ensure(MAX_VARINT_BYTES);
     let rest = value & MASK_64;
@@ -98,7 +98,7 @@ export class ByteOutput {
     this.buffer[this.length++] = Number(rest);
   }
 
-  /** UTF-8 after its length in bytes. */
+  /** Writes a UTF-8 string, prefixed with its byte length as a varint. */
   text(text: string): void {
     const size = Buffer.byteLength(text);
     this.varint(size);
@@ -107,7 +107,7 @@ export class ByteOutput {
     this.length += size;
   }
 
-  /** UTF-8 as it is. */
+  /** Writes a UTF-8 string without a length prefix. */
   utf8(text: string): void {
     const size = Buffer.byteLength(text);
     this.ensure(size);
@@ -115,17 +115,19 @@ export class ByteOutput {
     this.length += size;
   }
 
-  /** Forgets what was written after the first `length` bytes. */
   truncate(length: number): void {
     this.length = length;
   }
 
-  /** A copy of what was written from `start` on. */
+  /** Returns a copy of the bytes from `start` on. */
   copyFrom(start: number): Buffer {
     return Buffer.from(this.buffer.subarray(start, this.length));
   }
 
-  /** Takes out what was written from `start` on: much of it with the buffer, without a copy. */
+  /**
+   * Removes and returns the bytes from `start` on. A large range takes over the buffer instead of being
+   * copied.
+   */
   takeFrom(start: number): Buffer {
     const taken = this.length - start < MIN_TAKEN_BYTES ? this.copyFrom(start) : this.#splitAt(start);
     this.length = start;
@@ -144,12 +146,12 @@ export class ByteOutput {
     return this.buffer.subarray(0, this.length);
   }
 
-  /** Starts over with the same buffer. */
+  /** Clears the output and reuses the buffer. */
   reset(): void {
     this.length = 0;
   }
 
-  /** Starts over with another buffer: the old one belongs to someone else now. */
+  /** Clears the output and allocates a new buffer, for when the old one has been handed off. */
   renew(): void {
     this.buffer = Buffer.allocUnsafe(NEW_CAPACITY);
     this.length = 0;

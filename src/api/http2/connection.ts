@@ -1,11 +1,14 @@
 /**
- * One connection of HTTP/2 (RFC 9113), the server's side, without TLS and with prior knowledge as gRPC uses it.
+ * The server side of one HTTP/2 connection (RFC 9113), with prior knowledge as gRPC uses it. It does not
+ * handle TLS, ignores priorities and never pushes.
  *
- * What costs memory or work is bounded: streams, header blocks and lists, frames, CONTINUATIONs, bytes queued for a client that does not read, and by an allowance (allowance.ts) all frames that
- * move nothing on. Priorities are ignored; nothing is pushed.
+ * It bounds streams, header blocks and lists, frame sizes, CONTINUATIONs and queued output. `Allowance`
+ * rate-limits frames that do not advance a request.
  *
- * Invariants: requests are begun in the order of their streams; a mistake that concerns one stream costs that stream, any other the connection, with GOAWAY and a reason;
- * everything written in one turn of the event loop leaves in one write.
+ * Invariants:
+ * - Requests start in stream id order.
+ * - A stream error resets only that stream. Any other error closes the connection with GOAWAY and a reason.
+ * - The output of one event loop turn is sent in one write.
  */
 
 import { PendingMap } from '../../foundation/pending_map.ts';
@@ -24,41 +27,44 @@ import type { Http2Stream, StreamReceiver } from './stream.ts';
 
 export interface Http2Limits {
   readonly maxStreams: number;
-  /** Bytes that wait for a client before no more of its bytes are read. */
+  /** Output backlog at which the server stops reading from the client. */
   readonly maxQueuedBytes: number;
-  /** A client that is silent for so long is gone; it is pinged at half of it. */
+  /** A client that is silent for this long is disconnected. It is pinged after half this time. */
   readonly idleTimeoutMs: number;
-  /** How long it may take until the client's first settings are there. */
+  /** Timeout for the client's first SETTINGS frame. */
   readonly handshakeTimeoutMs: number;
-  /** How long a request may take to arrive whole, where its receiver wants it whole (`awaitsRequest`). */
+  /** Timeout for receiving a complete request on streams that set `awaitsRequest`. */
   readonly requestTimeoutMs: number;
 }
 
 export interface Http2Options {
   readonly limits: Http2Limits;
   readonly ports: Ports;
-  /** What the answers of this connection may hold. */
+  /** This connection's share of the response memory budget. */
   readonly answers: ConnectionAnswers;
-  /** A request begins. What it gives takes the request's data; undefined: the answer has been given already. */
+  /**
+   * Called for each new request. Returns the receiver for its body, or undefined if the response was already
+   * sent.
+   */
   request(stream: Http2Stream, head: RequestHead, end: boolean): StreamReceiver | undefined;
-  /** The client was refused something because it has or asks too much. `bound` is one of few texts. */
+  /** Called when the client hits a limit. The message comes from a small fixed set. */
   boundMet(bound: string): void;
-  /** A receiver has thrown: a mistake of ours, which cost the connection. */
+  /** Reports an internal error: a receiver threw, and the connection is being closed. */
   failed(error: unknown): void;
-  /** Once, when the connection is over. */
+  /** Called exactly once when the connection closes. */
   closed(connection: Http2Connection, reason: string): void;
 }
 
-/** Beside as many streams as a client may have open: it may give them up all at once. */
+/** The reset burst allowed on top of `maxStreams`, since a client may cancel all its streams at once. */
 const RESET_BURST = 1_000;
 const MAX_RESET_BURST = 10_000;
 const RESETS_PER_SECOND = 1_000;
 const IDLE_FRAME_BURST = 20_000;
 const IDLE_FRAMES_PER_SECOND = 10_000;
-/** Frames that move nothing on which each frame of an answer allows. */
+/** Tokens for unproductive frames that the client earns per response frame. */
 const IDLE_FRAMES_PER_ANSWER_FRAME = 4;
 const LAST_WORDS_MS = 1_000;
-/** How long a request may be on its way. */
+/** Time allowed after the first GOAWAY for requests already in transit to arrive. */
 const ON_THE_WAY_MS = 1_000;
 const MAX_STREAM_ID = 2 ** 31 - 1;
 const PING_BYTES = Buffer.from('kvorum?!', 'latin1');
@@ -67,9 +73,9 @@ export class Http2Connection implements FrameHost {
   readonly options: Http2Options;
   readonly sender: Sender;
   readonly streams = new PendingMap<number, Http2Stream>();
-  /** The client's newest stream. */
+  /** The highest stream id that the client has opened. */
   lastStreamId = 0;
-  /** No new streams: we are closing. */
+  /** True while the connection is draining and rejects new streams. */
   leaving = false;
   readonly #socket: ByteStream;
   readonly #frames = new FrameReader();
@@ -78,7 +84,7 @@ export class Http2Connection implements FrameHost {
   readonly #idleFrames: Allowance;
   readonly #now: () => number;
   readonly #endTurnLater = () => this.#endTurn();
-  /** Frames of answers that have been counted for the client. */
+  /** Number of response frames for which the client has already earned tokens. */
   #earnedFor = 0;
   #preface = 0;
   #reading = false;
@@ -128,7 +134,7 @@ export class Http2Connection implements FrameHost {
     return this.#now();
   }
 
-  /** Takes bytes of the socket; the first ones are the preface. */
+  /** Processes bytes from the socket, starting with the connection preface. */
   receive(chunk: Uint8Array): void {
     if (this.#gone || this.#ending) return;
     this.#lastReceivedMs = this.#now();
@@ -137,15 +143,18 @@ export class Http2Connection implements FrameHost {
     this.#readFrames();
   }
 
-  /** The socket has passed on what was written. */
+  /** Handles the socket's `drain` event. */
   drained(): void {
-    // Whoever takes our answers is alive.
+    // A client that reads its responses counts as alive.
     this.#lastReceivedMs = this.#now();
     if (!this.sender.hasWaiting) this.options.answers.moved();
     this.#endTurn();
   }
 
-  /** Nothing moves of what waits for the client: gives up the streams whose data it does not want, or the connection if it takes nothing at all. */
+  /**
+   * Handles a stalled client. Closes the connection if the socket is blocked, and otherwise resets the
+   * streams blocked by flow control.
+   */
   endUnread(reason: string): void {
     if (this.sender.socketBytes > 0) {
       this.destroy(reason);
@@ -157,11 +166,14 @@ export class Http2Connection implements FrameHost {
     this.#endTurn();
   }
 
-  /** Called now and then: pings a silent client and gives up on one that stays silent. */
+  /**
+   * Called periodically to enforce the timeouts. Pings a silent client, and disconnects it if it stays
+   * silent.
+   */
   checkLiveness(nowMs: number): void {
     const { idleTimeoutMs, handshakeTimeoutMs, requestTimeoutMs } = this.options.limits;
     const silentMs = nowMs - this.#lastReceivedMs;
-    // Over TLS a little output is passed on later, and the socket does not say when.
+    // Refresh the backlog, because a TLS socket flushes small writes later without emitting an event.
     this.options.answers.setOutput(this.sender.queuedBytes);
     if (!this.#incoming.greeted) {
       if (silentMs >= handshakeTimeoutMs) this.destroy('no settings in time');
@@ -171,7 +183,7 @@ export class Http2Connection implements FrameHost {
       if (stream.awaitsRequest && nowMs - stream.openedMs >= requestTimeoutMs) stream.fail(REASON.CANCEL);
     }
     if (silentMs >= idleTimeoutMs) {
-      // A client whose bytes we do not read on purpose is alive as far as we can know.
+      // While reading is paused, silence does not mean that the client is gone.
       if (!this.#paused) this.destroy('nothing was heard from the client');
     } else if (silentMs >= idleTimeoutMs / 2 && !this.#pinged) {
       this.#pinged = true;
@@ -184,7 +196,7 @@ export class Http2Connection implements FrameHost {
     return this.#socket;
   }
 
-  /** As `goAway`, but the streams that are on their way here are still taken: no client has to repeat them. */
+  /** Like `goAway`, but still accepts streams already in transit, so the client need not retry them. */
   announceGoAway(reason: string): void {
     if (this.#gone || this.leaving) return;
     writeGoAway(this.sender.out, MAX_STREAM_ID, REASON.NO_ERROR, reason);
@@ -193,7 +205,7 @@ export class Http2Connection implements FrameHost {
     this.#socket.on('close', () => timer.cancel());
   }
 
-  /** Takes no more streams and closes when the open ones have been answered. */
+  /** Rejects new streams and closes the connection once the open ones complete. */
   goAway(reason = CLOSING): void {
     if (this.#gone || this.leaving) return;
     this.leaving = true;
@@ -224,12 +236,18 @@ export class Http2Connection implements FrameHost {
     this.options.boundMet(bound);
   }
 
-  /** The client has reset a stream at once, or made us do it. @throws Http2Error ENHANCE_YOUR_CALM */
+  /**
+   * Charges the client for a rapid reset, or for a reset that it provoked.
+   * @throws Http2Error ENHANCE_YOUR_CALM
+   */
   chargeReset(): void {
     if (!this.#resets.take(1, this.#now)) throw this.#calm('too many streams were reset');
   }
 
-  /** The client has sent something that moves nothing on. @throws Http2Error ENHANCE_YOUR_CALM */
+  /**
+   * Charges the client for a frame that advances no request.
+   * @throws Http2Error ENHANCE_YOUR_CALM
+   */
   chargeIdle(cost: number): void {
     const { answerFrames } = this.sender;
     this.#idleFrames.earn(IDLE_FRAMES_PER_ANSWER_FRAME * (answerFrames - this.#earnedFor));
@@ -310,7 +328,7 @@ export class Http2Connection implements FrameHost {
     answers.writtenBytes += sentBytes;
     this.sender.flush();
     answers.setOutput(this.sender.queuedBytes);
-    // A socket that takes everything at once does not say that it has room: go on after other work.
+    // A socket that accepted everything emits no `drain`, so schedule the next send after other I/O.
     if (sentBytes > 0 && this.sender.hasWaiting && this.sender.socketBytes === 0)
       this.options.ports.timers.afterIo(this.#endTurnLater);
     if (this.#paused && this.sender.socketBytes < this.maxQueuedBytes) this.#readFrames();
@@ -323,7 +341,7 @@ export class Http2Connection implements FrameHost {
     if (this.leaving && this.streams.size === 0) this.#end(CLOSING, false);
   }
 
-  /** The connection can't go on. */
+  /** Handles a connection error: sends GOAWAY, aborts all streams and closes. */
   #fail(error: unknown): void {
     if (this.#gone) return;
     const { reason, message } =
@@ -336,8 +354,9 @@ export class Http2Connection implements FrameHost {
   }
 
   /**
-   * Ends after what was written; a client that does not read it is cut off.
-   * @param linger what the client still sends is passed over for a moment: closing while bytes of it wait to be read would take our last words back.
+   * Closes after flushing the output, or after a timeout if the client does not read it.
+   * @param linger keep discarding input briefly, because closing with unread input resets the connection and
+   * could lose the GOAWAY
    */
   #end(reason: string, linger: boolean): void {
     if (this.#ending || this.#gone) return;

@@ -1,16 +1,21 @@
 /**
- * Frames of HTTP/2 (RFC 9113, section 4): cutting what arrives into frames, and writing them.
+ * Parses and writes HTTP/2 frames (RFC 9113, section 4).
  *
- *     frame := length:u24 type:u8 flags:u8 streamId:u32 payload          the first bit of the stream id is reserved
+ *     frame := length:u24 type:u8 flags:u8 streamId:u32 payload
  *
- * Invariant: no more than one frame of the allowed size is ever held back for bytes that are missing.
+ * The top bit of the stream id is reserved.
+ *
+ * Invariant: the reader buffers at most one incomplete frame, within the frame size limit.
  */
 import type { ByteOutput } from './byte_output.ts';
 import { Http2Error, REASON } from './http2_error.ts';
 
 export const FRAME_HEADER_BYTES = 9;
 export const PREFACE = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n', 'latin1');
-/** What we take and, until the client says that it takes more, what we send. The protocol's smallest value; larger frames only hold others up. */
+/**
+ * Maximum size of received frames, and of sent frames until the client raises its limit. This is the protocol
+ * minimum, because larger frames delay other streams.
+ */
 export const MAX_FRAME_BYTES = 16_384;
 export const MAX_WINDOW = 2 ** 31 - 1;
 export const DEFAULT_WINDOW = 65_535;
@@ -39,12 +44,12 @@ export const SETTING = {
   MAX_HEADER_LIST_SIZE: 6,
 } as const;
 
-/** Takes chunks as they arrive; `next` makes the following frame the current one. */
+/** An incremental frame parser. `push` adds received bytes, and `next` advances to the next frame. */
 export class FrameReader {
   type = 0;
   flags = 0;
   streamId = 0;
-  /** A view of the current frame's payload: it owns its bytes as far as the chunk it came in does. */
+  /** The current frame's payload. It is a view, valid as long as the received chunk is. */
   payload: Buffer = Buffer.alloc(0);
   #chunk: Buffer = Buffer.alloc(0);
   #at = 0;
@@ -56,7 +61,10 @@ export class FrameReader {
     this.#at = 0;
   }
 
-  /** False when no whole frame is there. @throws Http2Error FRAME_SIZE_ERROR */
+  /**
+   * Advances to the next frame. Returns false if no complete frame is buffered.
+   * @throws Http2Error FRAME_SIZE_ERROR
+   */
   next(): boolean {
     const chunk = this.#chunk;
     const at = this.#at;
@@ -78,7 +86,7 @@ export class FrameReader {
     return true;
   }
 
-  /** Lets go of the bytes of frames that were handled. */
+  /** Drops the reference to the chunk once all its frames are consumed. */
   release(): void {
     if (this.#at < this.#chunk.length) return;
     this.#chunk = this.payload = Buffer.alloc(0);
@@ -90,7 +98,7 @@ export function readU32(bytes: Uint8Array, at: number): number {
   return ((bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!) >>> 0;
 }
 
-/** Writes a frame's header; gives where it begins, for `endFrame`. */
+/** Writes a frame header and returns its offset for `endFrame`. */
 export function beginFrame(out: ByteOutput, type: number, flags: number, streamId: number): number {
   out.ensure(FRAME_HEADER_BYTES);
   const start = out.length;
@@ -105,7 +113,10 @@ export function beginFrame(out: ByteOutput, type: number, flags: number, streamI
   return start;
 }
 
-/** Everything written since `beginFrame` is the payload. REQUIRES: not more than the other side takes in a frame. */
+/**
+ * Sets the frame's length to cover everything written since `beginFrame`.
+ * REQUIRES: the payload fits the peer's maximum frame size.
+ */
 export function endFrame(out: ByteOutput, start: number): void {
   const length = out.length - start - FRAME_HEADER_BYTES;
   out.buffer[start] = length >>> 16;
@@ -138,7 +149,7 @@ export function writeReset(out: ByteOutput, streamId: number, reason: number): v
   endFrame(out, start);
 }
 
-/** `opaque`: 8 bytes. */
+/** REQUIRES: `opaque` is 8 bytes long. */
 export function writePing(out: ByteOutput, flags: number, opaque: Uint8Array): void {
   const start = beginFrame(out, FRAME.PING, flags, 0);
   out.bytes(opaque);

@@ -1,5 +1,6 @@
 /**
- * Why a stream or a whole connection of HTTP/2 ends (RFC 9113, section 7). Never leaves http2/: callers see streams that were closed.
+ * HTTP/2 error codes and errors (RFC 9113, section 7). The errors never propagate out of http2/; callers only
+ * see closed streams.
  */
 
 export const REASON = {
@@ -18,7 +19,10 @@ export const REASON = {
   INADEQUATE_SECURITY: 12,
 } as const;
 
-/** What the other side did wrong. With a stream only that stream is reset, else the connection ends with GOAWAY. */
+/**
+ * A protocol violation by the peer. A nonzero `streamId` resets only that stream. Otherwise the connection
+ * closes with GOAWAY.
+ */
 export class Http2Error extends Error {
   override readonly name = 'Http2Error';
   readonly reason: number;

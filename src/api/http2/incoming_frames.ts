@@ -1,8 +1,11 @@
 /**
- * What each frame of a client does to its connection (RFC 9113, section 6).
+ * Handles the frames that a client sends (RFC 9113, section 6).
  *
- * Invariants: a header block is decoded even where its stream is of no use, as the compression's state is shared; flow control is given back as data arrives, because what is kept
- * of it is bounded by those who keep it; frames for a stream that we have reset are passed over, as the client may not know it yet.
+ * Invariants:
+ * - Every header block is decoded, even for a rejected stream, to keep the HPACK state in sync.
+ * - Flow control windows are replenished as data arrives. Receivers bound their own buffering.
+ * - Frames on a stream that the server has reset are ignored, because the client may not have seen the reset
+ *   yet.
  */
 import type { PendingMap } from '../../foundation/pending_map.ts';
 import {
@@ -26,7 +29,7 @@ import { Http2Stream, type StreamHost, type StreamReceiver } from './stream.ts';
 
 const HEADER_TABLE_BYTES = 4_096;
 const MAX_HEADER_LIST_BYTES = 16 * 1024;
-/** Of one header block, compressed, with all its CONTINUATIONs. */
+/** Maximum compressed size of a header block, including its CONTINUATIONs. */
 const MAX_HEADER_BLOCK_BYTES = 32 * 1024;
 const MAX_CONTINUATIONS = 8;
 const STREAM_WINDOW = 1024 * 1024;
@@ -37,7 +40,7 @@ const EMPTY_DATA_COST = 20;
 const DEFAULT_WINDOW = 65_535;
 const RAPID_RESET_MS = 50;
 
-/** A header block that has begun. */
+/** A header block that awaits CONTINUATION frames. */
 interface OpenBlock {
   readonly streamId: number;
   readonly end: boolean;
@@ -49,23 +52,32 @@ interface OpenBlock {
 export interface FrameHost extends StreamHost {
   readonly streams: PendingMap<number, Http2Stream>;
   readonly maxStreams: number;
-  /** The client's newest stream. */
+  /** The highest stream id that the client has opened. */
   lastStreamId: number;
-  /** No new streams: we are closing. */
+  /** True while the connection is draining and rejects new streams. */
   readonly leaving: boolean;
   nowMs(): number;
-  /** A request begins. What it gives takes the request's data; undefined: the answer has been given already. */
+  /**
+   * Called for each new request. Returns the receiver for its body, or undefined if the response was already
+   * sent.
+   */
   request(stream: Http2Stream, head: RequestHead, end: boolean): StreamReceiver | undefined;
-  /** The client does not get what it asks for because it has so much already. */
+  /** Reports that the client hit a limit. */
   boundMet(bound: string): void;
-  /** The client has reset a stream at once, or made us do it. @throws Http2Error ENHANCE_YOUR_CALM */
+  /**
+   * Charges the client for a rapid reset, or for a reset that it provoked.
+   * @throws Http2Error ENHANCE_YOUR_CALM
+   */
   chargeReset(): void;
-  /** The client has sent something that moves nothing on. @throws Http2Error ENHANCE_YOUR_CALM */
+  /**
+   * Charges the client for a frame that advances no request.
+   * @throws Http2Error ENHANCE_YOUR_CALM
+   */
   chargeIdle(cost: number): void;
 }
 
 export class IncomingFrames {
-  /** The client's settings have arrived. */
+  /** True once the client's first SETTINGS frame has arrived. */
   greeted = false;
   readonly #connection: FrameHost;
   readonly #decoder = new HeaderDecoder({
@@ -74,14 +86,17 @@ export class IncomingFrames {
   });
   #block: OpenBlock | undefined;
   #window = CONNECTION_WINDOW;
-  /** The largest stream that we have reset: what comes for it and those before may have been sent before the client knew. */
+  /**
+   * The highest stream id that the server has reset. Frames for closed streams up to this id may have crossed
+   * the reset in transit.
+   */
   #resetUpTo = 0;
 
   constructor(connection: FrameHost) {
     this.#connection = connection;
   }
 
-  /** Our side of the preface. */
+  /** Writes the server's connection preface. */
   begin(): void {
     const { sender, maxStreams } = this.#connection;
     writeSettings(sender.out, [
@@ -125,7 +140,7 @@ export class IncomingFrames {
       case FRAME.CONTINUATION:
         return this.#continuation(frame);
       default:
-        // Extensions are to be passed over (section 5.5).
+        // Unknown frame types must be ignored (section 5.5).
         this.#connection.chargeIdle(1);
     }
   }
@@ -231,7 +246,10 @@ export class IncomingFrames {
     stream.receiver?.data(Buffer.alloc(0), true);
   }
 
-  /** The stream that takes a frame; undefined where the frame is to be passed over. @throws Http2Error */
+  /**
+   * Returns the stream that a frame belongs to, or undefined if the frame must be ignored.
+   * @throws Http2Error
+   */
   #streamFor(streamId: number, what: string): Http2Stream | undefined {
     const stream = this.#connection.streams.get(streamId);
     if (stream === undefined) {
@@ -260,7 +278,8 @@ export class IncomingFrames {
     if (payload.length !== 4) throw wrongSize('RST_STREAM');
     if (streamId === 0 || streamId > this.#connection.lastStreamId) throw wrong('RST_STREAM of no stream');
     const stream = this.#connection.streams.get(streamId);
-    // Only who asks and takes it back at once makes work for nothing; a client that has its answer, or has waited for it, ends the stream in this way.
+    // Only an immediate cancel counts as a rapid reset. A reset after response data or after a wait is
+    // normal.
     const isRapid =
       stream !== undefined &&
       !stream.hasSentData &&
@@ -314,7 +333,8 @@ export class IncomingFrames {
         sender.maxFrameBytes = Math.min(value, 4 * MAX_FRAME_BYTES);
         return;
       default:
-      // MAX_CONCURRENT_STREAMS is about pushed streams, MAX_HEADER_LIST_SIZE is advice, and others are to be ignored.
+      // Ignore the rest: MAX_CONCURRENT_STREAMS limits only pushed streams, MAX_HEADER_LIST_SIZE is advisory,
+      // and unknown settings must be ignored.
     }
   }
 
@@ -328,7 +348,7 @@ export class IncomingFrames {
   #goAway({ streamId, payload }: FrameReader): void {
     if (streamId !== 0) throw wrong('GOAWAY of a stream');
     if (payload.length < 8) throw wrongSize('GOAWAY');
-    // It concerns streams that we would open: there are none.
+    // A client's GOAWAY affects only server-initiated streams, and there are none.
     this.#connection.chargeIdle(1);
   }
 

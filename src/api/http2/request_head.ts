@@ -1,13 +1,15 @@
 /**
- * The headers of a request, checked (RFC 9113, section 8): pseudo-headers first, once and known; names in lower case; nothing that belongs to a connection of HTTP/1.1.
- * `:authority` is not looked at: some clients of etcd send one that is no host.
+ * Validates request headers (RFC 9113, section 8). Pseudo-headers must be known, unique and first. Names must
+ * be lower case, and HTTP/1.1 connection headers are forbidden.
+ *
+ * The value of `:authority` is not validated, because some etcd clients send one that is not a host.
  */
 import type { HeaderList } from './hpack/decoder.ts';
 
 export interface RequestHead {
   readonly method: string;
   readonly path: string;
-  /** Names and values in turn, pseudo-headers included. */
+  /** Alternating names and values, including pseudo-headers. */
   readonly fields: HeaderList;
 }
 
@@ -18,13 +20,13 @@ const FORBIDDEN: ReadonlySet<string> = new Set([
   'transfer-encoding',
   'upgrade',
 ]);
-/** Names that were found to be well formed: the same few come with every request. */
+/** Cache of validated header names. Every request repeats the same few. */
 const knownNames = new Set<string>();
 const MAX_KNOWN_NAMES = 256;
 const NAME = /^[!#$%&'*+\-.^_`|~0-9a-z]+$/;
 const UNSAFE_VALUE = /[\0\r\n]/;
 
-/** undefined: malformed. */
+/** Returns undefined if the headers are malformed. */
 export function requestHeadOf(fields: HeaderList): RequestHead | undefined {
   let method = '';
   let path = '';
@@ -49,7 +51,7 @@ export function requestHeadOf(fields: HeaderList): RequestHead | undefined {
   return { method, path, fields };
 }
 
-/** Trailers have no pseudo-headers. */
+/** Returns true if the fields are valid trailers, which must not include pseudo-headers. */
 export function areTrailers(fields: HeaderList): boolean {
   for (let i = 0; i < fields.length; i += 2) {
     if (!isRegularField(fields[i]!, fields[i + 1]!)) return false;
@@ -57,7 +59,7 @@ export function areTrailers(fields: HeaderList): boolean {
   return true;
 }
 
-/** The first value of a field; undefined when there is none. */
+/** Returns the first value of a header, or undefined if it is absent. */
 export function fieldOf(fields: HeaderList, name: string): string | undefined {
   for (let i = 0; i < fields.length; i += 2) if (fields[i] === name) return fields[i + 1];
   return undefined;

@@ -1,43 +1,46 @@
 /**
- * What one connection of HTTP/2 has to say: frames of one turn of the event loop in one write, and data that waits for flow control.
+ * The send side of an HTTP/2 connection. It batches the frames of an event loop turn into one write, and
+ * schedules data blocked by flow control.
  *
- * Invariants: a stream's bytes leave in the order written; streams that wait take turns, a frame each; nothing is sent beyond either window; at most `AHEAD_BYTES` of waiting data
- * are handed to a socket that does not take them.
+ * Invariants:
+ * - A stream's bytes are sent in order.
+ * - Blocked streams are served round-robin, one frame each.
+ * - Neither the stream window nor the connection window is exceeded.
+ * - At most `AHEAD_BYTES` of queued data are passed to a socket that is not draining.
  */
 import type { ByteStream } from '../../streams/byte_stream.ts';
 import { ByteOutput } from './byte_output.ts';
 import { beginFrame, DEFAULT_WINDOW, endFrame, FLAG, FRAME, MAX_FRAME_BYTES } from './frames.ts';
 import { HeaderEncoder } from './hpack/encoder.ts';
 
-/** An output buffer that a burst made larger than this is not kept. */
+/** An output buffer that has grown beyond this size is not reused. */
 const KEPT_BUFFER_BYTES = 1024 * 1024;
 const AHEAD_BYTES = 1024 * 1024;
-/** Handed to the socket before the end of the turn when this much is waiting. */
+/** Buffered output of this size is flushed before the end of the turn. */
 const EAGER_FLUSH_BYTES = 256 * 1024;
 
-/** What the sender needs of a stream that waits for flow control. */
+/** The sender's view of a stream that is blocked by flow control. */
 export interface WaitingStream {
-  /** Bytes of data that the client lets the stream send. */
+  /** The stream's flow control window for sending, in bytes. */
   readonly sendWindow: number;
   readonly queuedBytes: number;
-  /** Sends at most `allowed` bytes of what waits; gives how many. */
+  /** Sends up to `allowed` queued bytes and returns the number sent. */
   sendQueued(out: ByteOutput, allowed: number): number;
-  /** All that waited has been sent: what ends the stream follows. */
+  /** Called when the queue is empty, so that pending trailers or the end of the stream can follow. */
   queueSent(): void;
 }
 
 export class Sender {
   readonly out = new ByteOutput(16 * 1024);
   readonly encoder = new HeaderEncoder();
-  /** Bytes of data that the client lets the connection send. */
+  /** The connection's flow control window for sending, in bytes. */
   window = DEFAULT_WINDOW;
-  /** The window that new streams begin with. */
   initialStreamWindow = DEFAULT_WINDOW;
-  /** Bytes of a frame that the client takes. */
+  /** Maximum payload size of frames sent to the client. */
   maxFrameBytes = MAX_FRAME_BYTES;
-  /** Frames of answers that were written so far. */
+  /** Total number of response frames written. */
   answerFrames = 0;
-  /** Some stream was told that there is no room. */
+  /** True if any stream has seen backpressure and awaits a drain notification. */
   someHeld = false;
   readonly #socket: ByteStream;
   readonly #waiting = new Set<WaitingStream>();
@@ -47,7 +50,7 @@ export class Sender {
     this.#socket = socket;
   }
 
-  /** Bytes that the operating system has not taken yet, and those that wait for the client to allow them. */
+  /** All unsent bytes: buffered, pending in the socket, or blocked by flow control. */
   get queuedBytes(): number {
     return this.out.length + this.#socket.writableLength + this.#waitingBytes;
   }
@@ -56,7 +59,7 @@ export class Sender {
     return this.#waitingBytes > 0;
   }
 
-  /** Without what waits for flow control: this drains by itself as long as the client reads. */
+  /** Unsent bytes that flow control does not block. They drain as long as the client reads. */
   get socketBytes(): number {
     return this.out.length + this.#socket.writableLength;
   }
@@ -65,18 +68,18 @@ export class Sender {
     return this.out.length >= EAGER_FLUSH_BYTES;
   }
 
-  /** Remembers that a stream has data to send. */
+  /** Registers newly queued data of a stream. */
   wait(stream: WaitingStream, addedBytes: number): void {
     this.#waiting.add(stream);
     this.#waitingBytes += addedBytes;
   }
 
-  /** A stream is over: what it had to say is not sent any more. */
+  /** Drops a closed stream and its unsent data from the schedule. */
   forget(stream: WaitingStream): void {
     if (this.#waiting.delete(stream)) this.#waitingBytes -= stream.queuedBytes;
   }
 
-  /** Sends what waits, as far as windows and the socket allow; gives how many bytes. */
+  /** Sends as much queued data as the windows and the socket allow. Returns the number of bytes sent. */
   pump(): number {
     const before = this.#waitingBytes;
     let progress = this.#waiting.size > 0;
@@ -102,12 +105,12 @@ export class Sender {
     const { out } = this;
     if (out.length === 0 || this.#socket.destroyed) return;
     this.#socket.write(out.view());
-    // Once the operating system has taken everything the buffer is ours again; otherwise it belongs to the socket.
+    // Reuse the buffer only if the OS accepted all of it. Otherwise the socket still references it.
     if (this.#socket.writableLength === 0 && out.buffer.length <= KEPT_BUFFER_BYTES) out.reset();
     else out.renew();
   }
 
-  /** Writes a HEADERS frame whose block `write` writes. */
+  /** Writes a HEADERS frame. The `write` callback encodes its header block. */
   headers(streamId: number, end: boolean, write: (out: ByteOutput, encoder: HeaderEncoder) => void): void {
     this.answerFrames++;
     const flags = FLAG.END_HEADERS | (end ? FLAG.END_STREAM : 0);

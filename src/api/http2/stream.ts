@@ -1,10 +1,14 @@
 /**
- * One stream of HTTP/2 as the server sees it: a request that comes in and an answer that goes out.
+ * The server side of one HTTP/2 stream: a request and its response.
  *
- * The answer is `headers`, any number of messages (`beginData`/`endData`), and `trailers` (or headers that end it). What flow control does not allow yet waits here.
+ * A response is `headers`, any number of messages (`beginData`/`endData`) and `trailers`, or just headers
+ * that end the stream. Data blocked by flow control is queued here.
  *
- * Invariants: nothing is written after END_STREAM or RST_STREAM; an answer that ends before its request resets the stream with NO_ERROR behind it
- * (RFC 9113, section 8.1); `receiver.aborted` is called once at most, and never after both sides have ended.
+ * Invariants:
+ * - Nothing is written after END_STREAM or RST_STREAM.
+ * - The exception is a response that ends before its request: RST_STREAM with NO_ERROR follows it (RFC 9113,
+ *   section 8.1).
+ * - The receiver is notified of an abort at most once, and never after both sides have ended.
  */
 import type { ByteOutput } from './byte_output.ts';
 import { beginFrame, endFrame, FLAG, FRAME, FRAME_HEADER_BYTES, writeReset } from './frames.ts';
@@ -12,26 +16,26 @@ import type { HeaderEncoder } from './hpack/encoder.ts';
 import { REASON } from './http2_error.ts';
 import type { Sender } from './sender.ts';
 
-/** Who takes what a request brings. What these throw ends the connection. */
+/** Receives a request's data and events. An exception from a callback closes the connection. */
 export interface StreamReceiver {
-  /** `bytes` are the receiver's to keep. `end`: the request is complete. */
+  /** Delivers request data, which the receiver may retain. `end` marks the end of the request. */
   data(bytes: Buffer, end: boolean): void;
-  /** The client has given up, or the connection is gone: nothing that is written any more arrives. */
+  /** Called when the client cancels or the connection closes. Later writes are not delivered. */
   aborted(): void;
-  /** After `hasRoom` was false: there is room again. */
+  /** Called when `hasRoom` becomes true again. */
   roomAgain(): void;
-  /** The connection is about to close: an answer that would go on and on should end. */
+  /** Called when the connection starts to close. Long-lived responses should end. */
   goingAway(): void;
 }
 
 export interface StreamHost {
   readonly sender: Sender;
   readonly maxQueuedBytes: number;
-  /** False: what can wait should not be written now. */
+  /** False under backpressure: deferrable writes should wait. */
   readonly hasRoom: boolean;
-  /** Something was written: it leaves at the end of the turn. */
+  /** Schedules a flush at the end of the event loop turn. */
   flushSoon(): void;
-  /** Both sides have ended, or the stream was reset. */
+  /** Called when both sides have ended the stream, or it was reset. */
   finished(stream: Http2Stream, byUs: boolean): void;
 }
 
@@ -44,25 +48,25 @@ export class Http2Stream {
   readonly id: number;
   readonly openedMs: number;
   receiver: StreamReceiver | undefined;
-  /** Bytes of data that the client lets this stream send. May be negative after a change of settings. */
+  /** The flow control window for sending, in bytes. A SETTINGS change can make it negative. */
   sendWindow: number;
-  /** Bytes of data that the client may still send here. */
+  /** The flow control window for receiving, in bytes. */
   receiveWindow: number;
-  /** The receiver can do nothing until the request is whole: it may not take for ever. */
+  /** True while the receiver waits for the complete request, which enables the request timeout. */
   awaitsRequest = false;
   remoteEnded = false;
   localEnded = false;
-  /** Some of the answer's data has been sent. */
+  /** True once any response data has been sent. */
   hasSentData = false;
-  /** What the request said that its data are, in bytes; -1: nothing. */
+  /** The request's `content-length`, or -1 if it has none. */
   contentLength = -1;
   receivedBytes = 0;
-  /** Bytes of data that wait. */
+  /** Response bytes queued by flow control. */
   queuedBytes = 0;
   readonly #host: StreamHost;
   #queue: Buffer[] = [];
   #headOffset = 0;
-  /** Trailers that wait behind the data; null: those of a gRPC call that went well. */
+  /** Trailers to send after the queued data. null means gRPC status OK. */
   #trailers: readonly string[] | null | undefined;
   #trailersWait = false;
   #endWaits = false;
@@ -77,12 +81,12 @@ export class Http2Stream {
     this.openedMs = openedMs;
   }
 
-  /** Where data is written, between `beginData` and `endData`. */
+  /** The buffer to write data to, between `beginData` and `endData`. */
   get out(): ByteOutput {
     return this.#host.sender.out;
   }
 
-  /** Nothing more can be written. */
+  /** True once the stream is closed for writing. */
   get isOver(): boolean {
     return this.#over || this.localEnded;
   }
@@ -91,7 +95,7 @@ export class Http2Stream {
     return this.queuedBytes > 0 || this.#trailersWait || this.#endWaits;
   }
 
-  /** False: write no more until `roomAgain`. */
+  /** False under backpressure: stop writing until `roomAgain` is called. */
   get hasRoom(): boolean {
     if (this.isOver) return false;
     const room = this.queuedBytes < STREAM_QUEUE_BYTES && this.#host.hasRoom;
@@ -102,24 +106,27 @@ export class Http2Stream {
     return room;
   }
 
-  /** So much waits for this client that an answer that can be asked for again should be refused. */
+  /** True if the client's backlog is so large that retryable requests should be rejected. */
   get isOverloaded(): boolean {
     return this.#host.sender.queuedBytes >= 2 * this.#host.maxQueuedBytes;
   }
 
-  /** Tells a receiver that was held back when there is room again. */
+  /** Notifies a paused receiver if backpressure has ended. */
   checkRoom(): void {
     if (!this.#toldFull || !this.hasRoom) return;
     this.#toldFull = false;
     this.receiver?.roomAgain();
   }
 
-  /** The beginning of a gRPC answer. */
+  /** Writes the headers of a gRPC response. */
   grpcHeaders(): void {
     if (!this.isOver) this.#host.sender.headers(this.id, false, grpcHeaders);
   }
 
-  /** The beginning of any answer, or all of it. REQUIRES: fits a frame. */
+  /**
+   * Writes the response headers. If `end` is true, they complete the response.
+   * REQUIRES: the headers fit in one frame.
+   */
   headers(status: number, fields: readonly string[], end: boolean): void {
     if (this.isOver) return;
     this.#host.sender.headers(this.id, end, (out, encoder) => encoder.block(out, status, fields));
@@ -127,12 +134,16 @@ export class Http2Stream {
     this.#host.flushSoon();
   }
 
-  /** Where data is to be written next: straight into the connection's output. Nothing else may be written before `endData`. REQUIRES: not over. */
+  /**
+   * Starts a DATA frame directly in the connection's output and returns its offset. No other frame may be
+   * written before `endData`.
+   * REQUIRES: the stream is writable.
+   */
   beginData(): number {
     return beginFrame(this.#host.sender.out, FRAME.DATA, 0, this.id);
   }
 
-  /** Ends what `beginData` began; sends it now or queues it. */
+  /** Completes the data started by `beginData`. Queues it if it cannot be sent as one frame now. */
   endData(start: number, end = false): void {
     const { sender } = this.#host;
     const { out } = sender;
@@ -155,7 +166,10 @@ export class Http2Stream {
     this.#host.flushSoon();
   }
 
-  /** Ends the answer. undefined: those of a gRPC call that went well. REQUIRES: fits a frame. */
+  /**
+   * Ends the response with trailers. Undefined `fields` means gRPC status OK.
+   * REQUIRES: the trailers fit in one frame.
+   */
   trailers(fields: readonly string[] | undefined): void {
     if (this.isOver) return;
     if (this.hasQueued) {
@@ -167,7 +181,7 @@ export class Http2Stream {
     this.#host.flushSoon();
   }
 
-  /** Gives the stream up. */
+  /** Closes the stream with RST_STREAM. */
   reset(reason: number): void {
     if (this.#over) return;
     writeReset(this.#host.sender.out, this.id, reason);
@@ -175,14 +189,14 @@ export class Http2Stream {
     this.#host.flushSoon();
   }
 
-  /** Gives the stream up because of what the client did, and tells the receiver. */
+  /** Resets the stream because of a client error, and notifies the receiver. */
   fail(reason: number): void {
     if (this.#over) return;
     this.reset(reason);
     this.receiver?.aborted();
   }
 
-  /** Sends at most `allowed` bytes of what waits; gives how many. For the sender. */
+  /** Called by `Sender`. Sends up to `allowed` queued bytes and returns the number sent. */
   sendQueued(out: ByteOutput, allowed: number): number {
     let sent = 0;
     if (this.queuedBytes > 0) {
@@ -208,7 +222,7 @@ export class Http2Stream {
     return sent;
   }
 
-  /** All that waited has been sent: what ends the stream follows. For the sender. */
+  /** Called by `Sender` when the queue is empty. Sends pending trailers or completes a pending end. */
   queueSent(): void {
     if (this.#trailersWait) {
       this.#trailersWait = false;
@@ -218,14 +232,14 @@ export class Http2Stream {
     }
   }
 
-  /** The request is complete. For the connection. */
+  /** Called by the connection when the request is complete. */
   remoteEnd(): void {
     this.remoteEnded = true;
     this.awaitsRequest = false;
     if (this.localEnded) this.#finish(false);
   }
 
-  /** The client has reset the stream, or the connection is gone. For the connection. */
+  /** Called by the connection when the client resets the stream or the connection closes. */
   abort(): void {
     if (this.#over) return;
     this.#finish(false);
@@ -247,7 +261,7 @@ export class Http2Stream {
   #ended(): void {
     this.localEnded = true;
     if (!this.remoteEnded) {
-      // The rest of the request is of no use to anyone.
+      // The response is complete, so stop the client from sending the rest of the request.
       writeReset(this.#host.sender.out, this.id, REASON.NO_ERROR);
       this.#finish(true);
     } else {

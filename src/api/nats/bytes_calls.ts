@@ -1,4 +1,4 @@
-/** Calls whose payloads are those of the client protocol (docs/formats/tcp_protocol.md). */
+/** Handles NATS calls whose payloads use the binary client protocol (docs/formats/tcp_protocol.md). */
 
 import { KvError } from '../../errors.ts';
 import { NATS_CALLER } from '../../service/caller.ts';
@@ -12,7 +12,10 @@ import { OPCODE_OF_CALL } from './call_names.ts';
 import { BYTES_FORM } from './replies/answer_form.ts';
 import { headerOf } from './replies/call_headers.ts';
 
-/** undefined: a stream answers. @throws KvError */
+/**
+ * Handles a binary call. Resolves to undefined if the response is streamed.
+ * @throws KvError
+ */
 export async function answerBytes(parts: CallParts, call: Call): Promise<Answer | undefined> {
   const { name } = call.endpoint;
   const opcode = OPCODE_OF_CALL.get(name);

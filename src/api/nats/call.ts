@@ -1,4 +1,4 @@
-/** A request over NATS on its way to an answer, and what answering it takes. */
+/** The types of a NATS call and its response, and the code that binary and JSON calls share. */
 import type { Limits } from '../../config.ts';
 import type { BusMessage } from '../../nats/bus.ts';
 import type { Ports } from '../../ports.ts';
@@ -26,18 +26,21 @@ export interface CallParts {
 export interface Call {
   readonly endpoint: Endpoint;
   readonly message: BusMessage;
-  /** Where the client listens. */
+  /** The reply subject that the client subscribes to. */
   readonly reply: string;
 }
 
 export interface Answer {
   readonly data: Uint8Array;
   readonly headers: Headers | undefined;
-  /** Of a request that is refused from here on. */
+  /** The `maybeApplied` flag for the error if this response cannot be sent. */
   readonly maybeApplied: boolean;
 }
 
-/** @throws KvError AUTH_FAILED, UNAUTHENTICATED */
+/**
+ * Authenticates the call from its headers and returns its call options.
+ * @throws KvError AUTH_FAILED, UNAUTHENTICATED
+ */
 export function askerOf({ service, output }: CallParts, { message }: Call): Promise<CallOptions> {
   const header = (name: string): string | undefined => headerOf(message, name);
   return callOptionsOf(service, {
@@ -48,7 +51,10 @@ export function askerOf({ service, output }: CallParts, { message }: Call): Prom
   });
 }
 
-/** Answers with many messages. @throws KvError OVERLOADED, and what `open` throws */
+/**
+ * Responds with a stream of messages. An error from `open` ends that stream.
+ * @throws KvError OVERLOADED
+ */
 export function answerByStream(
   { service, ports, output, streams }: CallParts,
   { endpoint, reply }: Call,

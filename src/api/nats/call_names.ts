@@ -1,7 +1,7 @@
-/** The requests of the client protocol by the names under which they are called over NATS: `lease-keep-alive`. */
+/** Maps NATS call names, such as `lease-keep-alive`, to client protocol opcodes. */
 import { OPCODE } from '../../wire/client/client_frames.ts';
 
-/** They concern a connection, or a stream on one. */
+/** Connection and stream control opcodes, which are not exposed as calls. */
 const OF_CONNECTIONS: ReadonlySet<number> = new Set([
   OPCODE.HELLO,
   OPCODE.PING,
@@ -10,7 +10,7 @@ const OF_CONNECTIONS: ReadonlySet<number> = new Set([
   OPCODE.CANCEL,
   OPCODE.CREDIT,
 ]);
-/** From here on the frames of nodes. */
+/** Opcodes from this value up are sent by the server. */
 const FIRST_OF_NODES = OPCODE.WELCOME;
 
 export const OPCODE_OF_CALL: ReadonlyMap<string, number> = new Map(

@@ -1,8 +1,11 @@
 /**
- * Calls over NATS: a request is a message at the subject of its call, and its answer the message at `reply`; streams answer with many (message_stream.ts).
+ * Serves request-reply calls over NATS. Each call has its own subject, and the response goes to `reply`.
+ * Streaming calls respond with many messages (message_stream.ts).
  *
- * Invariants: every request with a `reply` gets an answer or an error, unless the connection to the server is lost; requests under way are bounded in number and bytes; a node that leaves the
- * queue group answers what was sent to it before.
+ * Invariants:
+ * - Every request with a `reply` gets a response or an error, unless the NATS connection is lost.
+ * - Requests in flight are bounded in number and bytes.
+ * - A node that leaves the queue group still handles the requests already routed to it.
  */
 import type { DoorConfig, Limits } from '../../config.ts';
 import { KvError } from '../../errors.ts';
@@ -66,7 +69,7 @@ export class Calls {
     this.#json = new JsonCalls(this.#parts);
   }
 
-  /** Whether this node takes requests that any node may answer. */
+  /** Joins or leaves the queue group for requests that any node may serve. */
   serveAnyone(ready: boolean): void {
     const { bus } = this.#options;
     for (const subscription of this.#subscriptions) void subscription.drain();
@@ -77,7 +80,7 @@ export class Calls {
       : [];
   }
 
-  /** Answers what was sent here before, and ends streams. */
+  /** Drains the requests already routed to this node, and ends all streams. */
   async close(): Promise<void> {
     const subscriptions = this.#subscriptions;
     this.#subscriptions = [];
@@ -99,7 +102,7 @@ export class Calls {
 
   #receive(endpoint: Endpoint, message: BusMessage): void {
     const { reply, data } = message;
-    // Nobody would hear what became of it.
+    // Drop requests without a reply inbox, because the client could not receive the result.
     if (!isInbox(reply)) return;
     const { clock } = this.#options.ports;
     const startedMs = clock.monotonicMs();
@@ -136,7 +139,7 @@ export class Calls {
     const most = maxRunning(config);
     if (this.#running > most)
       throw new KvError('OVERLOADED', `${most} requests over NATS are under way at this node`);
-    // A single one may be larger than the bound.
+    // A single request may exceed the byte limit.
     if (this.#running > 1 && this.#runningBytes > config.maxQueuedBytesPerConnection)
       throw new KvError('OVERLOADED', 'requests over NATS that are under way hold too much memory');
   }

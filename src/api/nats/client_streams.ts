@@ -1,7 +1,8 @@
 /**
- * Where byte streams of clients arrive over a NATS server: the client protocol of the TCP door runs on them unchanged.
+ * Accepts client byte streams tunnelled over NATS. They carry the TCP door's protocol unchanged.
  *
- * A client that knows no node asks at the subject for all of them, where one that is ready answers; from then on it talks to that one.
+ * A client that knows no node connects through the shared subject. One ready node responds, and the client
+ * then uses that node's own subject.
  */
 
 import { type Bus, type BusMessage, type BusSubscription, isNoResponders } from '../../nats/bus.ts';
@@ -10,7 +11,7 @@ import { isInbox, QUEUE_GROUP, type Subjects } from '../../nats/subjects.ts';
 import type { Ports } from '../../ports.ts';
 import type { Listen } from '../../streams/byte_stream.ts';
 
-/** Bytes on their way from one client: many share what a NATS server holds for this node (64 MiB). */
+/** Maximum bytes in flight per client. All clients share the NATS server's 64 MiB buffer for this node. */
 const WINDOW_BYTES = 1024 * 1024;
 
 export class ClientStreams {
@@ -43,13 +44,13 @@ export class ClientStreams {
     };
   };
 
-  /** Whether clients that ask for any node may get this one. */
+  /** Joins or leaves the queue group for clients that accept any node. */
   serveAnyone(ready: boolean): void {
     void this.#shared?.drain();
     this.#shared = ready ? this.#bus.subscribe(this.#any, this.#receive, QUEUE_GROUP) : undefined;
   }
 
-  /** Ends what is still open. */
+  /** Closes all open streams. */
   close(): void {
     this.#streams.close();
   }

@@ -1,4 +1,7 @@
-/** Shows this node to the tools of NATS as an instance of a service: the services protocol (ADR-32 of NATS), `$SRV.PING`, `INFO` and `STATS`. */
+/**
+ * Exposes this node to NATS tools as a service instance. Implements `$SRV.PING`, `INFO` and `STATS` of the
+ * NATS services protocol (ADR-32).
+ */
 
 import { VERSION } from '../../foundation/version.ts';
 import type { Bus, BusSubscription } from '../../nats/bus.ts';
@@ -11,7 +14,7 @@ const NAME = 'kvorum';
 
 export interface DiscoveryOptions {
   readonly bus: Bus;
-  /** Name of the cluster in subjects. */
+  /** The cluster name used in NATS subjects. */
   readonly cluster: string;
   readonly service: Service;
   readonly clock: Clock;

@@ -1,4 +1,6 @@
-/** The door over a NATS server. docs/formats/nats_protocol.md describes what comes in here. */
+/**
+ * The door that serves clients through a NATS server. docs/formats/nats_protocol.md specifies its protocol.
+ */
 import type { Bus } from '../../nats/bus.ts';
 import { subjectsOf } from '../../nats/subjects.ts';
 import type { AnswerBudget } from '../answer_budget.ts';
@@ -13,7 +15,7 @@ export interface NatsDoorOptions extends Omit<TcpDoorOptions, 'listen'> {
   readonly answers: AnswerBudget;
   readonly bus: Bus;
   readonly traffic?: ClientTraffic | undefined;
-  /** Name of the cluster in subjects. */
+  /** The cluster name used in NATS subjects. */
   readonly cluster: string;
 }
 

@@ -1,11 +1,14 @@
-/** A call that a node answers over NATS, and what discovery tells of it: how often, how long, with which errors. */
+/**
+ * A NATS service endpoint and the statistics that discovery reports for it: requests, processing time and
+ * errors.
+ */
 import { messageOf } from '../../errors.ts';
 
 export interface EndpointStats {
   readonly num_requests: number;
   readonly num_errors: number;
   readonly last_error: string;
-  /** Nanoseconds. */
+  /** Total processing time in nanoseconds. */
   readonly processing_time: number;
   readonly average_processing_time: number;
 }

@@ -1,4 +1,4 @@
-/** Calls in JSON: the routes of the REST door without HTTP. */
+/** Handles JSON calls over NATS by running the REST door's routes without HTTP. */
 import { KvError } from '../../errors.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { writeWatch } from '../../wire/client/client_codec.ts';
@@ -19,7 +19,7 @@ const OK = 200;
 export class JsonCalls {
   readonly #parts: CallParts;
   readonly #door: DoorParts;
-  /** Told when the node closes. */
+  /** Callbacks that cancel blocking requests when the node closes. */
   readonly #waiting = new Set<() => void>();
 
   constructor(parts: CallParts) {
@@ -34,12 +34,15 @@ export class JsonCalls {
     };
   }
 
-  /** Ends requests that wait for others. */
+  /** Cancels blocking requests, such as lock waits. */
   goAway(): void {
     for (const run of [...this.#waiting]) run();
   }
 
-  /** undefined: a stream answers. @throws KvError, HttpProblem */
+  /**
+   * Handles a JSON call. Resolves to undefined if the response is streamed.
+   * @throws KvError, HttpProblem
+   */
   async answer(call: Call): Promise<Answer | undefined> {
     const { name } = call.endpoint;
     if (name === 'watch') {
@@ -89,6 +92,6 @@ export class JsonCalls {
   }
 }
 
-/** Such as 304 for a value that the client has. */
+/** Passes a non-200 status in a header, such as 304 for an unchanged value. */
 const codeOf = (status: number): HttpHeaders =>
   status === OK ? {} : { 'Nats-Service-Error-Code': String(status) };

@@ -1,6 +1,6 @@
 /**
- * A message in JSON as the request that a route of REST takes: its fields are the parameters of the route, whether REST has them in the path, in the query or in a JSON body; `value` stands for a body
- * of bytes.
+ * Converts a NATS JSON message to a REST request. The message's fields supply the route's path, query and
+ * JSON body parameters. The `value` field supplies a raw body.
  */
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
@@ -14,7 +14,7 @@ import { headerOf } from './replies/call_headers.ts';
 
 const FIELDS = z.record(z.string(), z.union([z.string(), z.number(), z.boolean()]));
 const OBJECT = z.record(z.string(), z.unknown());
-/** Nobody can see whether the client still waits: it has to say for how long it does. */
+/** The node cannot detect that a NATS client has stopped waiting, so a call blocks only if it sets `wait`. */
 const DEFAULTS = { wait: '0' };
 const VALUE = ['value', 'valueEncoding'];
 const NO_BYTES = Buffer.alloc(0);
@@ -22,7 +22,7 @@ const NO_BYTES = Buffer.alloc(0);
 export type Fields = ReadonlyMap<string, string>;
 
 export interface JsonRequest {
-  /** Percent-encoded, as the routes expect them. */
+  /** Path parameters, percent-encoded as the routes expect. */
   readonly path: Fields;
   readonly request: HttpRequest;
 }
@@ -54,7 +54,10 @@ export function jsonRequest(route: Route, message: BusMessage, room: HttpRequest
   };
 }
 
-/** As texts, which the schemas of the routes take. @throws KvError INVALID_ARGUMENT, HttpProblem */
+/**
+ * Returns the message's fields as strings, which the route schemas expect.
+ * @throws KvError INVALID_ARGUMENT, HttpProblem
+ */
 export function fieldsOf({ data }: BusMessage, allowed: readonly string[]): Map<string, string> {
   if (data.length === 0) return new Map();
   const fields = Object.entries(jsonBody(Buffer.from(data), FIELDS));
@@ -64,7 +67,10 @@ export function fieldsOf({ data }: BusMessage, allowed: readonly string[]): Map<
   throw new KvError('INVALID_ARGUMENT', `unknown field ${JSON.stringify(unknown[0])}, allowed: ${most}`);
 }
 
-/** The JSON body of a route. What REST has in the path instead goes to `given`. @throws KvError INVALID_ARGUMENT, HttpProblem */
+/**
+ * Returns the route's JSON body, after moving the path parameters from it into `given`.
+ * @throws KvError INVALID_ARGUMENT, HttpProblem
+ */
 function bodyOf({ data }: BusMessage, inPath: readonly string[], given: Map<string, string>): Buffer {
   const body = Buffer.from(data);
   if (inPath.length === 0) return body;

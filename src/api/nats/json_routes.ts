@@ -1,4 +1,4 @@
-/** The routes of the REST door by the names under which they are called over NATS. */
+/** Maps NATS call names to REST routes. */
 
 import { ROUTES } from '../rest/routes.ts';
 import type { Route } from '../rest/routing/route.ts';

@@ -1,6 +1,6 @@
 /**
- * Whether this node answers as well as any other: it reaches the leader and has applied what the cluster has committed. Of the subscribers of a queue group the server picks anyone, so a node
- * that is not ready has to leave.
+ * Tracks whether this node is ready: it can reach the leader and has applied all committed entries. NATS
+ * routes a request to any member of a queue group, so a node that is not ready must leave the group.
  */
 import { KvError } from '../../errors.ts';
 import { storedKey } from '../../kv/model/keyspace.ts';
@@ -11,7 +11,10 @@ import type { Service } from '../../service/service.ts';
 const CHECK_MS = 500;
 const ANSWER_WITHIN_MS = 1_000;
 
-/** Any key will do: a linearizable read waits for the leader and for what is committed. */
+/**
+ * The key is arbitrary. Any linearizable read contacts the leader and waits until committed entries are
+ * applied.
+ */
 const READ = {
   key: storedKey(Uint8Array.of(0)),
   level: 'linearizable',
@@ -27,7 +30,7 @@ export class Readiness {
   #checking = false;
   #stopped = false;
 
-  /** `changed` hears of every change; a node is not ready at first. */
+  /** Calls `changed` on every transition. The initial state is not ready. */
   constructor(service: Service, ports: Ports, changed: (ready: boolean) => void) {
     this.#service = service;
     this.#changed = changed;

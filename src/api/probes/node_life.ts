@@ -1,11 +1,11 @@
 /**
- * Where a node is between its start and its end, for those who probe it (probe_pages.ts).
+ * A node's lifecycle state, as the health probes report it (probe_pages.ts).
  *
- * Invariants: the start ends once and for good; a node that was told to stop is never ready again.
+ * Invariants: startup completes only once. A node that is stopping never becomes ready again.
  */
 import type { Service } from '../../service/service.ts';
 
-/** What a start waits for, in this order. */
+/** The startup steps in order, each with the message that probes show for it. */
 export const START_STEPS = {
   membership: 'waits for the cluster to take this node in',
   data_directory: 'the data directory is being opened and its log read',
@@ -20,7 +20,7 @@ export class NodeLife {
   #isStopping = false;
   #failure: string | undefined;
 
-  /** The life of a node that has started already. */
+  /** Creates the state for a node that has already started. */
   static of(service: Service): NodeLife {
     const life = new NodeLife();
     life.opened(service);
@@ -28,7 +28,7 @@ export class NodeLife {
     return life;
   }
 
-  /** What the start waits for; undefined once it is over. */
+  /** The current startup step, or undefined once startup is complete. */
   get step(): StartStep | undefined {
     return this.#step;
   }
@@ -42,12 +42,12 @@ export class NodeLife {
     return this.#isStopping;
   }
 
-  /** Why the node can do nothing any more; undefined: it can. */
+  /** The reason for a fatal node failure, or undefined if there is none. */
   get failure(): string | undefined {
     return this.#failure;
   }
 
-  /** Shows another step until `work` has ended. */
+  /** Reports `step` while `work` runs, then restores the previous step. */
   async during<T>(step: StartStep, work: () => Promise<T>): Promise<T> {
     const before = this.#step;
     this.#step = step;
@@ -58,7 +58,10 @@ export class NodeLife {
     }
   }
 
-  /** The node can be asked. It may have to catch up with what it had before, or with others. */
+  /**
+   * Records that the service is available. The node may still need to replay its log or catch up with its
+   * peers.
+   */
   opened(service: Service): void {
     this.#service = service;
     this.#step = service.status().role === 'learner' ? 'catch_up' : 'log_replay';

@@ -1,7 +1,9 @@
 /**
- * `/livez`, `/readyz` and `/startupz`: whether a node must be restarted, serves clients, and has started (docs/probes.md), in the form of Kubernetes' own pages.
+ * The liveness, readiness and startup probes `/livez`, `/readyz` and `/startupz` (docs/probes.md), in the
+ * format of Kubernetes' own health endpoints.
  *
- * Invariant: `/livez` fails only where a restart helps. A lost quorum, a full disk, a repair or a slow start are no such reasons: restarts would make them last longer.
+ * Invariant: `/livez` fails only if a restart helps. It passes during quorum loss, a full disk, a repair or a
+ * slow start, which a restart would only prolong.
  */
 import type { Service } from '../../service/service.ts';
 import { type NodeLife, START_STEPS, type StartStep } from './node_life.ts';
@@ -13,7 +15,7 @@ export interface Page {
   readonly body: string;
 }
 
-/** undefined: all is well; else why not. */
+/** Returns the reason for failure, or undefined if the check passes. */
 type Check = (life: NodeLife) => string | undefined | Promise<string | undefined>;
 type Checks = Readonly<Record<string, Check>>;
 
@@ -40,10 +42,10 @@ const PAGES: Readonly<Record<string, Checks>> = {
   startupz: Object.fromEntries(STEPS.map((step) => [step, (life) => startFailure(life, step)])),
 };
 
-/** Pages of single checks that their page does not have: etcd has them. */
+/** Checks that exist only under their own path, for etcd compatibility. The aggregate probe omits them. */
 const MORE_CHECKS: Readonly<Record<string, Checks>> = { livez: { serializable_read: serializableRead } };
 
-/** The page for a path; undefined: it is none of these. */
+/** Runs the probe for `path`. Returns undefined if it is not a probe path. */
 export function probePage(life: NodeLife, path: string, query: URLSearchParams): Promise<Page> | undefined {
   const [, name = '', one = '', ...more] = path.split('/');
   if (!Object.hasOwn(PAGES, name) || more.length > 0) return undefined;
@@ -58,7 +60,7 @@ function startFailure({ step }: NodeLife, asked: StartStep): string | undefined 
   return asked === step ? START_STEPS[step] : `${step} comes first`;
 }
 
-/** An alarm about another node is no reason to send clients away from this one. */
+/** Checks this node for corruption. An alarm for another node does not make this one unready. */
 function corruption(service: Service): string | undefined {
   const { id, health, alarms } = service.status();
   if (health === 'CORRUPT') return 'damaged files are being repaired from another node';

@@ -1,19 +1,19 @@
-/** Whether a node answers reads: the question behind most probes. */
+/** Checks that a node can serve reads. Most probes rely on this check. */
 import { messageOf } from '../../errors.ts';
 import { storedKey } from '../../kv/model/keyspace.ts';
 import { THE_CLUSTER } from '../../security/identity.ts';
 import type { Service } from '../../service/service.ts';
 
 const TIMEOUT_MS = 3_000;
-/** What probes read; there need not be such a key. */
+/** The key that probes read. It need not exist. */
 export const PROBED_KEY = storedKey(new TextEncoder().encode('health'));
 
 type Level = 'eventual' | 'linearizable';
 
-/** Reads under way: whoever asks meanwhile gets the same answer, so that probes cost the same however many ask. */
+/** Probe reads in flight. Concurrent probes share one read, so their cost does not grow with their number. */
 const underWay = new WeakMap<Service, Map<Level, Promise<string | undefined>>>();
 
-/** undefined: the node answers; else why not. */
+/** Performs a probe read. Resolves to the reason for failure, or undefined on success. */
 export function readFailure(service: Service, level: Level): Promise<string | undefined> {
   const reads = underWay.get(service) ?? new Map<Level, Promise<string | undefined>>();
   underWay.set(service, reads);

@@ -1,7 +1,7 @@
 /**
- * The OpenAPI 3.1 document of the REST door: `GET /v1/openapi.json`.
+ * The REST door's OpenAPI 3.1 document: `GET /v1/openapi.json`.
  *
- * Invariant: it is made of the routes themselves, so that it says of each what the door checks and answers.
+ * It is generated from the route definitions, so it always matches their validation and responses.
  */
 import * as z from 'zod';
 import { VERSION } from '../../foundation/version.ts';
@@ -14,7 +14,7 @@ type Json = Readonly<Record<string, unknown>>;
 const TARGET = { target: 'draft-2020-12', io: 'input' } as const;
 const SCHEMAS = '#/components/schemas/';
 const PROBLEM_TYPE = 'application/problem+json';
-/** What stands in a path, a query or a header, in OpenAPI's words. */
+/** A parameter's location, OpenAPI's `in` field. */
 type Place = 'path' | 'query' | 'header';
 
 export function openApiDocument(routes: readonly Route[]): Json {
@@ -99,7 +99,7 @@ function responseOf({ description, content }: AnswerForm): Json {
   return { description, ...(types.length > 0 && { content: Object.fromEntries(types) }) };
 }
 
-/** @throws TypeError for a schema without a name */
+/** @throws TypeError if the schema is not a registered component */
 function reference(schema: z.ZodType): Json {
   const id = COMPONENTS.get(schema)?.id;
   if (id === undefined) throw new TypeError('a body or an answer has a schema that is no component');
@@ -108,7 +108,7 @@ function reference(schema: z.ZodType): Json {
 
 function componentSchemas(): Json {
   const { schemas } = z.toJSONSchema(COMPONENTS, { ...TARGET, uri: (id) => SCHEMAS + id });
-  // The document says the dialect of all of them, and where each one is.
+  // Drop `$schema` and `$id`: the document already defines each schema's dialect and location.
   return Object.fromEntries(
     Object.entries(schemas).map(([id, { $schema: _, $id: __, ...schema }]) => [id, schema]),
   );

@@ -1,4 +1,4 @@
-/** `/v1`: the store for programs that speak HTTP and nothing else. routes.ts has what can be asked. */
+/** The REST API under `/v1`, for plain HTTP clients. routes.ts lists its routes. */
 import { KvError } from '../../errors.ts';
 import type { HttpAnswer, HttpHandler, HttpRequest } from '../http/exchange.ts';
 import { ROUTES } from './routes.ts';
@@ -12,9 +12,9 @@ const PREFIX = '/v1/';
 const TABLE = new RouteTable(ROUTES);
 
 export interface RestOptions extends Omit<DoorParts, 'counters'> {
-  /** Answers what is not for this door. */
+  /** Handles requests outside `/v1/`. */
   readonly others: HttpHandler;
-  /** A mistake of ours, for the log. */
+  /** Logs an internal error. */
   readonly failed: (error: unknown, requestId: string | undefined) => void;
 }
 

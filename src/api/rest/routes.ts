@@ -17,7 +17,7 @@ import { WATCH_ROUTE } from './routes/watch_route.ts';
 import { JSON_TYPE, type Route, route } from './routing/route.ts';
 import { LOGIN_ROUTE } from './sign_in.ts';
 
-/** Made when it is first asked for. */
+/** The OpenAPI document, generated on first request. */
 let document: string | undefined;
 
 const DOCUMENT_ROUTE: Route = route({
@@ -31,7 +31,7 @@ const DOCUMENT_ROUTE: Route = route({
   },
 });
 
-/** Those that are asked for most come first. */
+/** The most frequently used routes come first. */
 export const ROUTES: readonly Route[] = [
   ...KEY_ROUTES,
   ...TXN_ROUTES,

@@ -1,4 +1,6 @@
-/** What every door with these routes does around one: who asks, and which write this is. */
+/**
+ * Runs a route for the REST and NATS doors, after authenticating the caller and parsing the idempotency key.
+ */
 import { callerOf } from '../../service/caller.ts';
 import type { HttpAnswer, HttpRequest } from '../http/exchange.ts';
 import { writeIdIn } from './routing/idempotency_key.ts';

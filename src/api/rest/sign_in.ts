@@ -1,4 +1,9 @@
-/** Who a request comes from: `Authorization: Basic` with a name and a password, or a token: as `Bearer`, or alone, as clients of etcd send it in `Authorization` or `Token`; without either, a client certificate. */
+/**
+ * Authenticates REST requests. The accepted credentials are:
+ * - `Authorization: Basic` with a user name and password.
+ * - A token, either as `Bearer` or bare in `Authorization` or `Token`, as etcd clients send it.
+ * - A client certificate, if neither is present.
+ */
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import { type Caller, callerOf } from '../../service/caller.ts';
@@ -38,13 +43,13 @@ export async function callOptionsOf(service: Service, request: Authorized): Prom
   try {
     return { ...known, identity: (await signIn(service, basic, caller)).identity };
   } catch (error) {
-    // Rights are not enforced: whoever names a user is served like anybody else.
+    // If authentication is disabled, ignore the credentials and serve the request.
     if (error instanceof KvError && error.code === 'AUTH_NOT_ENABLED') return known;
     throw error;
   }
 }
 
-/** Neither: the request names nobody. */
+/** Extracts Basic credentials or a token. Both are undefined if the request has neither. */
 function credentialsOf(request: Pick<Authorized, 'header'>): {
   readonly basic?: string | undefined;
   readonly token?: string | undefined;
@@ -53,7 +58,7 @@ function credentialsOf(request: Pick<Authorized, 'header'>): {
   const basic = /^basic\s+(\S+)$/i.exec(given)?.[1];
   if (basic !== undefined) return { basic };
   const token = tokenIn(given !== '' ? given : (request.header('token') ?? ''));
-  // Other schemes are not ours to judge.
+  // Ignore empty credentials and unknown authorization schemes.
   return /^(basic|bearer|.*\s.*|)$/i.test(token) ? {} : { token };
 }
 

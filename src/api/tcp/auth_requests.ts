@@ -1,4 +1,4 @@
-/** Requests of the TCP door about users and rights, and how a connection comes to have a name. */
+/** Handles the TCP door's requests for authentication, users and roles. */
 import type { Identity } from '../../security/identity.ts';
 import type { CallOptions, Service, SignedIn } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
@@ -15,14 +15,15 @@ import { OPCODE } from '../../wire/client/client_frames.ts';
 export const isAuthOpcode = (opcode: number): boolean =>
   opcode >= OPCODE.AUTHENTICATE && opcode <= OPCODE.ROLE_LIST;
 
-/** What asks for these: whose connection it is from then on. */
+/** The connection state that AUTHENTICATE updates. */
 export interface AuthenticatedConnection {
   identity: Identity | undefined;
 }
 
 /**
- * Calls the service and gives what writes the answer's payload; AUTHENTICATE names the connection, and answers a valid token with one that lasts longer.
- * @throws KvError PROTOCOL for a malformed payload, and what the service throws
+ * Handles an auth request and returns a function that writes the response payload. AUTHENTICATE sets the
+ * connection's identity, and renews the token if a valid one is sent.
+ * @throws KvError PROTOCOL for a malformed payload, or any service error
  */
 export async function answerAuth(
   service: Service,

@@ -1,11 +1,12 @@
 /**
- * Signs of life between a node and one client: what the node has heard, and when it has to say something itself.
+ * Tracks a client's activity and decides when to ping it.
  *
- * Invariants: a client is pinged once after half of the idle time-out in silence; while a large request arrives the client is pinged every ARRIVING_PING_MS, because it can't
- * see how much has arrived, and would take a slow link for a dead node.
+ * A silent client is pinged once, after half the idle timeout. A client that is uploading a large request is
+ * pinged every `ARRIVING_PING_MS`, because it cannot see the upload's progress and would mistake a slow link
+ * for a dead node.
  */
 const ARRIVING_PING_MS = 500;
-/** So much of one frame without its end: it is large, or the link is slow. */
+/** An incomplete frame of this size indicates a large request or a slow link. */
 const LARGE_FRAME_BYTES = 4 * 1024;
 
 export class ClientLiveness {
@@ -17,7 +18,7 @@ export class ClientLiveness {
     this.#heardMs = nowMs;
   }
 
-  /** Bytes came from the client, or it took all that was sent to it. */
+  /** Records that the client sent bytes or read all pending output. */
   heard(nowMs: number): void {
     this.#heardMs = nowMs;
     this.#pinged = false;
@@ -27,14 +28,14 @@ export class ClientLiveness {
     return nowMs - this.#heardMs;
   }
 
-  /** True when the client has been silent for so long that it is to be pinged now. */
+  /** Returns true once per idle period, when the ping is due. */
   owesIdlePing(nowMs: number, idleTimeoutMs: number): boolean {
     if (this.#pinged || this.silentMs(nowMs) < idleTimeoutMs / 2) return false;
     this.#pinged = true;
     return true;
   }
 
-  /** True when the client is to be pinged because part of a large frame has just arrived. */
+  /** Returns true if a ping is due because a large frame is still arriving. */
   owesArrivingPing(unfinishedBytes: number): boolean {
     if (unfinishedBytes < LARGE_FRAME_BYTES || this.#heardMs - this.#toldMs < ARRIVING_PING_MS) return false;
     this.#toldMs = this.#heardMs;

@@ -1,10 +1,10 @@
 /**
- * One client connection of the TCP door: frames in, calls of the service, answers out.
+ * One client connection of the TCP door: reads frames, calls the service and writes responses.
  *
- * Invariants: requests are begun in the order received, at most `maxRequestsPerConnection` at once; reading stops past that, past
- * `maxQueuedBytesPerConnection` of answers that the client does not take, and past this connection's part of what all answers may hold; what still
- * completes then is answered with OVERLOADED where it is a read; answers of one turn of the event loop leave in one write; values are copied once,
- * into the output; every request is answered exactly once, or the connection is closed.
+ * Invariants: requests start in arrival order. Reading pauses at `maxRequestsPerConnection` running requests,
+ * at `maxQueuedBytesPerConnection` of unread output, or at the response budget. Gets that complete far over
+ * the output limit fail with OVERLOADED. Each event loop turn's responses share one write, and values are
+ * copied once. Every request gets exactly one response, or the connection closes.
  */
 
 import type { DoorConfig, Limits } from '../../config.ts';
@@ -41,7 +41,7 @@ import { answerAdmin, answerGet, answerWrite } from './requests.ts';
 import type { DoorStream, StreamOutput } from './stream_output.ts';
 import { streamOf } from './streams.ts';
 
-/** Answers are handed to the socket before the end of the turn when this much is waiting. */
+/** Buffered output of this size is flushed before the end of the turn. */
 const EAGER_FLUSH_BYTES = 256 * 1024;
 
 export interface ConnectionContext {
@@ -60,11 +60,11 @@ export class DoorConnection implements StreamOutput {
   readonly context: ConnectionContext;
   private signedIn: Identity | undefined;
   readonly caller: Caller;
-  /** Of the request that is being read. */
+  /** The trace context of the request being parsed. */
   request: RequestContext | undefined;
-  /** Answers of this turn. */
+  /** Response frames of the current event loop turn. */
   readonly out: ByteWriter;
-  /** What they may hold. */
+  /** This connection's share of the response memory budget. */
   readonly answers: ConnectionAnswers;
   private readonly output: ConnectionOutput;
   private readonly socket: ByteStream;
@@ -78,14 +78,14 @@ export class DoorConnection implements StreamOutput {
   private flushScheduled = false;
   private reading = false;
   private paused = false;
-  /** Why the client was told to move on. */
+  /** The error sent with GOAWAY. Set while the connection drains. */
   private leaving: KvError | undefined;
-  /** Some stream was told that there is no room. */
+  /** True if any stream has paused because of backpressure. */
   private streamsHeld = false;
   private ending = false;
   private gone = false;
   private readonly liveness: ClientLiveness;
-  /** The members as the client can have asked for them last. */
+  /** The membership at the client's handshake or last change notification. */
   private toldMembers: unknown;
 
   constructor(socket: ByteStream, context: ConnectionContext) {
@@ -98,7 +98,7 @@ export class DoorConnection implements StreamOutput {
     this.liveness = new ClientLiveness(context.ports.clock.monotonicMs());
     socket.on('data', (chunk) => this.received(chunk));
     socket.on('drain', () => {
-      // Whoever takes our answers is alive.
+      // A client that reads its responses counts as alive.
       this.liveness.heard(context.ports.clock.monotonicMs());
       this.output.drained();
       this.endTurn();
@@ -108,7 +108,7 @@ export class DoorConnection implements StreamOutput {
     socket.on('close', () => this.destroy('the connection was lost'));
   }
 
-  /** Who the client has shown itself to be: by a password or a token, else by its certificate. */
+  /** The identity from a password or token, or else from the client certificate. */
   get identity(): Identity | undefined {
     return this.signedIn ?? certificateUser(this.context.service, this.caller);
   }
@@ -117,12 +117,11 @@ export class DoorConnection implements StreamOutput {
     this.signedIn = identity;
   }
 
-  /** What a stream may add to the output at once. */
+  /** Maximum bytes that a stream may write in one burst. */
   get roomBytes(): number {
     return this.answers.roomBytes;
   }
 
-  /** True while streams may add to the output. */
   get hasRoom(): boolean {
     if (this.gone) return false;
     const room = this.output.makeRoom();
@@ -130,7 +129,7 @@ export class DoorConnection implements StreamOutput {
     return room;
   }
 
-  /** Called now and then: says that the members have changed, pings a silent client and gives up on one that stays silent. */
+  /** Called periodically to announce membership changes and to ping or drop a silent client. */
   check(nowMs: number, members: unknown): void {
     if (this.greeted && members !== this.toldMembers && this.hasRoom) {
       this.toldMembers = members;
@@ -143,7 +142,7 @@ export class DoorConnection implements StreamOutput {
     if (!this.greeted) {
       if (silentMs >= this.context.handshakeTimeoutMs) this.fail(new KvError('TIMEOUT', 'no HELLO in time'));
     } else if (silentMs >= idleMs) {
-      // A client whose bytes we do not read on purpose is alive as far as we can know; its requests have their own bounds.
+      // Silence is expected while reading is paused for running requests, which have their own timeouts.
       if (!this.paused || this.running === 0) this.destroy('nothing was heard from the client');
     } else if (this.liveness.owesIdlePing(nowMs, idleMs)) this.ping();
   }
@@ -153,7 +152,7 @@ export class DoorConnection implements StreamOutput {
     this.output.flush();
   }
 
-  /** Tells the client to move on, ends streams, and closes once running requests are answered. */
+  /** Sends GOAWAY, ends all streams, and closes once the running requests complete. */
   goAway(reason = CLOSING): void {
     if (this.gone || this.leaving !== undefined) return;
     const error = new KvError('UNAVAILABLE', reason);
@@ -173,12 +172,12 @@ export class DoorConnection implements StreamOutput {
     this.context.closed(this, reason);
   }
 
-  /** Answers with an error and closes: the byte stream cannot be followed any longer. */
+  /** Sends a fatal error and closes, because the input can no longer be parsed. */
   private fail(error: KvError): void {
     if (this.gone) return;
     this.writeError(OPCODE.ERROR, 0, error);
     this.abandon();
-    // Ends after what was written; a client that does not read it is cut off by the next sweep of its timer.
+    // Close after flushing, or after a timeout if the client does not read.
     this.output.end();
     const timer = this.context.ports.timers.after(1_000, () => this.socket.destroy());
     this.socket.on('close', () => timer.cancel());
@@ -200,7 +199,7 @@ export class DoorConnection implements StreamOutput {
     if (!this.gone && this.greeted && this.liveness.owesArrivingPing(this.frames.unreadBytes)) this.ping();
   }
 
-  /** Begins the requests that have arrived, as far as the bounds allow. */
+  /** Starts the buffered requests until a limit is reached. */
   private readFrames(): void {
     if (this.reading) return;
     this.reading = true;
@@ -227,7 +226,7 @@ export class DoorConnection implements StreamOutput {
     this.output.flush();
   }
 
-  /** What this throws ends the connection; errors of a single request are answered inside. */
+  /** An exception here closes the connection. Per-request errors are sent as responses instead. */
   private handleFrame(opcode: number, requestId: number): void {
     const reader = this.frames.payload(this.reader);
     if (!this.greeted) {
@@ -269,7 +268,7 @@ export class DoorConnection implements StreamOutput {
     writeGreeting(this.out, this.context);
   }
 
-  /** Answers a PING; unasked, it says that the members have changed. */
+  /** Responds to a PING. An unsolicited PONG signals a membership change. */
   private writePong(requestId: number): void {
     const start = beginFrame(this.out, OPCODE.PONG, requestId);
     this.out.varint(this.context.service.status().leader);
@@ -390,7 +389,6 @@ export class DoorConnection implements StreamOutput {
     this.flushSoon();
   }
 
-  /** Longest frame that the client takes. */
   get maxFrameBytes(): number {
     return this.clientMaxFrameBytes;
   }
@@ -402,13 +400,12 @@ export class DoorConnection implements StreamOutput {
     return undefined;
   }
 
-  /** Closes an answer; one that is longer than the client takes becomes an error. */
+  /** Finishes a response frame, or replaces it with an error if it exceeds the client's limit. */
   private endAnswer(start: number, requestId: number, maybeApplied: boolean): void {
     if (this.endStreamFrame(start) !== undefined) return;
     this.writeError(OPCODE.ERROR, requestId, longAnswer(this.clientMaxFrameBytes, maybeApplied));
   }
 
-  /** Replaces an answer that could not be encoded by an error. */
   private takeBack(start: number, requestId: number, error: KvError): void {
     this.out.truncate(start);
     this.writeError(OPCODE.ERROR, requestId, error);
@@ -420,13 +417,13 @@ export class DoorConnection implements StreamOutput {
     endFrame(this.out, start);
   }
 
-  /** A stream has written its STREAM_END. */
+  /** Called after a stream has written its STREAM_END. */
   streamEnded(requestId: number): void {
     this.streams.delete(requestId);
     this.flushSoon();
   }
 
-  /** The output leaves at the end of this turn. */
+  /** Schedules a flush at the end of the event loop turn. */
   flushSoon(): void {
     if (this.flushScheduled || this.reading) return;
     this.flushScheduled = true;

@@ -1,27 +1,30 @@
 /**
- * The output of one connection of the TCP door: frames of a turn of the event loop in one buffer, handed to the socket in one write; large ones in pieces, which show whether the client takes them.
+ * The output of one TCP door connection. The frames of an event loop turn share one buffer and one write.
+ * Large output is written in chunks, to detect whether the client is reading.
  *
- * Invariants: bytes leave in the order written; at most two pieces wait in the socket; what the operating system has not taken counts in the budget of all answers until it has, or the connection is
- * closed.
+ * Invariants:
+ * - Bytes are sent in order.
+ * - At most two chunks are pending in the socket.
+ * - Bytes are charged to the response budget until the OS accepts them or the connection closes.
  */
 
 import type { ByteStream } from '../../streams/byte_stream.ts';
 import { SocketWriter } from '../../wire/bytes/socket_writer.ts';
 import type { ConnectionAnswers } from '../answer_budget.ts';
 
-/** More than any socket takes without saying when it has room again. */
+/** Larger than any socket's high-water mark, so that a blocked write is followed by `drain`. */
 const MIN_PIECE_BYTES = 256 * 1024;
-/** For clients that take each piece in less than FAST_MS. */
+/** Chunks grow up to this size while the client reads each within `FAST_MS`. */
 const MAX_PIECE_BYTES = 1024 * 1024;
 const FAST_MS = 100;
 
 export class ConnectionOutput {
-  /** Frames of this turn. */
+  /** The frames written in the current event loop turn. */
   readonly frames = new SocketWriter();
   readonly #socket: ByteStream;
   readonly #answers: ConnectionAnswers;
   readonly #maxQueuedBytes: number;
-  /** Not handed to the socket yet, oldest first. */
+  /** Buffers not yet written to the socket, oldest first. */
   #waiting: Uint8Array[] = [];
   #waitingBytes = 0;
   #pieceBytes = MIN_PIECE_BYTES;
@@ -33,12 +36,15 @@ export class ConnectionOutput {
     socket.on('close', () => this.close());
   }
 
-  /** Bytes that the operating system has not taken yet. */
+  /** Bytes that the operating system has not yet accepted. */
   get queuedBytes(): number {
     return this.frames.sizeBytes + this.#waitingBytes + this.#socket.writableLength;
   }
 
-  /** Hands on what there is if it is much. False: the client has to read some of it before anything is added that can wait; the socket says when it has. */
+  /**
+   * Flushes if the output is over its limit. Returns false if it still is; deferrable writes must then wait
+   * for `drain`.
+   */
   makeRoom(): boolean {
     if (this.#hasRoom) return true;
     this.flush();
@@ -65,12 +71,15 @@ export class ConnectionOutput {
     this.report();
   }
 
-  /** To be called now and then: over TLS a little output is passed on later, and the socket does not say when. */
+  /**
+   * Reports the backlog to the budget. Call it periodically too, because a TLS socket flushes small writes
+   * later without emitting an event.
+   */
   report(): void {
     this.#answers.setOutput(this.#waitingBytes + this.#socket.writableLength);
   }
 
-  /** The socket has passed on all that it was given. */
+  /** Handles the socket's `drain` event: adapts the chunk size and writes more. */
   drained(): void {
     const isFast = this.#answers.moved() < FAST_MS;
     this.#pieceBytes = isFast ? Math.min(2 * this.#pieceBytes, MAX_PIECE_BYTES) : MIN_PIECE_BYTES;
@@ -78,7 +87,7 @@ export class ConnectionOutput {
     this.report();
   }
 
-  /** Ends the connection behind what was written; `passedOn` hears when all of it has left. */
+  /** Writes all queued output and ends the connection. Calls `passedOn` once everything is flushed. */
   end(passedOn?: () => void): void {
     this.flush();
     for (const bytes of this.#waiting) this.#socket.write(bytes);

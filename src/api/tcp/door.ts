@@ -1,8 +1,13 @@
 /**
- * The TCP door: listens, bounds the number of connections, watches over their liveness, and closes in good order. One connection is in connection.ts.
+ * The TCP door's server: it accepts and limits connections, checks their liveness and shuts down gracefully.
+ * connection.ts handles each connection.
  *
- * Invariants: a connection past a bound, that of all or that of its address, gets an ERROR and is closed without being read; one timer looks after all connections, and has their clients told within MAX_SWEEP_MS when the members
- * change; close() stops to accept, tells clients to move on, lets running requests finish within a bound, and leaves no socket open.
+ * Invariants:
+ * - A connection over the total or per-address limit gets an ERROR and is closed without its input being
+ *   parsed.
+ * - A single timer checks all connections and announces membership changes within MAX_SWEEP_MS.
+ * - `close` stops accepting, sends GOAWAY, waits a bounded time for running requests, and leaves no socket
+ *   open.
  */
 
 import type { DoorConfig, Limits } from '../../config.ts';
@@ -21,12 +26,12 @@ import { CERTIFICATES_CHANGED, LeavingClients, showedCertificate } from '../leav
 import { type ClientLimit, MetBounds } from '../met_bounds.ts';
 import { type ConnectionContext, DoorConnection } from './connection.ts';
 
-/** A client that has not said HELLO by then is closed. */
+/** A connection that sends no HELLO within this time is closed. */
 const HANDSHAKE_TIMEOUT_MS = 5_000;
 const MAX_SWEEP_MS = 1_000;
 /** How long close() lets running requests finish. */
 const CLOSE_TIMEOUT_MS = 5_000;
-/** A connection that was refused may take so long to read why. */
+/** Time that a rejected client has to read the error. */
 const REFUSED_TIMEOUT_MS = 1_000;
 
 export interface TcpDoorOptions {
@@ -34,30 +39,30 @@ export interface TcpDoorOptions {
   readonly config: DoorConfig;
   readonly limits: Limits;
   readonly ports: Ports;
-  /** Default: over TCP. */
+  /** Default: listen on TCP. */
   readonly listen?: Listen | undefined;
   readonly log?: ((message: string, details?: Readonly<Record<string, unknown>>) => void) | undefined;
-  /** Connections by address, shared with other doors. Default: this door counts its own. */
+  /** Per-address connection counts shared with other doors. Default: separate counts for this door. */
   readonly addresses?: ConnectionCounts | undefined;
-  /** What callers are said to have come by. Default: kvorum. */
+  /** The door name that calls are attributed to. Default: kvorum. */
   readonly door?: DoorName | undefined;
-  /** Logs clients that are refused, shared with other doors. Default: this door has its own. */
+  /** Logs clients rejected by a limit; shared with other doors. Default: a separate one for this door. */
   readonly bounds?: MetBounds | undefined;
-  /** The memory of answers, shared with other doors. Default: this door has its own. */
+  /** The response memory budget shared with other doors. Default: a separate one for this door. */
   readonly answers?: AnswerBudget | undefined;
-  /** Clients may say which trace their requests belong to. */
+  /** Advertises that clients may send a trace context with their requests. */
   readonly traces?: boolean | undefined;
-  /** How long a client may take to say HELLO. */
+  /** Timeout for a client's HELLO. */
   readonly handshakeTimeoutMs?: number | undefined;
   /** How long close() waits for running requests. */
   readonly closeTimeoutMs?: number | undefined;
 }
 
 export interface TcpDoor {
-  /** HOST:PORT that it listens on, with the real port where 0 was asked for. */
+  /** The bound HOST:PORT, with the actual port if port 0 was requested. */
   readonly address: string;
   connections(): number;
-  /** Asks clients that have shown a certificate to connect again, so that it is judged anew. */
+  /** Asks clients that presented a certificate to reconnect, so that it is verified again. */
   recheckCertificates(): void;
   close(): Promise<void>;
 }

@@ -1,4 +1,6 @@
-/** How the TCP door answers HELLO: which clients it takes, and what it tells them about this node. */
+/**
+ * The TCP door's handshake: validates the client's HELLO and responds with the node's identity and limits.
+ */
 import type { DoorConfig, Limits } from '../../config.ts';
 import { KvError } from '../../errors.ts';
 import type { Service } from '../../service/service.ts';
@@ -14,7 +16,7 @@ import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts
 
 const MIN_CLIENT_FRAME_BYTES = 1024;
 
-/** @throws KvError PROTOCOL, UNSUPPORTED_VERSION: the connection is of no use. */
+/** @throws KvError PROTOCOL, UNSUPPORTED_VERSION; both are fatal for the connection */
 export function acceptHello(reader: ByteReader): Hello {
   const hello = readHello(reader);
   if (hello.minVersion > PROTOCOL_VERSION || hello.maxVersion < PROTOCOL_VERSION) {
@@ -52,21 +54,22 @@ function welcomeOf(node: {
       maxTxnOperations: limits.maxTxnOperations,
       maxDeleteRangeKeys: limits.maxDeleteRangeKeys,
       maxSessionResults: limits.maxSessionResults,
-      // One less than where reading stops: a client that keeps to it is always heard when it asks whether we live.
+      // Advertise one less than the limit at which reading pauses, so that a compliant client's pings are
+      // always read.
       maxRequests: maxRunning(config) - 1,
       idleTimeoutMs: config.idleTimeoutMs,
     },
   };
 }
 
-/** The frame that answers HELLO. */
+/** Writes the WELCOME frame in response to HELLO. */
 export function writeGreeting(out: ByteWriter, node: Parameters<typeof welcomeOf>[0]): void {
   const start = beginFrame(out, OPCODE.WELCOME, 0);
   writeWelcome(out, welcomeOf(node));
   endFrame(out, start);
 }
 
-/** Requests at which reading stops. */
+/** Returns the number of running requests at which a connection pauses reading. */
 export function maxRunning(config: DoorConfig): number {
   return Math.max(2, config.maxRequestsPerConnection);
 }

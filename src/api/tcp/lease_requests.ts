@@ -1,4 +1,4 @@
-/** Requests of the TCP door about leases: keep-alives, and looks at them. They are granted and revoked by WRITE. */
+/** Handles the TCP door's lease keep-alives and queries. Grants and revokes use WRITE. */
 
 import type { CallOptions, Service } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
@@ -9,7 +9,10 @@ import { readLease } from '../../wire/commands/lease_codec.ts';
 export const isLeaseOpcode = (opcode: number): boolean =>
   opcode >= OPCODE.LEASE_KEEP_ALIVE && opcode <= OPCODE.LEASES;
 
-/** As answerAdmin, behind the time-out. @throws KvError PROTOCOL for a malformed payload */
+/**
+ * Like `answerAdmin`, with `reader` positioned after the timeout field.
+ * @throws KvError PROTOCOL for a malformed payload
+ */
 export async function answerLease(
   { leases }: Service,
   opcode: number,

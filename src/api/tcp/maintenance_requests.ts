@@ -1,4 +1,4 @@
-/** Requests of the TCP door about the upkeep of the store: compaction, hashes, alarms, quotas. */
+/** Handles the TCP door's maintenance requests: compaction, hashes, alarms and quotas. */
 
 import type { CallOptions, Service } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
@@ -14,7 +14,10 @@ import {
 } from '../../wire/client/client_maintenance_codec.ts';
 import { readAlarm } from '../../wire/commands/maintenance_codec.ts';
 
-/** As answerAdmin, behind the time-out; undefined for another opcode. @throws KvError PROTOCOL for a malformed payload */
+/**
+ * Like `answerAdmin`, with `reader` positioned after the timeout field. Returns undefined for other opcodes.
+ * @throws KvError PROTOCOL for a malformed payload
+ */
 export async function answerMaintenance(
   service: Service,
   opcode: number,
@@ -46,7 +49,7 @@ export async function answerMaintenance(
     }
     case OPCODE.ALARM: {
       const action = reader.bool() ? 'clear' : 'raise';
-      // What clients raise stays until it is cleared.
+      // An alarm raised by a client stays active until it is explicitly cleared.
       const alarm = { ...readAlarm(reader), byNode: false };
       reader.expectEnd();
       const alarms = await service.changeAlarm(action, alarm, call);

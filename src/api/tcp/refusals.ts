@@ -1,4 +1,4 @@
-/** Errors with which a connection refuses requests that it could serve at another time. */
+/** Errors for responses that a connection cannot deliver, although the request was valid. */
 import { KvError } from '../../errors.ts';
 
 export const slowReader = (): KvError =>

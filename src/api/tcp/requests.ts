@@ -1,4 +1,7 @@
-/** Requests of the client protocol that have a single answer, for the doors that speak it; and the check on keys that all share. */
+/**
+ * Handles the client protocol's unary requests for every door that uses the protocol. Also holds the shared
+ * key validation.
+ */
 
 import { KvError } from '../../errors.ts';
 import { isWildcard, reachedBy } from '../../foundation/address.ts';
@@ -21,18 +24,21 @@ import { type AuthenticatedConnection, answerAuth, isAuthOpcode } from './auth_r
 import { answerLease, isLeaseOpcode } from './lease_requests.ts';
 import { answerMaintenance } from './maintenance_requests.ts';
 
-/** Of an answer that holds records, beside these. */
+/** Size allowance for a range response's fields other than its records. */
 const ANSWER_OVERHEAD_BYTES = 64;
 
-/** Who asks, and from where. */
+/** The identity and origin of a call. */
 export interface CallSource {
   readonly identity: Identity | undefined;
   readonly caller: Caller | undefined;
-  /** Of the request that is being read. */
+  /** The id and trace context of the request being parsed. */
   readonly request?: RequestContext | undefined;
 }
 
-/** What a time-out of the wire asks for: 0 lets the node choose, and nobody is waited for longer than MAX_TIMEOUT_MS. */
+/**
+ * Builds call options from a request's timeout. 0 selects the node's default, and other values are capped at
+ * MAX_TIMEOUT_MS.
+ */
 export function callOptionsOf(
   timeoutMs: number,
   { identity, caller, request }: CallSource,
@@ -43,7 +49,10 @@ export function callOptionsOf(
   return { identity, caller, room, request };
 }
 
-/** Clients may name keys of the user space only. @throws KvError INVALID_ARGUMENT */
+/**
+ * Rejects keys outside the user key space.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function checkUserKey(key: Uint8Array): void {
   if (key[0] !== SPACE_USER) throw new KvError('INVALID_ARGUMENT', 'the key is not in the user key space');
 }
@@ -54,15 +63,18 @@ export function checkUserEnd(end: Uint8Array | undefined): void {
   checkUserKey(end);
 }
 
-/** Who asks, and what its answers may take. */
+/** The client of a request, and the limits on its responses. */
 export interface Asker extends AuthenticatedConnection {
   readonly caller: Caller | undefined;
-  /** Longest answer that the client takes. */
+  /** The largest response frame that the client accepts. */
   readonly maxFrameBytes: number;
   readonly answers: AnswerRoom;
 }
 
-/** Answers a GET. @throws KvError */
+/**
+ * Handles a GET request.
+ * @throws KvError
+ */
 export function answerGet(service: Service, reader: ByteReader, asker: Asker): MaybePromise<GetResponse> {
   const timeoutMs = reader.varint();
   const request = readGet(reader);
@@ -70,7 +82,10 @@ export function answerGet(service: Service, reader: ByteReader, asker: Asker): M
   return service.get(request, callOptionsOf(timeoutMs, asker, asker.answers));
 }
 
-/** Answers a WRITE. @throws KvError */
+/**
+ * Handles a WRITE request.
+ * @throws KvError
+ */
 export function answerWrite(
   service: Service,
   reader: ByteReader,
@@ -80,7 +95,10 @@ export function answerWrite(
   return service.write(reader.rest(), callOptionsOf(timeoutMs, source));
 }
 
-/** Any request with a single answer, as answerAdmin. The answer has to be written in the turn in which it comes. */
+/**
+ * Handles any unary request and returns a function that writes the response. The caller must call it in the
+ * same event loop turn.
+ */
 export async function answerRequest(
   service: Service,
   opcode: number,
@@ -99,9 +117,9 @@ export async function answerRequest(
 }
 
 /**
- * Calls the service and gives what writes the answer's payload. GET and WRITE have functions of their own.
- * @param reachedAt the host by which the client has reached this node, if that is known
- * @throws KvError UNSUPPORTED for an opcode that this version does not know, PROTOCOL for a malformed payload.
+ * Handles a unary request other than GET and WRITE. Returns a function that writes the response payload.
+ * @param reachedAt the local address that the client connected to, if known
+ * @throws KvError UNSUPPORTED for an unknown opcode, PROTOCOL for a malformed payload
  */
 export async function answerAdmin(
   service: Service,
@@ -124,7 +142,7 @@ export async function answerAdmin(
       const request = readRange(reader);
       checkUserKey(request.key);
       checkUserEnd(request.end);
-      // An answer that the client does not take would have been read for nothing.
+      // Do not read more than fits in the client's largest frame.
       const most = Math.max(1, connection.maxFrameBytes - ANSWER_OVERHEAD_BYTES);
       const maxBytes = request.maxBytes === 0 ? most : Math.min(request.maxBytes, most);
       const answer = await service.range({ ...request, maxBytes }, options);
@@ -209,7 +227,10 @@ export async function answerAdmin(
   }
 }
 
-/** A status with addresses that the client can use: of a node that listens on a wildcard, the one on record, or the one by which the client came. */
+/**
+ * Replaces wildcard endpoints in a status with the member's recorded address, or else with the address that
+ * the client connected to.
+ */
 function withEndpoints(status: NodeStatus, service: Service, reachedAt: string | undefined): NodeStatus {
   if (!status.endpoints.some(isWildcard)) return status;
   const recorded = service.knownMembers().find(({ id }) => id === status.id)?.clientAddress ?? '';

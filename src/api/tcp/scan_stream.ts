@@ -1,8 +1,10 @@
 /**
- * A SCAN of the TCP door: pages of one revision, as far as the client's credit goes.
+ * Serves a SCAN on the TCP door: streams pages of one revision under credit-based flow control.
  *
- * Invariants: all pages show the revision of the first; one page is fetched at a time, and none while the credit is used up or the output is full;
- * a page never holds more than a frame may.
+ * Invariants:
+ * - All pages are read at the revision of the first page.
+ * - At most one fetch is in flight, and none starts while the credit is used up or the output is full.
+ * - A page never exceeds the frame size limit.
  */
 import { KvError } from '../../errors.ts';
 import { keyAfter } from '../../record.ts';
@@ -34,7 +36,7 @@ class ScanStream implements DoorStream {
   private readonly output: StreamOutput;
   private readonly requestId: number;
   private readonly call: CallOptions;
-  /** A client that granted nothing wants a single page, as a RESULT. */
+  /** True if the client granted no credit. It then gets a single page in a RESULT frame. */
   private readonly single: boolean;
   private request: ScanPageRequest;
   private credit: number;
@@ -123,7 +125,7 @@ class ScanStream implements DoorStream {
     }
   }
 
-  /** Writes a page in the turn that it is valid in. */
+  /** Writes a page synchronously, because its bytes are valid only in the current event loop turn. */
   private deliver(page: ScanPageResponse): void {
     this.fetching = false;
     if (this.ended) return;
@@ -132,7 +134,7 @@ class ScanStream implements DoorStream {
     try {
       writePage(out, page);
     } catch (error) {
-      // Half a frame would spoil all that follows it.
+      // Discard the partial frame, which would corrupt all later frames.
       out.truncate(start);
       this.end(asKvError(error));
       return;
@@ -159,7 +161,7 @@ class ScanStream implements DoorStream {
       ? { ...rest, end: Uint8Array.from(last.key) }
       : { ...rest, start: keyAfter(last.key) };
     this.output.flushSoon();
-    // The next page waits for other work: a scan must not hold up the connection's neighbours.
+    // Yield before the next page, so that a scan does not starve other requests.
     this.output.context.ports.timers.afterIo(() => this.roomAgain());
   }
 }

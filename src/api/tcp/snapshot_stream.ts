@@ -1,8 +1,11 @@
 /**
- * A SNAPSHOT of the TCP door: its head, then the bytes of the portable snapshot with its trailer, as far as the client's credit goes.
+ * Serves a SNAPSHOT on the TCP door: streams a header, then the portable snapshot and its trailer, under
+ * credit-based flow control.
  *
- * Invariants: a chunk is fetched only when it may be sent, so that a slow client holds the reading back and no more than one waits for it; a client that is gone, or has
- * cancelled, lets go of the snapshot.
+ * Invariants:
+ * - A chunk is fetched only when it can be sent. A slow client thus throttles the reads, and at most one
+ *   chunk is buffered.
+ * - The snapshot is released when the client disconnects or cancels.
  */
 import { KvError } from '../../errors.ts';
 import type { CallOptions } from '../../service/service.ts';
@@ -97,7 +100,7 @@ class SnapshotFlow implements DoorStream {
     return this.credit > 0 && this.output.hasRoom;
   }
 
-  /** Resolves when more may be sent, or nothing will be. */
+  /** Resolves when the stream may send again or has ended. */
   private async room(): Promise<void> {
     while (!this.over && !this.mayContinue()) {
       await new Promise<void>((resolve) => {

@@ -1,4 +1,4 @@
-/** What a stream of the TCP door needs of its connection, and what the connection needs of a stream. */
+/** The interfaces between a connection of the TCP door and its streams. */
 
 import type { KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
@@ -13,42 +13,45 @@ export interface StreamOutput {
   readonly identity: Identity | undefined;
   readonly caller: Caller | undefined;
   readonly out: ByteWriter;
-  /** False: write nothing more until `roomAgain` of the stream is called. */
+  /** If false, the stream must stop writing until the connection calls its `roomAgain`. */
   readonly hasRoom: boolean;
-  /** How much may be added at once while there is room. */
+  /** How many bytes a stream may write at once while `hasRoom` is true. */
   readonly roomBytes: number;
-  /** Longest frame that the client takes. */
+  /** The largest frame that the client accepts. */
   readonly maxFrameBytes: number;
-  /** How frames of a watch are filled, where not as the client protocol says. */
+  /** Overrides the client protocol's encoding of watch batches. */
   readonly batchForm?: BatchForm;
-  /** Closes the frame begun at `start`; gives its payload bytes, or undefined when it was too long and has been taken back. */
+  /**
+   * Finishes the frame that begins at `start`. Returns its payload size, or undefined if the frame was too
+   * large and was discarded.
+   */
   endStreamFrame(start: number): number | undefined;
   writeError(opcode: number, requestId: number, error: KvError): void;
-  /** The stream wrote its STREAM_END. */
+  /** Called by a stream after it writes its STREAM_END. */
   streamEnded(requestId: number): void;
   flushSoon(): void;
 }
 
 export interface BatchForm {
-  /** What frames are made of: a frame never holds more than one of them. */
+  /** Splits a batch into smaller batches that must not share a frame. */
   split(batch: WatchBatch): readonly WatchBatch[];
-  /** Writes the events [from, to) of a batch; `partial`: others follow. */
+  /** Writes the events [from, to) of a batch. `partial` is true if more events follow. */
   write(out: ByteWriter, batch: WatchBatch, from: number, to: number, partial: boolean): void;
-  /** A frame gets no more events once keys and values in it are this part of the longest frame. */
+  /** The fraction of the maximum frame size that keys and values may fill. */
   readonly fill: number;
 }
 
 export interface DoorStream {
   start(): void;
-  /** The client may be sent so many bytes more. */
+  /** Adds flow-control credit granted by the client. */
   grant(creditBytes: number): void;
-  /** The output has room again. */
+  /** Called when the output buffer has drained. */
   roomAgain(): void;
-  /** Ends it with a STREAM_END: with an error, or because the client cancelled. */
+  /** Ends the stream with a STREAM_END frame. `error` is undefined if the client cancelled. */
   end(error: KvError | undefined): void;
-  /** The connection is gone: frees what is held, writes nothing. */
+  /** Called when the connection has closed. Releases resources without writing anything. */
   abandon(): void;
 }
 
-/** Credit never counts above this, however much a client grants. */
+/** Upper bound on a stream's credit, however much the client grants. */
 export const MAX_CREDIT_BYTES = 2 ** 40;

@@ -1,4 +1,4 @@
-/** Which requests of the TCP door are answered by streams, and what opens each. */
+/** Maps the streaming opcodes of the TCP door to the functions that open their streams. */
 
 import type { ByteReader } from '../../wire/bytes/varint.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
@@ -10,7 +10,7 @@ import { openWatch } from './watch_stream.ts';
 /** @throws KvError PROTOCOL, INVALID_ARGUMENT */
 type Open = (output: StreamOutput, requestId: number, reader: ByteReader) => DoorStream;
 
-/** undefined: the request has a single answer. */
+/** Returns undefined for a request with a single response. */
 export function streamOf(opcode: number): Open | undefined {
   switch (opcode) {
     case OPCODE.SCAN:

@@ -1,8 +1,12 @@
 /**
- * A WATCH of the TCP door: batches as the service delivers them, as far as the client's credit goes.
+ * Serves a WATCH on the TCP door: streams the service's batches under credit-based flow control.
  *
- * Invariants: the first frame says from where events come (no events, revision = first wanted - 1); batches leave in the order delivered; while the credit is
- * used up or the output is full the service is told to hold back, so that at most one batch is queued here; a batch above PART_BYTES is sent in parts.
+ * Invariants:
+ * - The first frame has no events and carries the start revision minus 1.
+ * - Batches are sent in delivery order.
+ * - The watch is paused while the credit is used up or the output is full, so at most one batch is queued
+ *   here.
+ * - A batch larger than `PART_BYTES` is split across frames.
  */
 import { KvError } from '../../errors.ts';
 import type { WatchHandle } from '../../service/service.ts';
@@ -14,7 +18,7 @@ import type { WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
 import { checkUserEnd, checkUserKey } from './requests.ts';
 import { type BatchForm, type DoorStream, MAX_CREDIT_BYTES, type StreamOutput } from './stream_output.ts';
 
-/** A frame of a batch is closed once it holds this much. */
+/** A batch is split into frames of about this size. */
 const PART_BYTES = 1024 * 1024;
 const WHOLE_BATCHES: BatchForm = { split: (batch) => [batch], write: writeBatch, fill: 1 / 2 };
 
@@ -35,9 +39,12 @@ class WatchStream implements DoorStream {
   private readonly form: BatchForm;
   private credit: number;
   private handle: WatchHandle | undefined;
-  /** Delivered when it could not be sent: before the service has said from where, or without credit. The service stops after the first. */
+  /**
+   * Batches that cannot be sent yet, because the start revision is unknown or there is no credit. The service
+   * pauses after the first.
+   */
   private queued: WatchBatch[] = [];
-  /** The service waits for resume(). */
+  /** True while the service waits for `resume()`. */
   private held = false;
   private ended = false;
 
@@ -128,7 +135,7 @@ class WatchStream implements DoorStream {
       try {
         this.form.write(this.output.out, batch, from, to, to < count);
       } catch (error) {
-        // Half a frame would spoil all that follows it.
+        // Discard the partial frame, which would corrupt all later frames.
         this.output.out.truncate(start);
         this.end(asKvError(error));
         return;

@@ -1,5 +1,6 @@
 /**
- * Names of the objects of an archive (docs/formats/archive.md). A listing of names alone says which moments can be restored.
+ * Object names in a backup archive (docs/formats/archive.md). The names alone determine which points in time
+ * can be restored.
  *
  *     generations/G/log/FIRST-LAST.rREVISION.tFROM-TO.eTERM.log
  *     generations/G/snapshots/INDEX.rREVISION.tTIME.eTERM.snapshot
@@ -7,11 +8,15 @@
  *     readers/G.INDEX.ID
  *     leases/TERM.json
  *
- * G is NNNNNNNN-CCCCCCCCCCCCCCCC: a number from 1 and the cluster's id in hexadecimal. A generation is one history of one cluster: log indexes are unique in it.
- * A reader's mark says that somebody restores from the snapshot at INDEX (reading_mark.ts). TERM is the term of the archive's lease (archive_lease.ts) under which the object was written.
+ * G is NNNNNNNN-CCCCCCCCCCCCCCCC: a counter from 1 and the cluster id in hexadecimal. A generation is one
+ * history of one cluster, so log indexes are unique within it. A reader marker shows that a restore is using
+ * the snapshot at INDEX (reading_mark.ts). TERM is the term of the archive lease (archive_lease.ts) under
+ * which the object was written.
  *
- * Invariants: names have only [0-9a-z/_.-], so that every object store and every signature takes them as they are; those of a folder sort by log index; parts
- * of snapshots, of which there may be many, lie where listing the others does not meet them.
+ * Invariants:
+ * - Names contain only [0-9a-z/_.-], so object stores and request signatures need no escaping.
+ * - Names within a folder sort by log index.
+ * - Snapshot parts can be numerous, so they have their own prefix and stay out of other listings.
  */
 import { KvError } from '../../errors.ts';
 
@@ -25,11 +30,11 @@ export const LEASES = 'leases/';
 export const READERS = 'readers/';
 
 export interface Generation {
-  /** Folder below `generations/`. */
+  /** The folder name under `generations/`. */
   readonly name: string;
-  /** From 1; the newest has the highest. */
+  /** Starts at 1 and increases with each generation. */
   readonly number: number;
-  /** Decimal, 64 bits. */
+  /** The 64-bit cluster id in decimal. */
   readonly clusterId: string;
 }
 
@@ -38,18 +43,24 @@ export interface LogSegment {
   readonly generation: string;
   readonly first: number;
   readonly last: number;
-  /** The store's revision after `last`; 0: not known. */
+  /** The store's revision after entry `last`, or 0 if unknown. */
   readonly revision: number;
-  /** Times of the first and the last entry, by the store's clock. Entries without a time count with the one before them. */
+  /**
+   * Timestamps of the first and last entry, on the store's clock. An entry without a timestamp inherits its
+   * predecessor's.
+   */
   readonly fromMs: number;
   readonly toMs: number;
   readonly leaseTerm: number;
 }
 
-/** A whole store as of `index`. Under this name lies the list of its parts, written after all of them were read back and checked. */
+/**
+ * A full snapshot of the store at `index`. Its object lists the parts, and is written only after they were
+ * all read back and verified.
+ */
 export interface ArchivedSnapshot {
   readonly generation: string;
-  /** The last log entry that it covers. */
+  /** The last log entry that the snapshot covers. */
   readonly index: number;
   readonly revision: number;
   /** The store's time at `index`. */
@@ -57,7 +68,7 @@ export interface ArchivedSnapshot {
   readonly leaseTerm: number;
 }
 
-/** One archiver writes one snapshot at an index. */
+/** Identifies a snapshot. Each lease holder writes at most one snapshot per index. */
 export type SnapshotPlace = Pick<ArchivedSnapshot, 'generation' | 'index' | 'leaseTerm'>;
 
 const padded = (value: number, digits: number): string => String(value).padStart(digits, '0');
@@ -67,7 +78,7 @@ export function generationOf(number: number, clusterId: string): Generation {
   return { name: `${padded(number, NUMBER_DIGITS)}-${cluster}`, number, clusterId };
 }
 
-/** undefined: not the name of a generation's folder. */
+/** Returns undefined if `name` is not a generation folder. */
 export function parseGeneration(name: string): Generation | undefined {
   const [, number, cluster] = /^(\d{8})-([0-9a-f]{16})$/.exec(name) ?? [];
   if (number === undefined) return undefined;
@@ -89,23 +100,23 @@ export function snapshotName(snapshot: ArchivedSnapshot): string {
   return `${snapshotFolder(generation)}${padded(index, INDEX_DIGITS)}.r${revision}.t${timeMs}.e${leaseTerm}.snapshot`;
 }
 
-/** Where the parts of a snapshot lie. */
+/** Returns the folder that holds a snapshot's parts. */
 export function partFolder({ generation, index, leaseTerm }: SnapshotPlace): string {
   return `${partsFolder(generation)}${padded(index, INDEX_DIGITS)}.e${leaseTerm}/`;
 }
 
-/** undefined: not the name of a part. */
+/** Returns undefined if `name` is not a snapshot part. */
 export function parsePart(name: string): SnapshotPlace | undefined {
   const [, generation, index, leaseTerm] = PART.exec(name) ?? [];
   if (generation === undefined) return undefined;
   return { generation, index: Number(index), leaseTerm: Number(leaseTerm) };
 }
 
-/** @param id letters and digits, another one for each reader */
+/** @param id An alphanumeric id, unique to each reader. */
 export const readerName = ({ generation, index }: ArchivedSnapshot, id: string): string =>
   `${READERS}${generation}.${padded(index, INDEX_DIGITS)}.${id}`;
 
-/** What somebody reads; undefined: not the name of a reader's mark. */
+/** Returns the snapshot that a reader marker protects, or undefined if `name` is not a marker. */
 export function parseReader(name: string): Pick<SnapshotPlace, 'generation' | 'index'> | undefined {
   const [, generation, index] = READER.exec(name) ?? [];
   return generation === undefined ? undefined : { generation, index: Number(index) };
@@ -118,7 +129,7 @@ const PART = /^parts\/([0-9a-f-]+)\/(\d{16})\.e(\d+)\/\d+\.part$/;
 const READER = /^readers\/([0-9a-f-]+)\.(\d{16})\.[0-9a-z]+$/;
 const SNAPSHOT = /^generations\/([0-9a-f-]+)\/snapshots\/(\d{16})\.r(\d+)\.t(\d+)\.e(\d+)\.snapshot$/;
 
-/** undefined: not the name of a log segment. */
+/** Returns undefined if `name` is not a log segment. */
 export function parseSegment(name: string): LogSegment | undefined {
   const match = SEGMENT.exec(name);
   const numbers = match?.slice(2).map(Number) ?? [];
@@ -132,7 +143,7 @@ export function parseSegment(name: string): LogSegment | undefined {
   };
 }
 
-/** undefined: not the name of a snapshot. */
+/** Returns undefined if `name` is not a snapshot. */
 export function parseSnapshot(name: string): ArchivedSnapshot | undefined {
   const match = SNAPSHOT.exec(name);
   const numbers = match?.slice(2).map(Number) ?? [];
@@ -143,7 +154,7 @@ export function parseSnapshot(name: string): ArchivedSnapshot | undefined {
 
 export const leaseName = (term: number): string => `${LEASES}${padded(term, INDEX_DIGITS)}.json`;
 
-/** The term of a lease object; undefined: the name is none of one. */
+/** Returns the term of a lease object, or undefined if `name` is not a lease object. */
 export function parseLeaseTerm(name: string): number | undefined {
   const term = Number(/^leases\/(\d{16})\.json$/.exec(name)?.[1] ?? Number.NaN);
   return Number.isSafeInteger(term) ? term : undefined;

@@ -1,10 +1,12 @@
 /**
- * The lease of an archive: who writes to it, and how far that one has come.
+ * The archive lease, which selects the single writer and records its progress.
  *
- * Each holder creates an object for the next term, `leases/TERM.json`, on the condition that nobody else has, and renews it by writing it again. It is taken from a holder whose object has not changed
- * for `ttlMs`, as measured by the clock of whoever takes it: the clocks of two machines are never compared.
+ * An archiver acquires the lease by creating `leases/TERM.json` for the next term with a conditional write,
+ * and renews it by rewriting that object. Another archiver takes over once the object has not changed for
+ * `ttlMs` on its own clock. Clocks of different machines are never compared.
  *
- * Invariant: at most one holder has the highest term. A holder that was cut off finds a higher term when it renews; what it wrote meanwhile carries its own term in its name and replaces nothing.
+ * Invariant: at most one holder has the highest term. A partitioned holder sees the higher term when it
+ * renews. Objects that it wrote meanwhile carry its old term in their names, so they overwrite nothing.
  */
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
@@ -12,35 +14,35 @@ import type { Clock } from '../../ports.ts';
 import { LEASES, leaseName, parseLeaseTerm } from './archive_format.ts';
 import type { ArchiveTarget } from './archive_target.ts';
 
-/** Objects of former holders that are kept. */
+/** How many of the most recent lease objects are retained. */
 const KEPT_TERMS = 3;
 
 const whole = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER);
 const progressSchema = z.object({
   /** The generation that is being written. */
   generation: z.string(),
-  /** What is archived: the last entry, and the store's revision after it as far as known. */
+  /** The last archived log index, and the latest known revision at that index. */
   index: whole,
   revision: whole,
   /** The last entry that the cluster is known to have. */
   clusterIndex: whole,
-  /** By the store's clock: the archive had everything that was written until then. */
+  /** The archive contains all writes up to this time on the store's clock. */
   confirmedMs: whole,
-  /** Bytes of the log that wait to be archived. */
+  /** Bytes of log that are fetched but not yet archived. */
   waitingBytes: whole,
-  /** Why it does not get on; empty: it does. */
+  /** Why archiving is stalled, or empty if it is not. */
   problem: z.string(),
 });
 const leaseSchema = z.object({
   term: whole,
-  /** Differs for each run of the program. */
+  /** Unique to each run of the archiver. */
   id: z.string(),
-  /** HOST:PID, for people. */
+  /** HOST:PID, for display only. */
   holder: z.string(),
   ttlMs: whole,
-  /** By the holder's clock, for people. */
+  /** The time of the last renewal on the holder's clock, for status reports. */
   renewedMs: whole,
-  /** The holder has ended in good order. */
+  /** True if the holder shut down cleanly. */
   released: z.boolean(),
   progress: progressSchema.optional(),
 });
@@ -48,7 +50,10 @@ const leaseSchema = z.object({
 export type ArchiveProgress = Readonly<z.infer<typeof progressSchema>>;
 export type ArchiveStatus = Readonly<z.infer<typeof leaseSchema>>;
 
-/** What the newest holder of the lease has said last; undefined: nobody has ever archived here. @throws KvError CORRUPT */
+/**
+ * Returns the status that the latest lease holder last wrote, or undefined if no archiver has ever run here.
+ * @throws KvError CORRUPT
+ */
 export async function readArchiveStatus(target: ArchiveTarget): Promise<ArchiveStatus | undefined> {
   const terms = await leaseTerms(target);
   for (const term of terms.reverse()) {
@@ -85,21 +90,23 @@ export interface ArchiveLeaseOptions {
 
 export class ArchiveLease {
   readonly #options: ArchiveLeaseOptions;
-  /** What was seen of another holder, and since when it has not changed. */
+  /** The other holder's lease as last read, and when this content was first seen. */
   #seen: { readonly text: string; readonly sinceMs: number } | undefined;
-  /** 0: not held. */
   #term = 0;
 
   constructor(options: ArchiveLeaseOptions) {
     this.#options = options;
   }
 
-  /** Of this holder; 0 while it does not hold the lease. */
+  /** This archiver's lease term, or 0 while it does not hold the lease. */
   get term(): number {
     return this.#term;
   }
 
-  /** Takes the lease if it is free; else gives who has it. To be called again and again: only so a dead holder is noticed. */
+  /**
+   * Acquires the lease if it is free and returns undefined. Otherwise returns the holder's status. The caller
+   * must poll, because a dead holder is detected only across repeated calls.
+   */
   async take(): Promise<ArchiveStatus | undefined> {
     const { target, clock, ttlMs } = this.#options;
     const newest = await readArchiveStatus(target);
@@ -111,7 +118,7 @@ export class ArchiveLease {
     }
     const term = (newest?.term ?? 0) + 1;
     const isTaken = await target.putIfAbsent(leaseName(term), this.#encode(term, false, newest?.progress));
-    // Somebody was faster: that one is looked at next time.
+    // Another archiver won the race. The next call examines its lease.
     if (!isTaken) {
       const other = newest ?? (await readArchiveStatus(target));
       if (other !== undefined) return other;
@@ -122,7 +129,10 @@ export class ArchiveLease {
     return undefined;
   }
 
-  /** Says that the holder is alive, and how far it has come. False: somebody else has the lease now. REQUIRES: held. */
+  /**
+   * Renews the lease and publishes the progress. Returns false if another archiver has taken over.
+   * REQUIRES: the lease is held.
+   */
   async renew(progress: ArchiveProgress | undefined): Promise<boolean> {
     const { target } = this.#options;
     const terms = await leaseTerms(target);
@@ -135,7 +145,7 @@ export class ArchiveLease {
     return true;
   }
 
-  /** Lets the next one take it at once. */
+  /** Releases the lease, so that the next archiver need not wait for it to expire. */
   async release(progress: ArchiveProgress | undefined): Promise<void> {
     const term = this.#term;
     if (term === 0) return;

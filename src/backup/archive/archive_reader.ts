@@ -1,13 +1,15 @@
 /**
- * Reads an archive: what it covers, the snapshot to begin a restore with, and the log entries after it.
+ * Reads an archive: its coverage, the base snapshot for a restore, and the log entries after that snapshot.
  *
  *     const reader = new ArchiveReader(target, key);
  *     const plan = await reader.plan({ timeMs });
- *     for await (const chunk of reader.snapshot(plan.snapshot)) ...      a snapshot file, for `openPortable`
- *     for await (const entries of reader.entries(plan)) ...               entries after it, in order, each once
+ *     for await (const chunk of reader.snapshot(plan.snapshot)) ...  the file for `openPortable`
+ *     for await (const entries of reader.entries(plan)) ...          later entries, in order, once
  *
- * Invariants: objects are fetched a few ahead, never more than AHEAD; a missing object, an entry that is missing or does not follow the one before it, or any damage ends the reading with an
- * error that names the object: nothing is passed over.
+ * Invariants:
+ * - At most `AHEAD` objects are prefetched.
+ * - Nothing is skipped. A missing object, a gap or term mismatch in the log, or any corruption throws an
+ *   error that names the object.
  */
 import { KvError } from '../../errors.ts';
 import type { Entry } from '../../raft/types.ts';
@@ -29,7 +31,7 @@ import { KIND_LOG, KIND_PART, KIND_SNAPSHOT, type ObjectKind, openObject } from 
 import { decodeSegment, type SegmentContent } from './segment_codec.ts';
 import { decodeParts, type SnapshotParts } from './snapshot_parts.ts';
 
-/** Objects that are fetched before they are asked for. */
+/** How many objects are prefetched. */
 const AHEAD = 4;
 
 export class ArchiveReader {
@@ -45,24 +47,35 @@ export class ArchiveReader {
     return coverageOf(await archivedNames(this.#target));
   }
 
-  /** @throws KvError NOT_FOUND: the archive does not have this moment; the message says which it has */
+  /**
+   * @throws KvError NOT_FOUND if the archive does not cover `moment`. The message lists the covered ranges.
+   */
   async plan(moment: Moment = {}): Promise<RestorePlan> {
     const [coverage, status] = await Promise.all([this.coverage(), readArchiveStatus(this.#target)]);
     return planRestore(coverage, moment, status?.progress?.confirmedMs);
   }
 
-  /** What the snapshot file consists of. @throws KvError CORRUPT, NOT_FOUND */
+  /**
+   * Returns the list of parts that make up a snapshot file.
+   * @throws KvError CORRUPT, NOT_FOUND
+   */
   async parts(snapshot: ArchivedSnapshot): Promise<SnapshotParts> {
     return decodeParts(snapshot, await this.#open(snapshotName(snapshot), KIND_SNAPSHOT));
   }
 
-  /** The bytes of the snapshot file, with its trailer (docs/formats/snapshot.md). @throws KvError CORRUPT, NOT_FOUND */
+  /**
+   * Streams the snapshot file, including its trailer (docs/formats/snapshot.md).
+   * @throws KvError CORRUPT, NOT_FOUND
+   */
   async *snapshot(snapshot: ArchivedSnapshot): AsyncGenerator<Uint8Array, void, undefined> {
     const { parts } = await this.parts(snapshot);
     for await (const { result } of inOrder(parts, (part) => this.part(part))) yield result;
   }
 
-  /** The content of a part. @throws KvError CORRUPT, NOT_FOUND */
+  /**
+   * Fetches a snapshot part and checks its length.
+   * @throws KvError CORRUPT, NOT_FOUND
+   */
   async part({ name, sizeBytes }: SnapshotParts['parts'][number]): Promise<Uint8Array> {
     const content = await this.#open(name, KIND_PART);
     if (content.length !== sizeBytes) throw damagedObject(name, 'it is not as long as it should be');
@@ -75,8 +88,9 @@ export class ArchiveReader {
   }
 
   /**
-   * The entries after the plan's snapshot, in order and without gaps, up to the last one whose time is not after the plan's. A plan for a revision gives some more: who applies them knows
-   * when the revision is reached.
+   * Yields the entries after the plan's snapshot, in order and without gaps, up to and including the target
+   * time. For a target revision it may yield extra entries, and the caller must stop applying at that
+   * revision.
    * @throws KvError CORRUPT, NOT_FOUND
    */
   async *entries(plan: RestorePlan): AsyncGenerator<readonly Entry[], void, undefined> {
@@ -110,19 +124,19 @@ export class ArchiveReader {
   }
 }
 
-/** When a command entry was proposed, by the store's clock; 0 for others. */
+/** Returns when a command entry was proposed, on the store's clock. Returns 0 for other kinds of entry. */
 export function timeOf(entry: Entry): number {
   return entry.kind === 0 ? new EntryReader(entry.data).timeMs : 0;
 }
 
-/** Names of all log segments and snapshots: their parts, of which there may be many more, are not listed. */
+/** Lists all log segments and snapshots, but not the far more numerous snapshot parts. */
 export async function archivedNames(target: ArchiveTarget): Promise<string[]> {
   const names: string[] = [];
   for await (const { name } of target.list(GENERATIONS)) names.push(name);
   return names;
 }
 
-/** Calls `fetch` for a few items ahead and gives the results in order. */
+/** Prefetches a few items concurrently and yields the results in order. */
 async function* inOrder<T, R>(
   items: readonly T[],
   fetch: (item: T) => Promise<R>,
@@ -131,7 +145,7 @@ async function* inOrder<T, R>(
   for (let at = 0; at < items.length; at++) {
     while (running.length < AHEAD && at + running.length < items.length) {
       const result = fetch(items[at + running.length]!);
-      // Whoever reaches it hears of the failure; until then it must not count as unhandled.
+      // Prevent an unhandled rejection. The error is thrown when the loop awaits this result.
       result.catch(() => undefined);
       running.push(result);
     }

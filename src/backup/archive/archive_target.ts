@@ -1,34 +1,38 @@
 /**
- * The port to the place where an archive lies: a directory or an object store. Names are those of archive_format.ts, below the archive's own root.
+ * The storage interface for an archive, implemented by directories and object stores. Names follow
+ * archive_format.ts and are relative to the archive root.
  *
- * Invariants: an object is whole or not there, whatever happens while it is written; `put` has made it durable when it resolves. Implementations retry what may pass
- * and reject with a KvError that names the object: UNAVAILABLE or TIMEOUT (later it may work), NO_SPACE, PERMISSION_DENIED, INVALID_ARGUMENT, CANCELLED.
+ * Invariants:
+ * - Objects are written atomically and are durable when `put` resolves.
+ * - Implementations retry transient failures.
+ * - Calls reject with a KvError that names the object: UNAVAILABLE or TIMEOUT (both retryable), NO_SPACE,
+ *   PERMISSION_DENIED, INVALID_ARGUMENT or CANCELLED.
  */
 export interface ArchiveObject {
   readonly name: string;
   readonly sizeBytes: number;
-  /** When it was written, by the clock of the place. */
+  /** The modification time on the storage system's clock. */
   readonly modifiedMs: number;
 }
 
 export interface ArchiveTarget {
-  /** What people call it: a path or an URL, without credentials. */
+  /** The path or URL for display, without credentials. */
   readonly shownName: string;
-  /** Objects whose name begins with `prefix`, in any order: stores differ in it. */
+  /** Lists the objects whose names start with `prefix`. The order depends on the store. */
   list(prefix: string): AsyncIterable<ArchiveObject>;
-  /** undefined: there is no such object. */
+  /** Returns undefined if the object does not exist. */
   get(name: string, range?: ObjectRange): Promise<Uint8Array | undefined>;
   /** Writes or replaces an object. */
   put(name: string, bytes: Uint8Array): Promise<void>;
-  /** False: the object is there already, and stays as it is. */
+  /** Returns false and writes nothing if the object already exists. */
   putIfAbsent(name: string, bytes: Uint8Array): Promise<boolean>;
-  /** Fine when it is missing. */
+  /** Succeeds even if the object does not exist. */
   delete(name: string): Promise<void>;
-  /** Rejects everything under way, and all calls from now on, with CANCELLED. */
+  /** Rejects all pending and future calls with CANCELLED. */
   close(): void;
 }
 
-/** Fewer bytes come where the object ends before. */
+/** A byte range to read. The result is shorter if the object ends within the range. */
 export interface ObjectRange {
   readonly offset: number;
   readonly length: number;

@@ -1,9 +1,11 @@
 /**
- * From the names in an archive to the moments that can be restored, and the gaps between them. Pure.
+ * Computes an archive's restorable ranges, and the gaps between them, from its object names. Does no I/O.
  *
- * A stretch is a snapshot and the unbroken log after it: every moment from the one to the end of the other can be restored.
+ * A range consists of a snapshot and the contiguous log after it. Any point from the snapshot to the end of
+ * that log can be restored.
  *
- * Invariant: what is promised here needs no look into the objects; log segments may overlap, since merged ones lie beside those that they were made of for a while.
+ * Invariant: the result never depends on object contents. Log segments may overlap, because a merged segment
+ * coexists with its inputs for a while.
  */
 import {
   type ArchivedSnapshot,
@@ -14,24 +16,24 @@ import {
   parseSnapshot,
 } from './archive_format.ts';
 
-/** A state of the store: after the log entry `index`. */
+/** The state of the store after applying log entry `index`. */
 export interface ArchivePoint {
   readonly index: number;
-  /** At least this one: the archive does not know the revision after every entry. */
+  /** A lower bound, because the archive does not record the revision after every entry. */
   readonly revision: number;
   readonly timeMs: number;
 }
 
 export interface Stretch {
   readonly generation: Generation;
-  /** By index; the first is where the stretch begins. At least one. */
+  /** Sorted by index and never empty. The range starts at the first snapshot. */
   readonly snapshots: readonly ArchivedSnapshot[];
-  /** As few as it takes to have every entry after the first snapshot; they may overlap. */
+  /** The fewest segments that cover every entry after the first snapshot. They may overlap. */
   readonly segments: readonly LogSegment[];
   readonly to: ArchivePoint;
 }
 
-/** Moments of one generation that can't be restored, although some before and after them can. */
+/** An unrestorable interval between two restorable ranges of one generation. */
 export interface Gap {
   readonly generation: Generation;
   readonly after: ArchivePoint;
@@ -39,12 +41,12 @@ export interface Gap {
 }
 
 export interface Coverage {
-  /** In order: by generation, then by index. */
+  /** Sorted by generation, then by index. */
   readonly stretches: readonly Stretch[];
   readonly gaps: readonly Gap[];
 }
 
-/** @param names of all objects below `generations/`; others are passed over */
+/** @param names The names of all objects under `generations/`. Other names are ignored. */
 export function coverageOf(names: Iterable<string>): Coverage {
   const segments = new Map<string, LogSegment[]>();
   const snapshots = new Map<string, ArchivedSnapshot[]>();
@@ -80,7 +82,10 @@ export const pointOf = ({ index, revision, timeMs }: ArchivedSnapshot): ArchiveP
   timeMs,
 });
 
-/** As few segments as have every entry after `index`, as far as the log is unbroken. REQUIRES: sorted by `first`. */
+/**
+ * Returns the fewest segments that cover the entries after `index`, up to the first gap.
+ * REQUIRES: `segments` is sorted by `first`.
+ */
 export function unbrokenLog(segments: readonly LogSegment[], index: number): LogSegment[] {
   const chosen: LogSegment[] = [];
   let last = index;

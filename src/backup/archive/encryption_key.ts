@@ -1,7 +1,7 @@
 /**
- * The key of an encrypted archive: 32 bytes in a file, raw or as text in hexadecimal or base64.
+ * Loads an archive's encryption key from a file: 32 bytes, either raw, hexadecimal or base64.
  *
- * Invariant: nothing of the file is ever shown.
+ * Invariant: the file's content never appears in messages.
  */
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
@@ -14,7 +14,7 @@ export const KEY_ID_BYTES = 8;
 
 export interface EncryptionKey {
   readonly bytes: Uint8Array;
-  /** Stands in each object: says which key it takes and gives nothing of the key away. */
+  /** A fingerprint stored in each object. It identifies the key without revealing it. */
   readonly id: Uint8Array;
 }
 
@@ -33,7 +33,7 @@ export function readEncryptionKey(path: string): EncryptionKey {
   throw new KvError('CONFIG_INVALID', message, { details: { file: path } });
 }
 
-/** REQUIRES: 32 bytes. */
+/** REQUIRES: the key is 32 bytes long. */
 export function encryptionKeyOf(bytes: Uint8Array): EncryptionKey {
   const id = createHash('sha256').update('kvorum archive key id').update(bytes).digest();
   return { bytes, id: id.subarray(0, KEY_ID_BYTES) };

@@ -1,18 +1,22 @@
 /**
- * Tells the archiver that somebody restores from a snapshot, so that it deletes nothing from there on.
+ * Marks a snapshot as in use by a restore, so that retention deletes neither it nor any later object.
  *
- * Invariant: a mark counts for MARK_MS and is renewed until it is released: a restore that was killed holds nothing back for long.
+ * Invariant: a marker expires after `MARK_MS` and is renewed until it is released, so a killed restore does
+ * not block retention for long.
  */
 import { KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
 import { type ArchivedSnapshot, readerName } from './archive_format.ts';
 import type { ArchiveTarget } from './archive_target.ts';
 
-/** Counted by the clock of the place that keeps the archive. */
+/** The lifetime of a marker, measured from the storage system's modification time. */
 export const MARK_MS = 60 * 60_000;
 const RENEW_MS = MARK_MS / 6;
 
-/** To be called before the first object is read. Gives what ends it. Who may only read the archive goes without a mark: retention keeps one snapshot more than it must. */
+/**
+ * Writes a marker and returns a function that releases it. Call this before reading the first object. With
+ * read-only access no marker is written, and the restore relies on the extra snapshot that retention keeps.
+ */
 export async function markReading(
   target: ArchiveTarget,
   snapshot: ArchivedSnapshot,
@@ -26,7 +30,7 @@ export async function markReading(
     if (error instanceof KvError && error.code === 'PERMISSION_DENIED') return async () => undefined;
     throw error;
   }
-  // One that fails is followed by others before the mark has lost its time.
+  // Ignore a failed renewal: several more follow before the marker expires.
   const timer = ports.timers.every(RENEW_MS, () => void write().catch(() => undefined));
   return async () => {
     timer.cancel();

@@ -1,36 +1,41 @@
 /**
- * Which snapshot and which log segments give the store as of a moment. Pure.
+ * Selects the snapshot and log segments for a point-in-time restore. Does no I/O.
  *
- * Invariant: a moment that can't be restored exactly is refused, with those that can: nobody gets an older or a newer state than was asked for.
+ * Invariant: a restore never yields an older or newer state than requested. A point that cannot be restored
+ * exactly is rejected with a list of the restorable ranges.
  */
 import { KvError } from '../../errors.ts';
 import { type ArchivedSnapshot, type LogSegment, parseGeneration } from './archive_format.ts';
 import { type ArchivePoint, type Coverage, pointOf, type Stretch, unbrokenLog } from './coverage.ts';
 
-/** One of them; none: the newest state that there is. */
+/** The point to restore to. Set either `timeMs` or `revision`, or neither for the latest state. */
 export interface Moment {
-  /** The state after all writes up to this time, by the store's clock. */
+  /** Restores all writes up to this time on the store's clock. */
   readonly timeMs?: number | undefined;
   readonly revision?: number | undefined;
-  /** Only in this generation; else the newest that has the moment. */
+  /** Restricts the search to this generation. Defaults to the newest one that covers the point. */
   readonly generation?: string | undefined;
 }
 
 export interface RestorePlan {
   readonly generation: string;
-  /** Decimal. Of the cluster that was archived. */
+  /** The id of the archived cluster, in decimal. */
   readonly clusterId: string;
   readonly snapshot: ArchivedSnapshot;
-  /** Every entry after the snapshot, up to the moment at least. They may overlap: ArchiveReader.entries gives each entry once. */
+  /**
+   * The segments that cover the log from the snapshot to at least the restore point. They may overlap, and
+   * `ArchiveReader.entries` removes duplicates.
+   */
   readonly segments: readonly LogSegment[];
   readonly moment: Moment;
-  /** How far snapshot and segments reach. */
+  /** The last point that the snapshot and segments cover. */
   readonly to: ArchivePoint;
 }
 
 /**
- * @param confirmedMs until when the archive is known to have had everything (the lease says so): a store in which nothing was written since its last entry has a state then, too
- * @throws KvError NOT_FOUND: nothing is there, or nothing as of this moment
+ * @param confirmedMs The time up to which the lease confirms that the archive is complete. It lets an idle
+ * store be restored to a time after its last entry.
+ * @throws KvError NOT_FOUND if the archive has no snapshot or does not cover `moment`
  */
 export function planRestore(coverage: Coverage, moment: Moment, confirmedMs = 0): RestorePlan {
   const { timeMs, revision, generation } = moment;

@@ -1,12 +1,17 @@
 /**
- * The bytes of an object of an archive: a header, the content (compressed and encrypted where asked for), and a checksum.
+ * The encoding of an archive object: a header, the optionally compressed and encrypted content, and a
+ * checksum.
  *
- *     object := magic "KVARCH\r\n" version:u16(1) kind:u8 compression:u8 encryption:u8 0:u8 0:u8 0:u8 contentBytes:u64
- *               [keyId:8 nonce:12] body [tag:16] sha256:32          little-endian; the parts in brackets with encryption
+ *     object := magic "KVARCH\r\n" version:u16(1) kind:u8 compression:u8 encryption:u8
+ *               0:u8 0:u8 0:u8 contentBytes:u64
+ *               [keyId:8 nonce:12] body [tag:16] sha256:32
  *     compression := 0 none | 1 gzip        encryption := 0 none | 1 AES-256-GCM
  *
- * Invariants: the SHA-256 is over everything before it, so damage is found without the key; the tag covers the header and the object's name, so that one object can't stand in
- * for another.
+ * Integers are little-endian. Bracketed fields are present only with encryption.
+ *
+ * Invariants:
+ * - The SHA-256 covers all preceding bytes, so corruption is detectable without the key.
+ * - The GCM tag also covers the header and the object name, so one object cannot be substituted for another.
  */
 import { createCipheriv, createDecipheriv, createHash } from 'node:crypto';
 import { promisify } from 'node:util';
@@ -23,7 +28,7 @@ const HEADER_BYTES = 24;
 const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
 const DIGEST_BYTES = 32;
-/** Far above what is ever written: a length beyond it is damage. */
+/** Far larger than any real object. A greater length indicates corruption. */
 const MAX_CONTENT_BYTES = 1024 * 1024 * 1024;
 
 export const KIND_LOG = 1;
@@ -37,11 +42,11 @@ const decompress = promisify(gunzip);
 export interface SealOptions {
   readonly compress: boolean;
   readonly key?: EncryptionKey | undefined;
-  /** For the nonces of encrypted objects: must be that of real_ports.ts. */
+  /** Generates encryption nonces. Must be the secure generator from real_ports.ts. */
   readonly random: Random;
 }
 
-/** @param name where the object will lie */
+/** @param name The name under which the object will be stored. */
 export async function sealObject(
   name: string,
   kind: ObjectKind,
@@ -59,7 +64,10 @@ export async function sealObject(
   return withDigest([header, cipher.update(body), cipher.final(), cipher.getAuthTag()]);
 }
 
-/** The content. @throws KvError CORRUPT, UNSUPPORTED_VERSION, CONFIG_INVALID where the key is missing or another one */
+/**
+ * Verifies, decrypts and decompresses an object, and returns its content.
+ * @throws KvError CORRUPT, UNSUPPORTED_VERSION, CONFIG_INVALID (missing or wrong key)
+ */
 export async function openObject(
   name: string,
   kind: ObjectKind,

@@ -1,10 +1,11 @@
 /**
- * The content of a log segment object: committed entries in order, whole.
+ * Encodes and decodes an archived log segment, a sequence of complete committed entries.
  *
  *     content := first:varint previousTerm:varint count:varint entry*
- *     entry   := term:varint kind:u8 data:byteString                       indexes count on from `first`
+ *     entry   := term:varint kind:u8 data:byteString        indexes are consecutive from `first`
  *
- * `previousTerm` is the term of the entry before `first`, 0 where that is not known: with it two segments are known to follow each other in one history.
+ * `previousTerm` is the term of the entry before `first`, or 0 if unknown. Readers use it to check that
+ * adjacent segments belong to the same history.
  */
 import { ENTRY_COMMAND, ENTRY_CONFIGURATION, type Entry, type EntryKind } from '../../raft/types.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
@@ -24,7 +25,10 @@ export function encodeSegment({ previousTerm, entries }: SegmentContent): Uint8A
   return writer.finish();
 }
 
-/** Entries are views of `content`. @throws KvError CORRUPT: also where it does not hold what its name says */
+/**
+ * The returned entries are views into `content`.
+ * @throws KvError CORRUPT if the content is malformed or does not match the segment's name
+ */
 export function decodeSegment(segment: LogSegment, content: Uint8Array): SegmentContent {
   const name = segmentName(segment);
   const entries: Entry[] = [];

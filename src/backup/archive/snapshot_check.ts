@@ -1,4 +1,7 @@
-/** Reads an archived snapshot as a restore would: all parts, every block, every record; the state at its head. */
+/**
+ * Verifies an archived snapshot by reading it as a restore would: the state in its header, and every part,
+ * block and record.
+ */
 import { decodeNodeState } from '../../node/node_state.ts';
 import { decodeFooter, FOOTER_BYTES } from '../../storage/snapshot/snapshot_format.ts';
 import { type SnapshotFile, SnapshotReader } from '../../storage/snapshot/snapshot_reader.ts';
@@ -8,10 +11,13 @@ import type { SnapshotParts } from './snapshot_parts.ts';
 /** Bytes of the snapshot file that may follow its footer (docs/formats/snapshot.md). */
 const MAX_TRAILER_BYTES = 512 + 32;
 
-/** Fetches the content of a part, as long as the list says. */
+/** Fetches a part. The result must have the listed size. */
 export type FetchPart = (part: SnapshotParts['parts'][number]) => Promise<Uint8Array>;
 
-/** Gives the number of records. @throws KvError CORRUPT, NOT_FOUND */
+/**
+ * Returns the number of records.
+ * @throws KvError CORRUPT, NOT_FOUND
+ */
 export async function checkSnapshot(
   snapshot: ArchivedSnapshot,
   parts: SnapshotParts,
@@ -28,7 +34,7 @@ export async function checkSnapshot(
   return reader.recordCount;
 }
 
-/** Of the snapshot without its trailer: found by the footer, which says how long it is. */
+/** Returns the snapshot's size without its trailer, by searching backwards for the footer that records it. */
 async function contentBytes(file: PartsFile): Promise<number> {
   const total = file.sizeBytes();
   const from = Math.max(0, total - MAX_TRAILER_BYTES - FOOTER_BYTES);
@@ -41,13 +47,13 @@ async function contentBytes(file: PartsFile): Promise<number> {
   throw damagedObject(file.path, 'the snapshot has no end');
 }
 
-/** The parts as one file that is read from its beginning to its end. */
+/** Presents a snapshot's parts as a single file for sequential reading. */
 class PartsFile implements SnapshotFile {
   readonly path: string;
   readonly #parts: readonly { readonly start: number; readonly part: SnapshotParts['parts'][number] }[];
   readonly #sizeBytes: number;
   readonly #fetch: FetchPart;
-  /** The one that was read last: a block may lie in two. */
+  /** The index of the cached, most recently read part. A block may span two parts. */
   #at = -1;
   #content: Uint8Array = new Uint8Array(0);
 

@@ -1,7 +1,8 @@
 /**
- * The content of a snapshot object: which parts make up the snapshot file, in JSON.
+ * The JSON manifest that lists the parts of an archived snapshot file.
  *
- * Parts are objects of their own, so that a store of any size is written and read piece by piece, and a piece that failed is repeated alone.
+ * Each part is a separate object. A store of any size can thus be streamed, and a failed part can be retried
+ * on its own.
  */
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
@@ -13,7 +14,7 @@ const schema = z.object({
   term: whole,
   revision: whole,
   timeMs: whole,
-  /** Of the snapshot file (docs/formats/snapshot.md), with its trailer. */
+  /** The size of the snapshot file, including its trailer (docs/formats/snapshot.md). */
   sizeBytes: whole,
   /** Names of the parts in order, and how many bytes of the file each holds. */
   parts: z.array(z.object({ name: z.string(), sizeBytes: whole })).min(1),
@@ -23,7 +24,7 @@ export type SnapshotParts = Readonly<z.infer<typeof schema>>;
 
 export const encodeParts = (parts: SnapshotParts): Uint8Array => Buffer.from(JSON.stringify(parts));
 
-/** @throws KvError CORRUPT: also where it is not what the object's name says */
+/** @throws KvError CORRUPT if the manifest is malformed or does not match the object's name */
 export function decodeParts(snapshot: ArchivedSnapshot, content: Uint8Array): SnapshotParts {
   const name = snapshotName(snapshot);
   const { data } = schema.safeParse(parseJson(name, content));

@@ -1,8 +1,13 @@
 /**
- * Archives a cluster while the lease is held: its log all the time, a snapshot now and then.
+ * Archives a cluster while the lease is held. Copies the log continuously and takes periodic snapshots.
  *
- * Invariants: the log is asked for even while nothing can be written, because the nodes keep it for those who ask; what was fetched and is not archived is bounded by MAX_WAITING_BYTES; where the log was cut before it
- * was archived, that is said at once and a new snapshot begins a new stretch; another history (a restored cluster, a node that lost the end of its log) gets a generation of its own.
+ * Invariants:
+ * - The session polls the log even while the target is unwritable, because nodes retain their log for an
+ *   archiver that polls.
+ * - Fetched but unarchived entries are bounded by `MAX_WAITING_BYTES`.
+ * - If the log is compacted before it is archived, the session warns immediately and starts a new restorable
+ *   range with a snapshot.
+ * - A diverging history (a restored cluster, or a node that lost its log tail) gets a new generation.
  */
 import { KvError, messageOf } from '../../errors.ts';
 import type { Logger } from '../../observability/logger.ts';
@@ -24,7 +29,10 @@ const MIB = 1024 * 1024;
 const PAGE_BYTES = MIB;
 const SEGMENT_BYTES = 8 * MIB;
 const MAX_WAITING_BYTES = 64 * MIB;
-/** Pages below this are waited for a little: each costs a round trip. */
+/**
+ * After a smaller page the session waits briefly for entries to accumulate, because each page costs a round
+ * trip.
+ */
 const SMALL_PAGE_BYTES = 64 * 1024;
 const GATHER_MS = 200;
 const MAX_WAIT_MS = 5_000;
@@ -32,7 +40,10 @@ const FIRST_RETRY_MS = 500;
 const MAX_RETRY_MS = 30_000;
 const PRUNE_MS = 60 * 60_000;
 const MAINTENANCE_MS = 1_000;
-/** So many answers of each member say that the log was cut before it is believed: others may still have it. */
+/**
+ * How many "log compacted" responses per member are tolerated before accepting a gap. Another member may
+ * still have the entries.
+ */
 const CUT_ANSWERS = 2;
 
 export interface SessionOptions {
@@ -41,17 +52,17 @@ export interface SessionOptions {
   readonly ports: Ports;
   readonly logger: Logger;
   readonly seal: SealOptions;
-  /** Entries wait at most so long before they are archived. */
+  /** The longest time that fetched entries are buffered before they are archived. */
   readonly logEveryMs: number;
   readonly snapshotEveryMs: number;
-  /** undefined: nothing is deleted. */
+  /** The retention period. If undefined, nothing is deleted. */
   readonly keepMs: number | undefined;
   readonly leaseTerm: number;
-  /** Asked before anything is deleted: whether the lease is still held. */
+  /** Checks that the lease is still held. Called before deleting anything. */
   readonly holdsLease: () => Promise<boolean>;
 }
 
-/** The place, the key or the options are wrong: nothing gets better by itself. */
+/** Returns true for a misconfigured target, key or option, which retrying cannot fix. */
 export const isHopeless = (error: unknown): boolean =>
   error instanceof KvError && error.code === 'CONFIG_INVALID';
 
@@ -59,9 +70,9 @@ export class ArchiveSession {
   readonly #options: SessionOptions;
   readonly #log: ArchivedLog;
   #tail: LogTail | undefined;
-  /** Answers that the log was cut, one after another. */
+  /** The number of consecutive "log compacted" responses. */
   #cuts = 0;
-  /** Monotonic; undefined: nothing waits. */
+  /** The monotonic time when the oldest pending entry was fetched, or undefined if none is pending. */
   #oldestMs: number | undefined;
   #retryAtMs = 0;
   #failures = 0;
@@ -70,7 +81,7 @@ export class ArchiveSession {
   #sourceProblem = '';
   #targetProblem = '';
   #maintenanceProblem = '';
-  /** The last snapshot of this stretch; undefined: one is due at once. */
+  /** The latest snapshot of the current restorable range. If undefined, a snapshot is due immediately. */
   #snapshot: { readonly index: number; readonly atMs: number } | undefined;
   #prunedMs = Number.NEGATIVE_INFINITY;
 
@@ -95,7 +106,10 @@ export class ArchiveSession {
     };
   }
 
-  /** Until the signal aborts; then what was fetched is archived, too. @throws KvError where going on is of no use */
+  /**
+   * Runs until the signal aborts, then archives the entries that are already fetched.
+   * @throws KvError on a failure that retrying cannot fix
+   */
   async run(signal: AbortSignal): Promise<void> {
     const stopping = new AbortController();
     const stop = (): void => stopping.abort();
@@ -159,7 +173,7 @@ export class ArchiveSession {
     }
     if (fit === 'cut' && ++this.#cuts <= CUT_ANSWERS * page.members) return;
     this.#cuts = 0;
-    // What waits belongs to what was there before.
+    // Archive the pending entries first, because they belong to the previous range.
     await this.#archive();
     if (this.#tail.hasWaiting) return;
     const { logger } = this.#options;
@@ -173,7 +187,7 @@ export class ArchiveSession {
     } else await this.#resume(page);
   }
 
-  /** Goes on where the archive ends, or begins a generation. */
+  /** Resumes at the end of the archive, or starts a new generation. */
   async #resume(page: LogPage): Promise<void> {
     const { target, seal, logger } = this.#options;
     const found = await findPosition(target, seal.key);
@@ -194,7 +208,7 @@ export class ArchiveSession {
     logger.info('a new generation of the archive begins', { generation, clusterId: page.clusterId });
   }
 
-  /** From what the cluster has now on: the snapshot that follows is no older. */
+  /** Starts at the cluster's current applied index. The next snapshot is at least that recent. */
   #positionAt(page: LogPage): Omit<LogPosition, 'generation'> {
     return { clusterId: page.clusterId, index: page.appliedIndex, term: 0, revision: 0, timeMs: 0 };
   }
@@ -207,7 +221,7 @@ export class ArchiveSession {
     this.#snapshot = snapshot && { index: snapshot.index, atMs: clock.monotonicMs() - agoMs };
   }
 
-  /** Archives what waits; when that fails it goes on waiting. */
+  /** Archives the pending entries. On failure they stay pending for a retry. */
   async #archive(): Promise<void> {
     const { leaseTerm, ports } = this.#options;
     const tail = this.#tail;
@@ -226,7 +240,7 @@ export class ArchiveSession {
     }
   }
 
-  /** Snapshots, merging and retention, beside the log. */
+  /** Runs snapshots, segment merging and retention concurrently with log archiving. */
   async #maintenance(signal: AbortSignal): Promise<void> {
     const { ports, logger, leaseTerm } = this.#options;
     let failures = 0;
@@ -271,7 +285,7 @@ export class ArchiveSession {
     logger.info('archived a snapshot', { revision: written.revision, index: written.index });
   }
 
-  /** A snapshot counts once the log here has come to its index, and has an entry of the same term there. */
+  /** Waits until the fetched log reaches the snapshot's index, then checks that the terms match. */
   async #confirm(tail: LogTail, index: number, term: number, signal: AbortSignal): Promise<void> {
     while (this.#tail === tail && tail.termOf(index) === 0 && !signal.aborted)
       await pause(this.#options.ports, GATHER_MS, signal);
@@ -294,7 +308,7 @@ export class ArchiveSession {
       logger.info('removed what is older than it has to be', { objects: removed.length });
   }
 
-  /** Logs a problem when it is new, and gives it in words. */
+  /** Logs an error unless it repeats the previous KvError, and returns its description. */
   #told(what: string, error: unknown, before: string): string {
     const problem = `${what}: ${messageOf(error)}`;
     if (!(error instanceof KvError)) this.#options.logger.error(what, { error });

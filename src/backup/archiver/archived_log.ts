@@ -1,4 +1,7 @@
-/** The log segments of one generation: written, known without a listing, and merged when there are many small ones. */
+/**
+ * Writes the log segments of one generation and merges runs of small ones. Tracks the segments in memory to
+ * avoid listings.
+ */
 import type { Entry } from '../../raft/types.ts';
 import {
   damagedObject,
@@ -17,7 +20,7 @@ export class ArchivedLog {
   readonly #target: ArchiveTarget;
   readonly #seal: SealOptions;
   readonly #reader: ArchiveReader;
-  /** By `first`; without those that were merged into larger ones. */
+  /** Sorted by `first`. Excludes segments that were merged into larger ones. */
   #segments: SizedSegment[] = [];
 
   constructor(target: ArchiveTarget, seal: SealOptions) {
@@ -26,7 +29,7 @@ export class ArchivedLog {
     this.#reader = new ArchiveReader(target, seal.key);
   }
 
-  /** Looks up what a generation has. */
+  /** Loads the list of a generation's segments from the target. */
   async load(generation: string): Promise<void> {
     const found: SizedSegment[] = [];
     for await (const { name, sizeBytes } of this.#target.list(logFolder(generation))) {
@@ -48,7 +51,10 @@ export class ArchivedLog {
     this.#segments.push({ segment, sizeBytes: bytes.length });
   }
 
-  /** Merges one run of small segments, which retention removes later. False: there is nothing to merge. */
+  /**
+   * Merges one run of small segments, which retention deletes later. Returns false if there is nothing to
+   * merge.
+   */
   async merge(leaseTerm: number): Promise<boolean> {
     const run = segmentsToMerge(this.#segments);
     const [first, last] = [run?.[0]?.segment, run?.at(-1)?.segment];
@@ -67,7 +73,7 @@ export class ArchivedLog {
     const name = segmentName(merged);
     const bytes = await sealObject(name, KIND_LOG, encodeSegment({ previousTerm, entries }), this.#seal);
     await this.#target.put(name, bytes);
-    // What it replaces goes on the strength of its name: it must be whole.
+    // Read the merged segment back to verify it, because retention deletes its inputs based only on its name.
     await this.#reader.segment(merged);
     const at = this.#segments.indexOf(run[0]!);
     // Another generation may have begun meanwhile.

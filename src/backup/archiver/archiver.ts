@@ -1,8 +1,10 @@
 /**
- * Runs beside a cluster and archives it while it holds the archive's lease; otherwise it stands by.
+ * Archives a cluster while holding the archive lease, and stands by otherwise.
  *
- * Invariants: one archiver writes at a time: by the lease in the archive, or, where the place does not know conditional writes, by a lock in the cluster; nothing ends it but its signal: a place or a cluster
- * that is away is asked again.
+ * Invariants:
+ * - One archiver writes at a time. The lease ensures this, or a cluster lock if the target lacks conditional
+ *   writes.
+ * - An unreachable target or cluster is retried until the signal aborts.
  */
 import { KvError, messageOf } from '../../errors.ts';
 import type { TimerHandle } from '../../ports.ts';
@@ -12,26 +14,28 @@ import { pause } from './pause.ts';
 import { probeTarget } from './probe_target.ts';
 
 const RETRY_MS = 2_000;
-/** For what is under way when the archiver is stopped. */
+/** The grace period for requests in flight when the archiver stops. */
 const STOP_MS = 20_000;
 
 export interface HeldLock {
-  /** Aborts when it is lost. */
+  /** Aborts when the lock is lost. */
   readonly signal: AbortSignal;
   release(): Promise<void>;
 }
 
 export interface ArchiverOptions extends Omit<SessionOptions, 'leaseTerm' | 'holdsLease'> {
-  /** Different for each run. */
+  /** Unique to each run of the archiver. */
   readonly id: string;
-  /** HOST:PID, for people. */
+  /** HOST:PID, for display only. */
   readonly holder: string;
   readonly leaseTtlMs: number;
-  /** A lock in the cluster, for places where the lease can't keep two apart. */
+  /**
+   * Acquires a cluster lock. Used for targets without conditional writes, where the lease is not exclusive.
+   */
   readonly lock: (signal: AbortSignal) => Promise<HeldLock>;
 }
 
-/** standby: another one archives. */
+/** `standby` means that another archiver holds the lease. */
 export type ArchiverState = 'starting' | 'standby' | 'archiving' | 'stopped';
 
 export class Archiver {
@@ -39,7 +43,7 @@ export class Archiver {
   readonly #lease: ArchiveLease;
   #session: ArchiveSession | undefined;
   #state: ArchiverState = 'starting';
-  /** Said once. */
+  /** The last logged problem, used to suppress repeats. */
   #problem = '';
 
   constructor(options: ArchiverOptions) {
@@ -52,12 +56,15 @@ export class Archiver {
     return this.#state;
   }
 
-  /** undefined: it does not archive. */
+  /** Undefined unless this archiver is active. */
   get progress(): ArchiveProgress | undefined {
     return this.#session?.progress;
   }
 
-  /** Until the signal aborts. @throws KvError where the place can't be used at all: CONFIG_INVALID, PERMISSION_DENIED, NOT_FOUND */
+  /**
+   * Runs until the signal aborts.
+   * @throws KvError CONFIG_INVALID, PERMISSION_DENIED or NOT_FOUND if the target is unusable
+   */
   async run(signal: AbortSignal): Promise<void> {
     const { target, ports } = this.#options;
     let closing: TimerHandle | undefined;
@@ -151,7 +158,7 @@ export class Archiver {
       await renewing;
       this.#session = undefined;
       this.#state = 'starting';
-      // Where that fails, the next one waits until the lease has lost its time.
+      // If the release fails, the next archiver waits for the lease to expire.
       await this.#lease
         .release(session.progress)
         .catch((error) => this.#tell('the lease can not be given back', error));
@@ -166,7 +173,7 @@ export class Archiver {
         if (!(await holdsLease())) return;
         this.#problem = '';
       } catch (error) {
-        // The place is away: nobody else can take the lease there either.
+        // Keep running: while the target is down, no other archiver can acquire the lease either.
         this.#tell('the lease can not be renewed', error);
       }
       await pause(this.#options.ports, everyMs, until);

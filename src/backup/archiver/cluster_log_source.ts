@@ -1,7 +1,8 @@
 /**
- * The log and the snapshots of a cluster, over the client protocol.
+ * Fetches a cluster's log and snapshots over the client protocol.
  *
- * Invariant: a snapshot comes from the cluster that the last page came from: one client knows one cluster, and where another answers at its addresses (after a restore), a new client is made with the next page.
+ * Invariant: a snapshot comes from the same cluster as the last page. A client is bound to one cluster. If a
+ * different cluster responds at its addresses (after a restore), the next page request creates a new client.
  */
 
 import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
@@ -18,7 +19,7 @@ import {
 } from '../../wire/client/log_page_codec.ts';
 import type { LogSource } from './log_source.ts';
 
-/** For an answer, beside the time that it may wait for an entry. */
+/** The response timeout, added to the time that the node may wait for a new entry. */
 const ANSWER_MS = 10_000;
 const CHANGED: ReadonlySet<string> = new Set(['CLUSTER_MISMATCH', 'CLOSED']);
 
@@ -27,7 +28,7 @@ export class ClusterLogSource implements LogSource {
   readonly #reader: string;
   #client: ClusterClient | undefined;
 
-  /** @param reader the same for all archivers of one archive: what one has archived, the others need not */
+  /** @param reader An id shared by all archivers of one archive, because they share their progress. */
   constructor(connect: () => ClusterClient, reader: string) {
     this.#connect = connect;
     this.#reader = reader;

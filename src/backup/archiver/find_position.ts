@@ -1,4 +1,4 @@
-/** Where an archive ends: what an archiver that is started again goes on from. */
+/** Finds the end of an archive, where a restarted archiver resumes. */
 import {
   type ArchivedSnapshot,
   GENERATIONS,
@@ -13,14 +13,19 @@ import type { EncryptionKey } from '../archive/encryption_key.ts';
 import type { LogPosition } from './log_tail.ts';
 
 export interface FoundPosition {
-  /** Of the newest generation. */
+  /** The number of the newest generation. */
   readonly newestNumber: number;
   readonly position: LogPosition;
-  /** The newest from which the position can be reached; undefined: there is none, and one is due. */
+  /**
+   * The newest snapshot, if the log is contiguous from it to `position`. If undefined, a new snapshot is due.
+   */
   readonly snapshot: { readonly index: number; readonly writtenMs: number } | undefined;
 }
 
-/** undefined: the archive is empty. @throws KvError CORRUPT, CONFIG_INVALID where its last object can't be opened */
+/**
+ * Returns undefined if the archive is empty.
+ * @throws KvError CORRUPT or CONFIG_INVALID if the last object cannot be opened
+ */
 export async function findPosition(
   target: ArchiveTarget,
   key: EncryptionKey | undefined,
@@ -67,7 +72,7 @@ export async function findPosition(
   return { newestNumber: newest.number, position: { ...place, index, term, revision, timeMs }, snapshot };
 }
 
-/** Whether the log is unbroken from after `from` to `to`. */
+/** Returns whether the segments cover the entries (from, to] without a gap. */
 function reaches(segments: readonly LogSegment[], from: number, to: number): boolean {
   let reached = from;
   for (const { first, last } of [...segments].sort((one, other) => one.first - other.first))

@@ -1,10 +1,14 @@
-/** The port to the cluster that is archived. */
+/** The interface through which the archiver reads from a cluster. */
 import type { StoreSnapshot } from '../../client/types/snapshot_types.ts';
 import type { LogPage, LogPageRequest } from '../../wire/client/log_page_codec.ts';
 
 export interface LogSource {
-  /** Asks the members in turn. @throws KvError: asking again may help, unless it is UNSUPPORTED (nodes of an earlier release) or PERMISSION_DENIED */
+  /**
+   * Fetches a page of log entries, rotating through the members.
+   * @throws KvError Retrying may help, except for UNSUPPORTED (nodes of an older release) and
+   * PERMISSION_DENIED.
+   */
   page(request: Omit<LogPageRequest, 'reader'>, signal: AbortSignal): Promise<LogPage>;
-  /** Of the same cluster that the last page came from. */
+  /** Fetches a snapshot from the cluster that served the last page. */
   snapshot(signal: AbortSignal): Promise<StoreSnapshot>;
 }

@@ -1,47 +1,57 @@
 /**
- * The end of an archived log: where it stands, what was fetched and is not archived yet, and whether what a node gives goes on from there.
+ * Tracks the tail of an archived log. Buffers fetched entries until they are archived, and checks that each
+ * page continues the log.
  *
- * Invariants: entries follow each other without gaps, in one history: an entry whose predecessor has another term than the archived one is of another history (a node that lost the end of its log, a restored
- * cluster); what waits is bounded by who fetches.
+ * Invariants:
+ * - Entries are contiguous and belong to one history. A term mismatch at the preceding entry indicates a
+ *   diverged history (a node that lost its log tail, or a restored cluster).
+ * - The caller bounds the buffer.
  */
 import type { Entry } from '../../raft/types.ts';
 import type { LogPage } from '../../wire/client/log_page_codec.ts';
 import type { LogSegment } from '../archive/archive_format.ts';
 import { timeOf } from '../archive/archive_reader.ts';
 
-/** Where an archive goes on. */
+/** The position from which archiving resumes. */
 export interface LogPosition {
   readonly generation: string;
   readonly clusterId: string;
-  /** The last entry that is archived, or covered by a snapshot; its term, 0 where that is not known. */
+  /**
+   * The index and term of the last entry that is archived or covered by a snapshot. The term is 0 if unknown.
+   */
   readonly index: number;
   readonly term: number;
   readonly revision: number;
   readonly timeMs: number;
 }
 
-/** follows: the entries were taken. cut: the node does not have them any more. other: it has another history. */
+/**
+ * The result of appending a page:
+ * - follows: the entries were appended.
+ * - cut: the node has already compacted them.
+ * - other: the node has a different history.
+ */
 export type Fit = 'follows' | 'cut' | 'other';
 
-/** Runs of entries of one term, to tell the term of a snapshot's index. */
+/** How many term changes are remembered for looking up the term at a snapshot's index. */
 const MAX_RUNS = 1_000;
 
 export class LogTail {
   readonly generation: string;
   readonly clusterId: string;
-  /** Archived. */
+  /** The position of the last archived entry. */
   #index: number;
   #timeMs: number;
   #revision: number;
   #previousTerm: number;
-  /** Fetched. */
+  /** Entries that are fetched but not yet archived. */
   #entries: Entry[] = [];
   #waitingBytes = 0;
   #lastIndex: number;
   #lastTerm: number;
-  /** Of the last entry; 0: not known. */
+  /** The revision after the last fetched entry, or 0 if unknown. */
   #lastRevision = 0;
-  /** [first entry, term]. */
+  /** One [first index, term] pair for each term. */
   readonly #runs: [number, number][];
 
   constructor(position: LogPosition) {
@@ -57,7 +67,7 @@ export class LogTail {
   get archivedIndex(): number {
     return this.#index;
   }
-  /** Of what is archived. */
+  /** The store's time at the last archived entry. */
   get timeMs(): number {
     return this.#timeMs;
   }
@@ -75,12 +85,14 @@ export class LogTail {
     return this.#entries.length > 0;
   }
 
-  /** The term of an entry; 0: it is not known yet; undefined: it comes before all that was fetched here. */
+  /**
+   * Returns an entry's term, 0 if it is not known yet, or undefined if the entry precedes the tracked range.
+   */
   termOf(index: number): number | undefined {
     return index > this.#lastIndex ? 0 : this.#runs.findLast(([first]) => first <= index)?.[1];
   }
 
-  /** REQUIRES: the page was asked for from `next` on. */
+  /** REQUIRES: the page was requested starting at `next`. */
   take(page: LogPage): Fit {
     const { clusterId, appliedIndex, firstIndex, previousTerm, entries } = page;
     if (clusterId !== this.clusterId || appliedIndex < this.#lastIndex) return 'other';
@@ -92,7 +104,8 @@ export class LogTail {
       this.#lastTerm = entry.term;
       this.#lastIndex = entry.index;
       this.#waitingBytes += entry.data.length;
-      // Views of a page keep all of it: fine, since nearly all of it waits.
+      // Each entry is a view that retains the whole page. That wastes little, because nearly all of the page
+      // is buffered anyway.
       this.#entries.push(entry);
     }
     if (this.#runs.length > MAX_RUNS) this.#runs.splice(0, this.#runs.length - MAX_RUNS);
@@ -107,7 +120,7 @@ export class LogTail {
     this.#runs[this.#runs.length - 1]![1] = term;
   }
 
-  /** What waits, as one segment; undefined: nothing does. */
+  /** Returns the pending entries as one segment, or undefined if there are none. */
   waiting(
     leaseTerm: number,
   ):
@@ -116,7 +129,7 @@ export class LogTail {
     const first = this.#entries[0];
     if (first === undefined) return undefined;
     const times = this.#entries.map(timeOf).filter((timeMs) => timeMs > 0);
-    // The store's time never goes back, though that of entries may by a little when the leader changes.
+    // The store's time is monotonic, but entry timestamps may step back slightly when the leader changes.
     const fromMs = Math.max(this.#timeMs, times[0] ?? 0);
     const toMs = times.reduce((latest, timeMs) => Math.max(latest, timeMs), fromMs);
     const { generation } = this;
@@ -132,7 +145,10 @@ export class LogTail {
     return { segment, previousTerm: this.#previousTerm, entries: this.#entries };
   }
 
-  /** The segment that `waiting` gave is archived. REQUIRES: nothing was taken since. */
+  /**
+   * Marks the pending segment as archived.
+   * REQUIRES: no page was appended since `waiting` returned this segment.
+   */
   archived(segment: LogSegment): void {
     this.#index = segment.last;
     this.#timeMs = segment.toMs;

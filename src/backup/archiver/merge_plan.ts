@@ -1,7 +1,8 @@
 /**
- * Which small log segments are to become a larger one: a restore of thousands of small objects is slow. Pure.
+ * Selects small log segments to merge, because restoring from thousands of small objects is slow. Does no
+ * I/O.
  *
- * Segments are merged with others of their size, so that each entry is written a few times at most, however slowly the log grows.
+ * Merging is size-tiered, so each entry is rewritten only a few times, however slowly the log grows.
  */
 import type { LogSegment } from '../archive/archive_format.ts';
 
@@ -12,14 +13,17 @@ export interface SizedSegment {
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
-/** Sizes up to these are of one class; larger segments stay as they are. */
+/** The upper bounds of the size classes. Larger segments are never merged. */
 const CLASSES = [64 * KIB, MIB, 16 * MIB] as const;
 const MIN_SEGMENTS = 16;
 const MAX_MERGED_BYTES = 32 * MIB;
 
 const classOf = (sizeBytes: number): number => CLASSES.filter((limit) => sizeBytes > limit).length;
 
-/** One run of segments that follow each other; undefined: nothing is worth it. @param segments by `first`, without those that a merged one replaces */
+/**
+ * Returns one run of adjacent segments, or undefined if none is worth merging.
+ * @param segments Sorted by `first`, excluding segments that were already merged.
+ */
 export function segmentsToMerge(segments: readonly SizedSegment[]): readonly SizedSegment[] | undefined {
   for (let wanted = 0; wanted < CLASSES.length; wanted++) {
     let run: SizedSegment[] = [];

@@ -1,4 +1,4 @@
-/** Waits for a time, or until somebody wants an end. */
+/** Sleeps for `ms`, or until the signal aborts. */
 import type { Ports, TimerHandle } from '../../ports.ts';
 
 export async function pause(

@@ -1,16 +1,16 @@
-/** Finds out, before anything is archived, whether a place can be written, read, listed and deleted from, and whether it keeps two writers apart. */
+/** Checks at startup that a target supports writing, reading, listing, deleting and conditional writes. */
 import { KvError } from '../../errors.ts';
 import type { Random } from '../../ports.ts';
 import type { ArchiveTarget } from '../archive/archive_target.ts';
 
 export interface TargetAbilities {
-  /** A conditional PUT is refused where the object is there. Object stores exist that overwrite it all the same. */
+  /** True if a conditional PUT fails when the object exists. Some object stores overwrite it regardless. */
   readonly isConditional: boolean;
-  /** Why nothing can be deleted; undefined: it can. */
+  /** Why deletes fail, or undefined if they work. */
   readonly undeletable: string | undefined;
 }
 
-/** @throws KvError what the place can't be used for archives with */
+/** @throws KvError if the target cannot hold an archive */
 export async function probeTarget(target: ArchiveTarget, random: Random): Promise<TargetAbilities> {
   const name = `probe/${Buffer.from(random.bytes(8)).toString('hex')}`;
   const bytes = Buffer.from('probe\n');

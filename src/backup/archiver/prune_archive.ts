@@ -1,8 +1,8 @@
-/** Deletes from an archive what retention.ts lets go. */
+/** Deletes the archive objects that the retention policy (retention.ts) no longer needs. */
 import type { ArchiveObject, ArchiveTarget } from '../archive/archive_target.ts';
 import { type RetentionOptions, removableObjects } from './retention.ts';
 
-/** Gives the names of what was, or with `dryRun` would be, deleted. */
+/** Returns the names of the deleted objects. With `dryRun`, returns them without deleting. */
 export async function pruneArchive(
   target: ArchiveTarget,
   options: RetentionOptions & { readonly dryRun?: boolean },

@@ -1,8 +1,11 @@
 /**
- * Which objects of an archive may go. Pure.
+ * Decides which archive objects may be deleted. Does no I/O.
  *
- * Invariants: every moment of the last `keepMs` that could be restored can still be restored, and so can the newest one, however old it is; one snapshot more is kept than that takes, with its log: who began
- * to read what was needed a moment ago finds it; nothing goes that a restore reads.
+ * Invariants:
+ * - Every restorable point within the last `keepMs` stays restorable. So does the latest point, however old
+ *   it is.
+ * - One extra snapshot and its log are kept, for a restore that began just before they expired.
+ * - Objects that a restore has marked as in use are kept.
  */
 import {
   type ArchivedSnapshot,
@@ -17,25 +20,25 @@ import type { ArchiveObject } from '../archive/archive_target.ts';
 import { coverageOf } from '../archive/coverage.ts';
 import { MARK_MS } from '../archive/reading_mark.ts';
 
-/** Segments stay for so long beside the larger one that they were merged into: a restore may have planned with them. */
+/** How long the inputs of a merge are kept, because a running restore may still need them. */
 const MERGED_MS = 60 * 60_000;
-/** Parts without a snapshot are those of one being written, or of one that failed. */
+/** How long parts without a manifest are kept. Their snapshot is either still being written or has failed. */
 const ABANDONED_PARTS_MS = 24 * 60 * 60_000;
 
 export interface RetentionOptions {
-  /** Moments since then stay. */
+  /** How far back the archive must stay restorable. */
   readonly keepMs: number;
-  /** Wall clock. */
+  /** Wall-clock time. */
   readonly nowMs: number;
 }
 
-/** Where the archive has to begin: nothing before this entry of this generation is needed. */
+/** The retention cutoff: nothing before this generation and index is needed. */
 interface Start {
   readonly generationNumber: number;
   readonly index: number;
 }
 
-/** Names of what may go, in the order in which it is to be deleted: a snapshot before its parts. */
+/** Returns the names of the deletable objects in deletion order. A snapshot's manifest precedes its parts. */
 export function removableObjects(objects: readonly ArchiveObject[], options: RetentionOptions): string[] {
   const start = startOf(objects, options);
   const removable: string[] = [];
@@ -75,7 +78,7 @@ function placeIn(name: string): string {
   return snapshot === undefined ? '' : placeOf(snapshot);
 }
 
-/** Whether all up to `index` comes before the start. */
+/** Returns whether `index` lies at or before the retention cutoff. */
 function isBefore(generation: string, index: number, start: Start | undefined): boolean {
   const number = parseGeneration(generation)?.number;
   if (start === undefined || number === undefined) return false;
@@ -87,9 +90,10 @@ function startOf(objects: readonly ArchiveObject[], { keepMs, nowMs }: Retention
   const newest = stretches.at(-1);
   if (newest === undefined) return undefined;
   const snapshots = stretches.flatMap((stretch) => stretch.snapshots);
-  // Where the archive has ended long ago, its end counts as now.
+  // If the archive ends before the retention window, keep its last point restorable.
   const sinceMs = Math.min(nowMs - keepMs, newest.to.timeMs);
-  // The last of those from which all that follows can be reached; clocks may have gone back between two.
+  // Find the last snapshot that covers the whole window. Search from the oldest, because the clock may have
+  // gone back between snapshots.
   const laterMs = snapshots.findIndex(({ timeMs }) => timeMs > sinceMs);
   const needed = (laterMs < 0 ? snapshots.length : laterMs) - 1;
   const read = objects.flatMap(({ name, modifiedMs }) => {
@@ -104,7 +108,7 @@ function startOf(objects: readonly ArchiveObject[], { keepMs, nowMs }: Retention
   return { generationNumber: parseGeneration(first.generation)!.number, index: first.index };
 }
 
-/** Those whose entries are all in a larger one that was written a while ago. */
+/** Returns the segments that are fully contained in a larger segment older than `MERGED_MS`. */
 function mergedSegments(
   segments: readonly { readonly segment: LogSegment; readonly object: ArchiveObject }[],
   nowMs: number,

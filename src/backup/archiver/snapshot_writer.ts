@@ -1,8 +1,11 @@
 /**
- * Writes a snapshot into an archive, part by part.
+ * Writes a snapshot to an archive in parts.
  *
- * Invariants: it is named by the index and the revision that its own head says; the object with its name is written last, after all parts were read back and every record was decoded: what has a name can be
- * restored; no more than two parts are in memory.
+ * Invariants:
+ * - The snapshot's name uses the index and revision from its own header.
+ * - The manifest is written last, after all parts are read back and every record is decoded. Any listed
+ *   snapshot is therefore restorable.
+ * - At most two parts are in memory.
  */
 import { KvError } from '../../errors.ts';
 import { decodeNodeState } from '../../node/node_state.ts';
@@ -35,13 +38,18 @@ export interface SnapshotSource {
 export interface SnapshotPlacement {
   readonly generation: string;
   readonly leaseTerm: number;
-  /** Asked before the snapshot gets its name: throws where it does not belong to this generation, or is of no use in it. */
+  /**
+   * Called before the manifest is written. Throws if the snapshot does not belong to this generation or is
+   * unusable in it.
+   */
   readonly confirm: (index: number, term: number) => Promise<void>;
   /** Default PART_BYTES. */
   readonly partBytes?: number;
 }
 
-/** @throws KvError CORRUPT: what was read back is not what was written; and what the source, the target and `confirm` fail with */
+/**
+ * @throws KvError CORRUPT if the read-back check fails, or any error from the source, the target or `confirm`
+ */
 export async function writeSnapshot(
   target: ArchiveTarget,
   seal: SealOptions,
@@ -75,7 +83,7 @@ export async function writeSnapshot(
   return snapshot;
 }
 
-/** Chunks put together to parts of `partBytes`; the first holds the whole head of the snapshot. */
+/** Groups chunks into parts of about `partBytes`. The first part contains the entire snapshot header. */
 async function* gathered(
   chunks: AsyncIterable<Uint8Array>,
   partBytes: number,
@@ -86,7 +94,7 @@ async function* gathered(
   let wantedBytes = HEADER_FIXED_BYTES;
   let isFirst = true;
   for await (const chunk of chunks) {
-    // The chunk may be a view of memory that is used again.
+    // Copy the chunk, because its buffer may be reused.
     waiting.push(new Uint8Array(chunk));
     waitingBytes += chunk.length;
     if (waitingBytes < wantedBytes) continue;

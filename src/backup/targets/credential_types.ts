@@ -1,15 +1,15 @@
-/** Credentials for object stores, and the variables that they are looked for in. */
+/** Types for object store credentials, and access to the environment variables that supply them. */
 export type Environment = Readonly<Record<string, string | undefined>>;
 
 export interface S3Credentials {
   readonly accessKeyId: string;
   readonly secretAccessKey: string;
   readonly sessionToken?: string;
-  /** Wall clock; undefined: they do not end. */
+  /** The wall-clock expiry time, or undefined if the credentials do not expire. */
   readonly expiresMs?: number | undefined;
 }
 
-/** The value of a variable; one that is empty is not set. */
+/** Reads an environment variable, treating an empty value as unset. */
 export const variable = (env: Environment, name: string): string | undefined =>
   env[name]?.trim() || undefined;
 

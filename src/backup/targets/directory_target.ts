@@ -1,8 +1,12 @@
 /**
- * An archive in a directory: on this machine, or mounted from another one.
+ * Stores an archive in a local or network-mounted directory.
  *
- * Invariants: an object gets its name only when it is whole and synced, so a crash or a full disk leaves no part of one; the directory itself is made only when somebody begins to archive: one that is missing
- * later, because a disk is not mounted any more, is an error and not an empty archive. Files are readable by their owner only: they hold all data.
+ * Invariants:
+ * - An object is moved into place only after it is fully written and synced, so a crash or a full disk leaves
+ *   no partial object.
+ * - The directory is created only when archiving starts. If it is missing later (an unmounted disk), that is
+ *   an error, not an empty archive.
+ * - Only the owner can read the files, because they contain all the data.
  */
 import { type FileHandle, link, mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -10,7 +14,7 @@ import { type ErrorCode, KvError, messageOf } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
 import type { ArchiveObject, ArchiveTarget, ObjectRange } from '../archive/archive_target.ts';
 
-/** Where objects are written before they get their names. */
+/** The staging directory where objects are written before they are moved into place. */
 const UNFINISHED = 'unfinished';
 const ABANDONED_MS = 3_600_000;
 const FILE_MODE = 0o600;
@@ -23,7 +27,7 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
   EPERM: 'PERMISSION_DENIED',
   EROFS: 'PERMISSION_DENIED',
 };
-/** Of file systems that have no second names for a file. */
+/** Error codes from file systems without hard links. */
 const NO_LINKS: ReadonlySet<string> = new Set(['EPERM', 'ENOTSUP', 'EOPNOTSUPP', 'ENOSYS', 'EMLINK']);
 
 export class DirectoryTarget implements ArchiveTarget {
@@ -32,14 +36,14 @@ export class DirectoryTarget implements ArchiveTarget {
   readonly #ports: Ports;
   #closed = false;
 
-  /** @param path absolute */
+  /** @param path An absolute path. */
   constructor(path: string, ports: Ports) {
     this.#path = path;
     this.#ports = ports;
     this.shownName = path;
   }
 
-  /** Makes the directory where it is missing, and removes what killed runs have left behind. */
+  /** Creates the directory if needed, and removes temporary files left by killed processes. */
   async prepare(): Promise<void> {
     await this.#run(UNFINISHED, async (path) => {
       await mkdir(path, { recursive: true, mode: DIRECTORY_MODE });
@@ -68,7 +72,7 @@ export class DirectoryTarget implements ArchiveTarget {
         yield* this.#walk(full);
         continue;
       }
-      // Another process may just have deleted it.
+      // Another process may have just deleted the file.
       const found = await this.#run(full, (path) => stat(path).catch(missing));
       if (found !== undefined)
         yield { name: full, sizeBytes: found.size, modifiedMs: Math.floor(found.mtimeMs) };
@@ -112,7 +116,7 @@ export class DirectoryTarget implements ArchiveTarget {
     this.#closed = true;
   }
 
-  /** Writes the bytes beside, and lets `place` give them their name. */
+  /** Writes the bytes to a temporary file, then calls `place` to give it its final name. */
   async #write(
     name: string,
     bytes: Uint8Array,
@@ -177,7 +181,7 @@ async function writeSynced(path: string, bytes: Uint8Array): Promise<void> {
   }
 }
 
-/** Makes missing folders one by one, so that each name is durable. */
+/** Creates missing directories one level at a time, syncing each parent for durability. */
 async function makeFolders(root: string, path: string): Promise<void> {
   if (path === root || (await stat(path).catch(missing)) !== undefined) return;
   await makeFolders(root, dirname(path));
@@ -206,7 +210,7 @@ async function linkIfAbsent(from: string, to: string, bytes: Uint8Array): Promis
 
 async function syncDirectory(path: string): Promise<void> {
   const directory = await open(path, 'r').catch((error) => {
-    // Windows opens no directories.
+    // Windows cannot open a directory.
     if (['EISDIR', 'EPERM'].includes(codeOf(error))) return undefined;
     throw error;
   });
@@ -214,7 +218,7 @@ async function syncDirectory(path: string): Promise<void> {
   try {
     await directory.sync();
   } catch (error) {
-    // Network file systems that know no such call.
+    // Some network file systems do not support fsync on a directory.
     if (!['EINVAL', 'ENOTSUP'].includes(codeOf(error))) throw error;
   } finally {
     await directory.close();

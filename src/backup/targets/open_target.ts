@@ -1,4 +1,4 @@
-/** The place that `--to` names: a directory, or a bucket as `s3://BUCKET/PREFIX`. */
+/** Opens the backup target that `--to` names: a directory or `s3://BUCKET/PREFIX`. */
 import { resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { KvError } from '../../errors.ts';
@@ -10,11 +10,14 @@ import { DirectoryTarget } from './directory_target.ts';
 export interface TargetOptions {
   readonly ports: Ports;
   readonly env: Environment;
-  /** Make a directory that is missing: for those who write. */
+  /** Whether to create a missing directory. Set by writers. */
   readonly create?: boolean;
 }
 
-/** @throws KvError INVALID_ARGUMENT, CONFIG_INVALID; UNAVAILABLE, PERMISSION_DENIED and the like for a directory that can't be made */
+/**
+ * @throws KvError INVALID_ARGUMENT or CONFIG_INVALID, or a code such as UNAVAILABLE or PERMISSION_DENIED if
+ * the directory cannot be created
+ */
 export async function openTarget(
   text: string,
   { ports, env, create = false }: TargetOptions,
@@ -23,7 +26,7 @@ export async function openTarget(
   const [, scheme = ''] = /^([a-z][a-z0-9+.-]+):\/\//i.exec(given) ?? [];
   if (scheme.toLowerCase() === 's3') {
     const place = s3PlaceOf(given);
-    // Loaded here: directories do without it.
+    // Imported lazily, because directory targets do not need it.
     const { S3Target } = await import('./s3_target.ts');
     return new S3Target(place, env, ports);
   }

@@ -1,16 +1,16 @@
-/** What an object store answers: pages of a listing, and errors, in the XML of S3. */
+/** Parses the XML of S3 listing and error responses. */
 import { KvError } from '../../errors.ts';
 import type { ArchiveObject } from '../archive/archive_target.ts';
 
 export interface ListedPage {
   readonly objects: readonly ArchiveObject[];
-  /** Where the next page begins; undefined: there is none. */
+  /** The continuation token, or undefined on the last page. */
   readonly next: string | undefined;
 }
 
 const ENTITIES: Readonly<Record<string, string>> = { amp: '&', lt: '<', gt: '>', quot: '"', apos: "'" };
 
-/** What stands in the first element of this name; undefined: there is none. */
+/** Returns the text of the first element named `tag`, or undefined if there is none. */
 export const textIn = (xml: string, tag: string): string | undefined =>
   new RegExp(`<${tag}>([^<]*)</${tag}>`)
     .exec(xml)?.[1]
@@ -20,7 +20,10 @@ export const textIn = (xml: string, tag: string): string | undefined =>
       return code <= 0x10ffff ? String.fromCodePoint(code) : whole;
     });
 
-/** Names without `root`. @throws KvError PROTOCOL for anything but a listing */
+/**
+ * Parses one page of a listing and strips `root` from the names.
+ * @throws KvError PROTOCOL if the XML is not a listing
+ */
 export function parseListing(xml: string, root: string): ListedPage {
   if (!xml.includes('<ListBucketResult')) throw new KvError('PROTOCOL', 'the object store gave no listing');
   const objects: ArchiveObject[] = [];
@@ -38,7 +41,7 @@ export function parseListing(xml: string, root: string): ListedPage {
   return { objects, next };
 }
 
-/** An answer that is no success, as an error that says what to do. */
+/** Converts an S3 error response to a KvError with an actionable message. */
 export function errorOf(what: string, status: number, xml: string, region: string): KvError {
   const code = textIn(xml, 'Code') ?? '';
   const said = `${status}${code === '' ? '' : ` ${code}`}${textIn(xml, 'Message') === undefined ? '' : `: ${textIn(xml, 'Message')}`}`;

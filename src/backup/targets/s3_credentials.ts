@@ -1,8 +1,11 @@
 /**
- * Credentials and region for object stores, from where the tools of AWS look for them: the environment, then the files `credentials` and `config` of the profile, then the services that a
- * container is told of (service_credentials.ts).
+ * Resolves object store credentials and region like the AWS tools: from the environment, then the profile's
+ * `credentials` and `config` files, then container credential services (service_credentials.ts).
  *
- * Invariants: no service is asked unless the environment says so; secrets are in no message; credentials that end are fetched again before they do.
+ * Invariants:
+ * - A credential service is contacted only if the environment configures it.
+ * - Secrets never appear in messages.
+ * - Temporary credentials are refreshed before they expire.
  */
 import { readFileSync } from 'node:fs';
 import { homedir } from 'node:os';
@@ -13,9 +16,9 @@ import type { Clock } from '../../ports.ts';
 import { type Environment, type S3Credentials, variable, withToken } from './credential_types.ts';
 import { fromContainer, fromWebIdentity } from './service_credentials.ts';
 
-/** Fetched again when so little of their time is left. */
+/** Temporary credentials are refreshed this long before they expire. */
 const RENEW_MS = 5 * 60_000;
-/** Files are read again: people and tools replace keys in them. */
+/** How often the credential files are reread to pick up rotated keys. */
 const REREAD_MS = 60_000;
 
 type Settings = ReadonlyMap<string, string>;
@@ -30,7 +33,7 @@ export class CredentialSource {
     this.#clock = clock;
   }
 
-  /** @throws KvError CONFIG_INVALID: there are none; the message says where they were looked for */
+  /** @throws KvError CONFIG_INVALID if no credentials are found. The message says where to set them. */
   async get(signal: AbortSignal): Promise<S3Credentials> {
     const nowMs = this.#clock.wallMs();
     if (this.#known !== undefined && nowMs < this.#known.untilMs) return this.#known.credentials;
@@ -47,7 +50,7 @@ export class CredentialSource {
   }
 }
 
-/** `us-east-1` where nothing names one: object stores of others mostly do not care. */
+/** Defaults to `us-east-1`. Most non-AWS object stores ignore the region. */
 export function regionOf(env: Environment): string {
   return (
     variable(env, 'AWS_REGION') ??
@@ -57,7 +60,10 @@ export function regionOf(env: Environment): string {
   );
 }
 
-/** Where the object store is, when it is not that of AWS. @throws KvError CONFIG_INVALID */
+/**
+ * Returns the custom endpoint, or undefined to use AWS.
+ * @throws KvError CONFIG_INVALID
+ */
 export function endpointOf(env: Environment): URL | undefined {
   const text =
     variable(env, 'AWS_ENDPOINT_URL_S3') ??
@@ -89,7 +95,7 @@ function fromFiles(env: Environment): S3Credentials | undefined {
 
 const profileOf = (env: Environment): string => variable(env, 'AWS_PROFILE') ?? 'default';
 
-/** Of both files; `credentials` wins. */
+/** Merges the profile's settings from both files. `credentials` overrides `config`. */
 function profileSettings(env: Environment): Settings {
   const profile = profileOf(env);
   const home = variable(env, 'HOME') ?? homedir();
@@ -101,12 +107,12 @@ function profileSettings(env: Environment): Settings {
   ]);
 }
 
-/** undefined: it is not there, or not readable for this user. */
+/** Returns undefined if the file is missing or unreadable. */
 function readText(path: string): string | undefined {
   try {
     return savedText(readFileSync(path));
   } catch {
-    // Most machines have no such file; without credentials the message names the places.
+    // Most machines have no such file. If no credentials are found, the later error names the locations.
     return undefined;
   }
 }

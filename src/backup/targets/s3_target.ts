@@ -1,8 +1,10 @@
 /**
- * An archive in an object store that speaks S3: of AWS, or of any other at AWS_ENDPOINT_URL_S3.
+ * Stores an archive in AWS S3, or in an S3-compatible store at AWS_ENDPOINT_URL_S3.
  *
- * Invariants: each request carries the SHA-256 of its body, so the store refuses what was damaged on the way; what may pass is tried again with growing pauses, for about ten seconds, and the caller
- * decides after that; names have only characters that every store signs alike.
+ * Invariants:
+ * - Each request carries the SHA-256 of its body, so the store rejects data corrupted in transit.
+ * - Transient failures are retried with exponential backoff for about ten seconds, then thrown to the caller.
+ * - Names use only characters that all stores sign identically.
  */
 import { createHash } from 'node:crypto';
 import { AwsV4Signer } from 'aws4fetch';
@@ -16,36 +18,36 @@ import { CredentialSource, endpointOf, regionOf } from './s3_credentials.ts';
 const MAX_ATTEMPTS = 7;
 const FIRST_PAUSE_MS = 100;
 const MAX_PAUSE_MS = 5_000;
-/** For one attempt, and more for large objects: 2 Mbit/s. */
+/** The base timeout of one attempt. The transfer time at 2 Mbit/s is added to it. */
 const ATTEMPT_MS = 30_000;
 const SLOWEST_BYTES_PER_MS = 250;
 const LIST_BYTES = 1024 * 1024;
-/** Somebody else wrote an object of this name, or is just writing it. */
+/** Statuses of a conditional PUT when the object exists or is being written concurrently. */
 const ALREADY_THERE: ReadonlySet<number> = new Set([409, 412]);
 
 export interface S3Place {
   readonly bucket: string;
-  /** Of all names; empty, or ends with a slash. */
+  /** The prefix of all object names. Either empty or ending with a slash. */
   readonly root: string;
 }
 
 interface S3Request {
   readonly method: 'GET' | 'PUT' | 'DELETE';
-  /** Below the root; undefined: the bucket. */
+  /** The object name relative to the root, or undefined to address the bucket. */
   readonly name?: string;
   readonly query?: Readonly<Record<string, string>>;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: Uint8Array;
-  /** What may come back. */
+  /** The expected response size, used to compute the timeout. */
   readonly expectedBytes: number;
-  /** Answers that are no errors, beside successes. */
+  /** Non-2xx statuses that are not treated as errors. */
   readonly accepted?: ReadonlySet<number>;
 }
 
 interface S3Answer {
   readonly status: number;
   readonly bytes: Uint8Array;
-  /** An attempt before may have taken effect. */
+  /** True if the request was retried, so an earlier attempt may have taken effect. */
   readonly isRepeated: boolean;
 }
 
@@ -95,7 +97,7 @@ export class S3Target implements ArchiveTarget {
     const { status, bytes } = await this.#ask({ method: 'GET', name, headers, expectedBytes, accepted });
     if (status === 404) return this.#missing(name, bytes);
     if (status === 416) return new Uint8Array(0);
-    // A store that knows no ranges gives all of it.
+    // A store without range support returns the whole object.
     if (range !== undefined && status === 200)
       return bytes.subarray(range.offset, range.offset + range.length);
     return bytes;
@@ -111,7 +113,7 @@ export class S3Target implements ArchiveTarget {
     const { status, isRepeated } = await this.#ask({ ...request, expectedBytes: 0 });
     if (!ALREADY_THERE.has(status)) return true;
     if (!isRepeated) return false;
-    // It may have been this call: an attempt whose answer was lost.
+    // An earlier attempt whose response was lost may have created the object.
     const found = await this.get(name);
     return found !== undefined && Buffer.compare(found, bytes) === 0;
   }
@@ -157,7 +159,7 @@ export class S3Target implements ArchiveTarget {
     const ending = new AbortController();
     const stop = (): void => ending.abort(new Error('no answer in time'));
     const { signal } = ending;
-    // Not AbortSignal.any: for as long as this target lives it would keep something of every request.
+    // Avoid `AbortSignal.any`, which would leak memory per request for the lifetime of this target.
     this.#closing.signal.addEventListener('abort', stop);
     if (this.#closing.signal.aborted) stop();
     const sizeBytes = expectedBytes + (body?.length ?? 0);
@@ -199,14 +201,17 @@ export class S3Target implements ArchiveTarget {
   }
 }
 
-/** Path style where an endpoint is given, and for buckets with dots, whose names no certificate covers. */
+/**
+ * Uses path-style URLs for custom endpoints, and for bucket names with dots, which the TLS certificate does
+ * not cover.
+ */
 function baseOf(bucket: string, region: string, endpoint: URL | undefined): string {
   if (endpoint !== undefined) return `${endpoint.toString().replace(/\/+$/, '')}/${bucket}/`;
   const host = `s3.${region}.amazonaws.com${region.startsWith('cn-') ? '.cn' : ''}`;
   return bucket.includes('.') ? `https://${host}/${bucket}/` : `https://${bucket}.${host}/`;
 }
 
-/** `fetch` says "fetch failed", and why in the cause. */
+/** Prefers the error's cause, because `fetch` itself reports only "fetch failed". */
 function reasonOf(error: unknown): string {
   if (!isError(error)) return String(error);
   return isError(error.cause) ? error.cause.message || String(error.cause) : error.message;

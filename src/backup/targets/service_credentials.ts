@@ -1,7 +1,8 @@
 /**
- * Credentials of services that containers are told of: a role by the token of a service account (AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN), or AWS_CONTAINER_CREDENTIALS_FULL_URI.
+ * Fetches credentials in containers, either by assuming a role with a service account token
+ * (AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN) or from AWS_CONTAINER_CREDENTIALS_FULL_URI.
  *
- * Invariant: nothing is asked unless these variables are set.
+ * Invariant: no request is sent unless these variables are set.
  */
 import { readFileSync } from 'node:fs';
 import * as z from 'zod';
@@ -17,7 +18,10 @@ const schema = z.object({
   Expiration: z.string().optional(),
 });
 
-/** undefined: the environment names no such service. @throws KvError UNAVAILABLE */
+/**
+ * Returns undefined if no container credential endpoint is configured.
+ * @throws KvError UNAVAILABLE
+ */
 export async function fromContainer(
   env: Environment,
   signal: AbortSignal,
@@ -37,7 +41,10 @@ export async function fromContainer(
   });
 }
 
-/** undefined: the environment names no role. @throws KvError UNAVAILABLE */
+/**
+ * Returns undefined if no web identity role is configured.
+ * @throws KvError UNAVAILABLE
+ */
 export async function fromWebIdentity(
   env: Environment,
   region: string,

@@ -1,7 +1,8 @@
 /**
- * `kvorum audit`: checks the audit log of a node, and shows it. Reads its files; no node need run.
+ * `kvorum audit`: verifies and prints a node's audit log. Reads the files directly, so the node need not be
+ * running.
  *
- * Exit status of `verify` 0: the log is sound; 1: it is not; 2: it could not be read.
+ * `verify` exits with 0 if the log is intact, 1 if it is not, and 2 if it is unreadable.
  */
 import { readFileSync } from 'node:fs';
 import type { Command } from 'commander';
@@ -92,7 +93,7 @@ export function addAuditCommands(program: Command): void {
         import('./audit_records.ts'),
         import('../../storage/disk/node_disk.ts'),
       ]);
-      // The option of all commands of this name takes it, wherever it stands.
+      // The global `--user` option captures the value, wherever it appears on the command line.
       const name = user ?? program.opts<GlobalOptions>().user;
       const filter = {
         user: name,
@@ -135,7 +136,7 @@ function headOf(text: string): ChainedRecord {
   return { hash, sequence: Number(sequence) };
 }
 
-/** A duration before now, or a moment. */
+/** Parses `--since`: either a date or a duration before now. */
 function timeOf(text: string): number {
   const moment = /^\d{4}-\d\d-\d\d/.test(text) ? Date.parse(text) : Number.NaN;
   return Number.isNaN(moment) ? Date.now() - millisecondsOf('--since', text) : moment;

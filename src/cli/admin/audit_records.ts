@@ -1,9 +1,9 @@
-/** Records of an audit log, chosen and as lines for people. */
+/** Filters audit log records and formats them for display. */
 import { isDenial } from '../../audit/denials.ts';
 import { type LogLine, logLines } from '../../audit/log_lines.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 
-/** As docs/formats/audit.md has them, whatever their type: a file may hold anything. */
+/** The record fields from docs/formats/audit.md. They are typed `unknown` because the file is untrusted. */
 interface Fields {
   readonly time?: unknown;
   readonly event?: unknown;
@@ -23,7 +23,7 @@ export interface RecordFilter {
   readonly denied?: boolean | undefined;
 }
 
-/** Lines that are no records are left out: `kvorum audit verify` names them. */
+/** Yields the matching records. Skips malformed lines, which `kvorum audit verify` reports. */
 export async function* recordsOf(
   disk: Disk,
   directory: string,
@@ -43,7 +43,7 @@ function fieldsOf({ bytes, isWhole }: LogLine): Fields | undefined {
     const parsed: unknown = JSON.parse(bytes.toString());
     return typeof parsed === 'object' && parsed !== null ? { ...parsed } : undefined;
   } catch {
-    // No record.
+    // The line is not valid JSON, so skip it.
     return undefined;
   }
 }
@@ -57,7 +57,9 @@ function isWanted(fields: Fields, { user, sinceMs, operation, denied }: RecordFi
   );
 }
 
-/** Shown in places of their own. */
+/**
+ * Fields left out of the trailing `name=value` list, because they have their own column or are not displayed.
+ */
 const PLACED: readonly string[] = [
   'sequence',
   'time',

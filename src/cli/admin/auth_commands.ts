@@ -1,4 +1,4 @@
-/** `kvorum auth`, `user` and `role`: who may do what. */
+/** `kvorum auth`, `user` and `role`: manage users, roles and permissions. */
 import type { Command } from 'commander';
 import type { GrantKeys, RoleGrant } from '../../client/types/auth_types.ts';
 import { KvError } from '../../errors.ts';
@@ -9,7 +9,7 @@ import { keyOf, otherVerbs, print, printJson, shown, shownKey, table } from '../
 import { firstLineOfInput } from '../terminal/standard_input.ts';
 
 interface PasswordFlags {
-  /** --no-password: false. */
+  /** False with `--no-password`. */
   readonly password?: string | false;
   readonly passwordStdin?: boolean;
 }
@@ -250,7 +250,10 @@ function withGrants(command: Command): Command {
     .option('--from-key', 'the keys from <key> on');
 }
 
-/** Names with commas between them; `others`: what has no place beside them. */
+/**
+ * Parses comma-separated action names.
+ * @param others Positional arguments that must be absent when `--action` is used.
+ */
 function actionsOf(names: string, others: readonly (string | undefined)[]): AdminAction[] {
   if (others.some((other) => other !== undefined))
     throw new KvError('INVALID_ARGUMENT', 'either --action or keys: an action is not about keys');

@@ -1,8 +1,8 @@
 /**
- * `kvorum check-history`: is a recorded history linearizable?
+ * `kvorum check-history`: checks whether a recorded history is linearizable.
  *
- * Exit status 0: it is; 1: it is not; 2: that could not be decided within the limits, or the file could not be read. On a violation the picture is written as
- * HTML beside the file, or where --html says.
+ * Exits with 0 if it is, 1 if it is not, and 2 if the search hit its limits or the file is unreadable. A
+ * violation is drawn in an HTML file next to the input, or at the `--html` path.
  */
 import { closeSync, fstatSync, openSync, readFileSync, writeFileSync } from 'node:fs';
 import type { Command } from 'commander';
@@ -41,7 +41,7 @@ Examples:
   kvorum check-history history.jsonl
   kvorum check-history history.jsonl --model cas-register --html violation.html`,
     )
-    // A mistake on the command line is no verdict.
+    // Usage errors must not exit with 1, which means "not linearizable".
     .exitOverride((error) => process.exit(error.exitCode === 0 ? 0 : EXIT_UNDECIDED))
     .action(async (file: string, flags: Flags) => {
       const json = program.opts<GlobalOptions>().json === true;
@@ -58,7 +58,7 @@ async function check(file: string, flags: Flags, json: boolean): Promise<CheckRe
   const seconds = Number(flags.timeLimit);
   if (!(seconds > 0) || !Number.isFinite(seconds))
     throw new KvError('INVALID_ARGUMENT', `--time-limit is ${flags.timeLimit}, allowed: seconds above 0`);
-  // Loaded here: the other commands need nothing of it.
+  // Imported lazily, because other commands do not need these modules.
   const [
     { checkHistory },
     { parseHistory },
@@ -102,7 +102,7 @@ function readText(file: string): string {
   }
 }
 
-/** The verdict stands whether or not there is room for its picture. */
+/** A failure to write the diagram is reported but does not change the verdict. */
 function writePicture(target: string, html: string): void {
   try {
     writeFileSync(target, html);
@@ -112,7 +112,7 @@ function writePicture(target: string, html: string): void {
   }
 }
 
-/** Infinity is not JSON: an operation without an end has none. */
+/** JSON has no Infinity, so the end time of an unfinished operation becomes null. */
 function forJson(result: CheckResult): object {
   return JSON.parse(JSON.stringify(result));
 }

@@ -1,4 +1,4 @@
-/** `kvorum status`, `member ...` and `move-leader`: looking at and changing a cluster. */
+/** `kvorum status`, `member ...` and `move-leader`: inspect and reconfigure a cluster. */
 import type { Command } from 'commander';
 import { KvError } from '../../errors.ts';
 import { conditionOf } from '../../service/member_metrics.ts';
@@ -20,7 +20,7 @@ export function addClusterCommands(program: Command): void {
         const nodes = await admin.clusterStatus();
         if (globals().json) return printJson({ nodes: nodes.map(statusJson) });
         print(statusTable(nodes));
-        // Without a leader nobody can say: the table is all there is to show.
+        // The member list is unavailable without a leader. Only the table is shown then.
         const members = await orUndefined(() => admin.members());
         const texts = conditionTexts(members?.members ?? [], nodes);
         for (const { id, clientAddress } of members?.members ?? []) {
@@ -108,7 +108,7 @@ export function addClusterCommands(program: Command): void {
 }
 
 function statusJson(node: NodeStatus): Record<string, unknown> {
-  // While an election runs a candidate is, to an onlooker, a follower that has no leader.
+  // Report candidates as followers. To a client, a candidate is just a follower without a leader.
   const role = node.role === 'candidate' || node.role === 'preCandidate' ? 'follower' : node.role;
   return { ...node, role };
 }
@@ -133,7 +133,7 @@ export function statusTable(nodes: readonly NodeStatus[]): string {
   return [table(rows), ...alarms].join('\n');
 }
 
-/** @param nodes what the nodes tell of each other, where that is known */
+/** @param nodes The node statuses, if available. They include each node's view of its peers. */
 function showMembers(
   { clusterId, members }: MembersResponse,
   globals: GlobalOptions,
@@ -155,7 +155,7 @@ function showMembers(
   print(table(rows));
 }
 
-/** undefined: it can't be said at the moment. */
+/** Returns undefined if the request fails with a retryable error. */
 async function orUndefined<T>(ask: () => Promise<T>): Promise<T | undefined> {
   try {
     return await ask();

@@ -1,4 +1,4 @@
-/** `kvorum compact`, `hash` and `alarm`: looking after the store. */
+/** The maintenance commands `kvorum compact`, `hash` and `alarm`. */
 import type { Command } from 'commander';
 import type { AlarmOf, StoreAlarm } from '../../client/types/maintenance_types.ts';
 import { KvError } from '../../errors.ts';

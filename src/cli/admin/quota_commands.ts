@@ -1,4 +1,4 @@
-/** `kvorum quota`: what may lie under a prefix, and how often it may be asked for. */
+/** `kvorum quota`: manages the storage and request rate limits of key prefixes. */
 import type { Command } from 'commander';
 import { KvError } from '../../errors.ts';
 import { parseAmount } from '../config/amounts.ts';

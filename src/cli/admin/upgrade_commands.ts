@@ -1,4 +1,7 @@
-/** `kvorum upgrade status` and `finish`: from one release to the next (docs/upgrading.md). */
+/**
+ * `kvorum upgrade status` and `finish`: monitor and complete an upgrade to the next release
+ * (docs/upgrading.md).
+ */
 import type { Command } from 'commander';
 import type { AdminClient } from '../../client/cluster/admin.ts';
 import { KvError } from '../../errors.ts';
@@ -34,7 +37,10 @@ export function addUpgradeCommands(program: Command): void {
   upgrade.addHelpText('after', '\nExamples:\n  kvorum upgrade status\n  kvorum upgrade finish');
 }
 
-/** Release 0.1.0 does not know the call. Its nodes tell the releases of all members that they reach. */
+/**
+ * Detects release 0.1.0, which lacks the upgrade calls. Its cluster status still reports the release of every
+ * reachable member.
+ */
 const isUnknownCall = (error: unknown): boolean =>
   error instanceof KvError && error.code === 'UNSUPPORTED' && error.message.startsWith('unknown opcode');
 

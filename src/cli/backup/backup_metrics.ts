@@ -1,4 +1,4 @@
-/** How far a running archiver has come, for Prometheus: `GET /metrics`. */
+/** Serves a running archiver's progress as Prometheus metrics at `GET /metrics`. */
 import { createServer } from 'node:http';
 import type { Archiver } from '../../backup/archiver/archiver.ts';
 import { KvError } from '../../errors.ts';
@@ -36,7 +36,7 @@ export function backupMetrics(
     .join('');
 }
 
-/** @throws KvError INVALID_ARGUMENT, UNAVAILABLE where the address is taken */
+/** @throws KvError INVALID_ARGUMENT, or UNAVAILABLE if the address is in use */
 export async function serveBackupMetrics(
   address: string,
   archiver: Pick<Archiver, 'state' | 'progress'>,

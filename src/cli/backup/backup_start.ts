@@ -21,7 +21,7 @@ export interface StartFlags extends TargetFlags {
 
 const LEAST_SNAPSHOT_MS = 1_000;
 const LEAST_LEASE_MS = 1_000;
-/** Under which archivers wait for each other where the place of the archive can't keep them apart. */
+/** The prefix of the cluster lock that archivers use if the target lacks conditional writes. */
 const LOCK = 'kvorum/backup/';
 
 export async function startBackup(globals: GlobalOptions, flags: StartFlags): Promise<void> {

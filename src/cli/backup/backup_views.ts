@@ -1,4 +1,7 @@
-/** `kvorum backup status`, `list`, `verify` and `prune`: what is in an archive. No node need run. */
+/**
+ * `kvorum backup status`, `list`, `verify` and `prune`. They access the archive directly and need no running
+ * node.
+ */
 
 import { readArchiveStatus } from '../../backup/archive/archive_lease.ts';
 import { ArchiveReader } from '../../backup/archive/archive_reader.ts';

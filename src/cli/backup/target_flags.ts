@@ -1,4 +1,4 @@
-/** What all commands of `kvorum backup` have: the place of the archive, and its key. */
+/** The options that all `kvorum backup` commands share: the archive's location and encryption key. */
 import type { Command } from 'commander';
 import type { ArchiveTarget } from '../../backup/archive/archive_target.ts';
 import type { EncryptionKey } from '../../backup/archive/encryption_key.ts';
@@ -20,12 +20,12 @@ export const withTargetFlags = (command: Command): Command =>
     .requiredOption('--to <place>', 'where the backup lies: a directory, or s3://BUCKET/PREFIX')
     .option('--encrypt-key-file <file>', 'file with the key of an encrypted backup');
 
-/** @param create make a directory that is missing */
+/** @param create Whether to create a missing directory. */
 export async function openArchive(
   { to, encryptKeyFile }: TargetFlags,
   create = false,
 ): Promise<OpenedArchive> {
-  // Loaded here: the other commands need nothing of it.
+  // Imported lazily, because other commands do not need these modules.
   const [{ openTarget }, { readEncryptionKey }, { realPorts }] = await Promise.all([
     import('../../backup/targets/open_target.ts'),
     import('../../backup/archive/encryption_key.ts'),

@@ -1,8 +1,11 @@
 /**
- * Certificates and keys in files.
+ * Reads and writes certificate and key files.
  *
- * Invariants: a file is whole or as it was before, whatever ends the command; a key can be read by its owner alone from its first byte on; files that belong together are replaced together; no more than
- * MAX_FILE_BYTES of a file are read.
+ * Invariants:
+ * - Each file is replaced atomically, even if the command is killed.
+ * - A key file is readable only by its owner from the moment it is created.
+ * - Related files are replaced together.
+ * - At most `MAX_FILE_BYTES` are read from a file.
  */
 import { randomBytes, X509Certificate } from 'node:crypto';
 import {
@@ -29,16 +32,19 @@ const DER_SEQUENCE = 0x30;
 export interface NewFile {
   readonly path: string;
   readonly text: string;
-  /** A key: only its owner may read it. */
+  /** True for a private key, which only the file's owner may read. */
   readonly secret?: boolean;
 }
 
-/** Makes the folder where it is missing, for its owner alone. */
+/** Creates the directory with owner-only permissions if it is missing. */
 export function makeFolder(path: string): void {
   told(`make the folder ${path}`, () => mkdirSync(path, { recursive: true, mode: 0o700 }));
 }
 
-/** Writes all files or none. @param mayReplace false: it is an error when the first of them is there already */
+/**
+ * Writes all files or none.
+ * @param mayReplace If false, the call fails when a file already exists.
+ */
 export function writeFiles(files: readonly NewFile[], mayReplace: boolean): void {
   const drafts = files.map((file) => {
     const { path } = file;
@@ -48,7 +54,7 @@ export function writeFiles(files: readonly NewFile[], mayReplace: boolean): void
       draft: join(dirname(path), `.${basename(path)}.${randomBytes(6).toString('hex')}.tmp`),
     };
   });
-  // A signal does not end the command between two files that belong together.
+  // Ignore signals, so that the command does not exit between two related files.
   const off = onSignals(() => undefined);
   try {
     for (const { file, path, draft } of drafts) told(`write ${path}`, () => writeDraft(draft, file));
@@ -73,28 +79,34 @@ function writeDraft(draft: string, { text, secret }: NewFile): void {
   }
 }
 
-/** Of two commands that make the same file at once, one fails. */
+/** Fails if `to` exists, so only one of two concurrent commands creates the file. */
 function renameToNew(from: string, to: string): void {
   try {
     linkSync(from, to);
   } catch (error) {
-    // Some file systems have no links: there the check of the caller must do.
+    // Some file systems lack hard links. Fall back to an existence check and a plain rename.
     if (!isSystemError(error) || error.code === 'EEXIST' || lstatSync(to, { throwIfNoEntry: false }))
       throw error;
     renameSync(from, to);
   }
 }
 
-/** The certificate in a file, the first where it has several. @throws KvError that says what the file holds instead */
+/**
+ * Returns the first certificate in a file, as PEM.
+ * @throws KvError that describes what the file contains instead
+ */
 export function readCertificate(path: string): string {
   return readBlocks(path, ['CERTIFICATE'])[0]!.pem;
 }
 
-/** The blocks of some kinds in a file, at least one. @throws KvError that says what the file holds instead */
+/**
+ * Returns the file's PEM blocks that have one of the given labels.
+ * @throws KvError if there are none, describing what the file contains instead
+ */
 export function readBlocks(path: string, labels: readonly string[]): ReturnType<typeof pemBlocks> {
   const bytes = readBytes(path);
   const blocks = pemBlocks(savedText(bytes));
-  // Nodes take a certificate in DER, too.
+  // Accept a DER certificate too, as nodes do.
   if (isCertificate(bytes))
     blocks.push({ label: 'CERTIFICATE', pem: pemOf('CERTIFICATE', bytes), der: bytes });
   const wanted = blocks.filter(({ label }) => labels.includes(label));
@@ -107,7 +119,7 @@ function isCertificate(bytes: Buffer): boolean {
   try {
     return new X509Certificate(bytes).raw.length > 0;
   } catch {
-    // Something else in DER: the caller says so.
+    // The DER data is not a certificate. The caller reports that.
     return false;
   }
 }
@@ -123,7 +135,10 @@ function insteadOf(bytes: Buffer, label: string | undefined): string {
   return 'is no certificate in PEM (-----BEGIN CERTIFICATE-----)';
 }
 
-/** Also from a pipe. @throws KvError */
+/**
+ * Reads a file or pipe to its end.
+ * @throws KvError
+ */
 export function readBytes(path: string): Buffer {
   return told(`read ${path}`, () => {
     const file = openSync(path, 'r');
@@ -150,7 +165,7 @@ export function readBytes(path: string): Buffer {
 const isSystemError = (error: unknown): error is NodeJS.ErrnoException =>
   error instanceof Error && 'syscall' in error;
 
-/** Runs `work`; an error of the system says what could not be done. */
+/** Runs `work` and wraps any system error in a KvError that names the failed action. */
 function told<T>(what: string, work: () => T): T {
   try {
     return work();

@@ -1,7 +1,11 @@
 /**
- * The folder of a development authority: `ca.pem`, `ca-key.pem`, `revoked.pem`, and a pair of files for each certificate.
+ * Manages the directory of a development CA: `ca.pem`, `ca-key.pem`, `revoked.pem`, and a pair of files for
+ * each certificate.
  *
- * Invariants: an authority is never overwritten; no name that somebody types leaves the folder, and two names never share a file, not even where the file system takes capitals for small letters.
+ * Invariants:
+ * - An existing CA is never overwritten.
+ * - A user-supplied name cannot escape the directory.
+ * - Two names never map to the same file, even on a case-insensitive file system.
  */
 import { createHash, X509Certificate } from 'node:crypto';
 import { existsSync } from 'node:fs';
@@ -21,7 +25,7 @@ import { isNatsName } from '../../foundation/address.ts';
 import { OWN_NAME } from '../own_name.ts';
 import { makeFolder, readBytes, readCertificate, writeFiles } from './certificate_files.ts';
 
-/** Certificates of nodes carry `kvorum://CLUSTER/ID`, that of the authority `kvorum://CLUSTER`. */
+/** Node certificates carry the URI `kvorum://CLUSTER/ID`. The CA certificate carries `kvorum://CLUSTER`. */
 const SCHEME = 'kvorum://';
 const LOCAL_HOSTS = ['localhost', '127.0.0.1', '::1'];
 const MAX_PLAIN_NAME_LENGTH = 64;
@@ -32,7 +36,7 @@ export interface MadeFiles {
   readonly until: string;
 }
 
-/** @throws KvError when there is an authority, or half of one */
+/** @throws KvError if the CA certificate or key already exists */
 export function initAuthority(directory: string, cluster: string, days: number | undefined): MadeFiles {
   const [certificate, key] = authorityPaths(directory);
   for (const path of [certificate, key])
@@ -43,7 +47,7 @@ export function initAuthority(directory: string, cluster: string, days: number |
       );
   const nowMs = Date.now();
   const made = makeAuthority({
-    // The day tells an authority from the one that replaces it.
+    // The date distinguishes this CA from a later replacement.
     name: `${checkCluster(cluster).slice(0, 40)} authority ${new Date(nowMs).toISOString().slice(0, 10)}`,
     uris: [SCHEME + cluster],
     days,
@@ -56,9 +60,9 @@ export function initAuthority(directory: string, cluster: string, days: number |
 export interface NodeRequest {
   readonly id: number | undefined;
   readonly hosts: readonly string[] | undefined;
-  /** For the names of the files, in place of the id or the first host. */
+  /** The name used for the files. Defaults to the id, then to the first host. */
   readonly name: string | undefined;
-  /** In place of the one that the authority names. */
+  /** Overrides the cluster name in the CA certificate. */
   readonly cluster: string | undefined;
   readonly days: number | undefined;
 }
@@ -84,7 +88,7 @@ export function issueForNode(
   return { ...made, names: [...unique, uri] };
 }
 
-/** @param name of the user, any text that fits into a certificate */
+/** @param name The user name, which must be a valid common name. */
 export function issueForClient(directory: string, name: string, days: number | undefined): MadeFiles {
   const authority = readAuthority(directory);
   return issue(directory, authority, `client-${fileNameOf(name)}`, {
@@ -94,7 +98,7 @@ export function issueForClient(directory: string, name: string, days: number | u
   });
 }
 
-/** Adds certificates to the list of revoked ones; without any, the list is made anew with what it has. */
+/** Adds certificates to the revocation list. With no files, reissues the list with its existing entries. */
 export function revoke(
   directory: string,
   files: readonly string[],
@@ -160,7 +164,10 @@ function save(certificate: string, key: string, made: CertificateAndKey, mayRepl
   };
 }
 
-/** A name of simple signs stays as it is. Any other gets a hash: also one in `-key`, which would be the key of somebody else. */
+/**
+ * Returns a simple lowercase name unchanged, and appends a hash to any other. A name ending in `-key` also
+ * gets a hash, because it could collide with another name's key file.
+ */
 function fileNameOf(name: string): string {
   const plain = name.replaceAll(/[^A-Za-z0-9._@-]/g, '_').slice(0, MAX_PLAIN_NAME_LENGTH);
   if (plain === name && plain === plain.toLowerCase() && !/^$|-key$/.test(plain)) return plain;

@@ -1,4 +1,4 @@
-/** `kvorum certs`: an authority for development and small teams, and the certificates that it issues. */
+/** `kvorum certs`: creates a CA and issues certificates, for development and small teams. */
 import type { Command } from 'commander';
 import { KvError } from '../../errors.ts';
 import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
@@ -11,7 +11,7 @@ interface Flags {
   days?: string;
 }
 
-// Loaded when they are needed: the other commands need nothing of them.
+// Imported lazily, because other commands do not need these modules.
 const folder = () => import('./certificate_folder.ts');
 const shownCertificates = () => import('./shown_certificates.ts');
 
@@ -105,7 +105,7 @@ Next, a certificate for each node and each user:
           for (const shown of describeFile(file, Date.now()))
             isJson() ? printJson(shown) : print(asText(shown));
         } catch (error) {
-          // The other files are shown all the same.
+          // Report the error and continue with the remaining files.
           if (!(error instanceof KvError)) throw error;
           fail(error, isJson());
         }

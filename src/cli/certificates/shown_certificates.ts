@@ -1,4 +1,4 @@
-/** What certificates and lists of revoked ones say, for people and for programs. */
+/** Describes certificates and revocation lists for text and JSON output. */
 import { X509Certificate } from 'node:crypto';
 import { namesOf } from '../../certificates/names.ts';
 import { OID } from '../../certificates/object_ids.ts';
@@ -11,7 +11,10 @@ const USAGES: Readonly<Record<string, string>> = { [OID.serverAuth]: 'server', [
 
 export type Shown = Readonly<Record<string, string | number | readonly string[]>>;
 
-/** One for each certificate and list in the file. @throws KvError */
+/**
+ * Returns a description of each certificate and revocation list in the file.
+ * @throws KvError
+ */
 export function describeFile(file: string, nowMs: number): Shown[] {
   return readBlocks(file, ['CERTIFICATE', REVOCATION_LIST]).map(({ label, der }) => {
     try {
@@ -25,7 +28,7 @@ export function describeFile(file: string, nowMs: number): Shown[] {
 function certificateFacts(der: Buffer, nowMs: number): Shown {
   const certificate = new X509Certificate(der);
   const { hosts, uris } = namesOf(der);
-  // Without that extension it may be used for everything.
+  // A certificate without extendedKeyUsage is valid for any purpose.
   const usages = certificate.keyUsage?.map((id) => USAGES[id] ?? id) ?? ['any'];
   return {
     subject: oneLine(certificate.subject),
@@ -51,7 +54,7 @@ const validity = (fromMs: number, untilMs: number | undefined, nowMs: number): S
   }),
 });
 
-/** Node writes one attribute a line. */
+/** Node.js puts each attribute of a distinguished name on its own line. */
 const oneLine = (name: string | undefined): string => name?.replaceAll('\n', ', ') ?? '';
 
 export function asText({ file, daysLeft, ...facts }: Shown): string {

@@ -1,4 +1,4 @@
-/** Numbers of settings as people write them: `64MB`, `5s`, `10000`. */
+/** Parses and formats numeric settings with units, such as `64MB`, `5s` or `10000`. */
 import { millisecondsOf } from '../../foundation/durations.ts';
 
 const SIZE = /^(\d+(?:\.\d+)?)\s*([kmgt])i?b?$/i;
@@ -16,17 +16,20 @@ const TIMES = [
   ['ms', 1],
 ] as const;
 
-/** What a number is given as text, by what the setting is called. What is none stays as it is. @throws KvError INVALID_ARGUMENT for a time that is none */
+/**
+ * Parses a size, duration or integer, depending on the setting's name. Returns non-numeric text unchanged.
+ * @throws KvError INVALID_ARGUMENT for an invalid duration
+ */
 export function parseAmount(name: string, text: string): number | string {
   const [, digits, unit] = name.includes('Bytes') ? (SIZE.exec(text.trim()) ?? []) : [];
-  // A unit is a power of 1,024, however it is written.
+  // All size units are powers of 1,024, so M, MB and MiB are equal.
   if (digits !== undefined)
     return Math.round(Number(digits) * 1_024 ** SIZE_POWERS[unit!.toLowerCase() as keyof typeof SIZE_POWERS]);
   if (name.endsWith('Ms')) return millisecondsOf(name, text, 0);
   return /^\d+$/.test(text.trim()) ? Number(text) : text;
 }
 
-/** With the largest unit that says it exactly, so that it can be read again. */
+/** Uses the largest unit that represents the value exactly, so the text parses back to the same number. */
 export function formatAmount(name: string, value: number): string {
   const units = name.includes('Bytes') ? SIZES : name.endsWith('Ms') ? TIMES : [];
   const unit = value === 0 ? undefined : units.find(([, size]) => value % size === 0);

@@ -1,4 +1,6 @@
-/** `kvorum config`: checking a file of settings, showing what is in force, and what there is to set. */
+/**
+ * `kvorum config`: validates a config file, prints the effective settings and documents the available ones.
+ */
 import type { Command } from 'commander';
 import type { GlobalOptions } from '../endpoints.ts';
 import { print, printJson } from '../terminal/output.ts';

@@ -1,7 +1,8 @@
 /**
- * Settings from a file, as people write and save it: JSON with comments and trailing commas, or YAML (`.yaml`, `.yml`); in UTF-8 or UTF-16, with any line ends.
+ * Reads a config file: JSON with comments and trailing commas, or YAML (`.yaml`, `.yml`). Accepts UTF-8 or
+ * UTF-16 with any line endings.
  *
- * Invariant: what is wrong is said with its line.
+ * Invariant: errors include the line number.
  */
 
 import { readFileSync } from 'node:fs';
@@ -21,7 +22,7 @@ import type { SettingsSource } from './settings_source.ts';
 
 interface Parsed {
   readonly value: unknown;
-  /** Line of a setting, from 1; undefined: it is not there. */
+  /** Returns the 1-based line of a setting, or undefined if it is absent. */
   lineOf(path: readonly string[]): number | undefined;
 }
 
@@ -42,9 +43,10 @@ function parse(path: string, text: string): Parsed {
   try {
     return /\.ya?ml$/i.test(path) ? parseYaml(path, text) : parseJson(path, text);
   } catch (error) {
-    // The parsers call themselves for what lies within.
+    // The parsers are recursive, so deep nesting overflows the stack.
     if (error instanceof RangeError) throw wrong(path, undefined, 'is nested too deeply');
-    // YAML's references: to nothing, or so many that a few lines become gigabytes.
+    // The YAML parser throws this for an unresolved alias, or for so many aliases that a few lines would
+    // expand to gigabytes.
     if (error instanceof ReferenceError) throw wrong(path, undefined, `is not YAML: ${error.message}`);
     throw error;
   }
@@ -71,7 +73,7 @@ function parseJson(path: string, text: string): Parsed {
   };
 }
 
-/** The second of two properties of one name: a parser would take the last and forget the first. */
+/** Finds a duplicate property name, which would otherwise silently override the first. */
 function repeatedIn(node: Node): Node | undefined {
   const seen = new Set<unknown>();
   for (const child of node.children ?? []) {
@@ -91,7 +93,7 @@ function parseYaml(path: string, text: string): Parsed {
   if (error !== undefined)
     throw wrong(path, error.linePos?.[0].line, `is not YAML: ${error.message.split('\n')[0]}`);
   return {
-    // Nothing but comments: no settings.
+    // A file with only comments has no settings.
     value: document.toJS() ?? {},
     lineOf: (setting) => {
       let at: unknown = document.contents;

@@ -1,7 +1,10 @@
 /**
- * Settings from several places put together: options come before the environment, that before a file, and that before the defaults.
+ * Merges settings from all sources. In order of precedence: command-line options, environment, config file,
+ * defaults.
  *
- * Invariant: only what is in force is judged, but for names that nobody knows; an error names the place where the setting stands.
+ * Invariants:
+ * - Only effective values are validated, but unknown names are always rejected.
+ * - An error names the source of the setting.
  */
 
 import { type Config, type ConfigInput, parseConfig } from '../../config.ts';
@@ -14,13 +17,16 @@ import type { SettingsSource } from './settings_source.ts';
 
 export interface EffectiveSettings {
   readonly config: Config;
-  /** What was given, without the defaults. */
+  /** The explicitly set values, without defaults. */
   readonly given: ConfigInput;
-  /** Where a setting stands; undefined: it has its default. */
+  /** Returns where a setting was set, or undefined if it has its default. */
   placeOf(section: string, name: string): string | undefined;
 }
 
-/** Later sources come before earlier ones. @throws KvError CONFIG_INVALID */
+/**
+ * Later sources override earlier ones.
+ * @throws KvError CONFIG_INVALID
+ */
 export function effectiveSettings(givenSources: readonly SettingsSource[]): EffectiveSettings {
   const sources = givenSources.map(withCurrentNames);
   const placeOf = (path: readonly string[]): string | undefined =>
@@ -33,7 +39,7 @@ export function effectiveSettings(givenSources: readonly SettingsSource[]): Effe
   const sections = new Map<string, unknown>();
   for (const { settings } of sources)
     for (const [section, given] of Object.entries(settings)) {
-      // YAML's way to write a section without settings.
+      // YAML parses an empty section as null.
       const values = given ?? {};
       const before = sections.get(section);
       const joined = isObject(before) && isObject(values) ? { ...before, ...values } : values;
@@ -50,7 +56,7 @@ export function effectiveSettings(givenSources: readonly SettingsSource[]): Effe
       return fail(`${section}.${error.message}`, [section, name]);
     }
   };
-  // Any name is a name here, `__proto__` as well.
+  // `Object.fromEntries` treats `__proto__` as an ordinary key.
   const given = Object.fromEntries(
     [...sections].map(([section, values]) => [
       section,
@@ -81,7 +87,7 @@ function withCurrentNames(source: SettingsSource): SettingsSource {
   };
 }
 
-/** People write `true` where a setting has the words yes and no, and so do flags of etcd. */
+/** Maps true and false to yes and no, because users and etcd's flags commonly use booleans. */
 function asWord(value: unknown): unknown {
   if (value === true || value === 'true') return 'yes';
   return value === false || value === 'false' ? 'no' : value;

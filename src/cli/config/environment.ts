@@ -1,7 +1,9 @@
 /**
- * Settings from the environment, as containers are given them: `server.clientListen` is `KVORUM_SERVER_CLIENT_LISTEN`.
+ * Settings from the environment, as containers are given them: `server.clientListen` is
+ * `KVORUM_SERVER_CLIENT_LISTEN`.
  *
- * A variable that is empty is not set. One that names no setting is passed over, with a note where it resembles one: others put variables of such names there, too (Kubernetes for a service `kvorum`).
+ * A variable that is empty is not set. One that names no setting is passed over, with a note where it
+ * resembles one: others put variables of such names there, too (Kubernetes for a service `kvorum`).
  */
 
 import { nearestOf } from '../../foundation/did_you_mean.ts';
@@ -41,7 +43,7 @@ export function environmentSettings(environment: Environment): SettingsSource {
   return { settings: sections, placeOf: ([section = '', name = '']) => variableOf(section, name) };
 }
 
-/** A line for every variable that was hardly meant to say nothing. */
+/** Returns a warning for each variable that looks like a misspelled setting. */
 export function unknownVariables(environment: Environment): string[] {
   const known = acceptedNames().map(({ section, name }) => variableOf(section, name));
   return Object.keys(environment).flatMap((given) => {

@@ -1,4 +1,4 @@
-/** What is known of each setting, for those who read or show them as text. */
+/** Metadata about each setting, used to parse and display settings as text. */
 import * as z from 'zod';
 import { configSchema } from '../../settings/config_schema.ts';
 
@@ -10,13 +10,13 @@ export interface KnownSetting {
   readonly usual: string | number | undefined;
   readonly least: number | undefined;
   readonly most: number | undefined;
-  /** The words that are allowed, where only these are. */
+  /** The allowed values if the setting is an enum. */
   readonly words: readonly string[] | undefined;
 }
 
 let known: readonly KnownSetting[] | undefined;
 
-/** In the order of the schema. */
+/** Returns all settings in schema order. */
 export function knownSettings(): readonly KnownSetting[] {
   known ??= Object.entries(propertiesOf(z.toJSONSchema(configSchema, { io: 'input' }))).flatMap(
     ([section, schema]) =>

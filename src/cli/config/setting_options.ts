@@ -4,7 +4,7 @@ import type { EffectiveSettings } from './effective_settings.ts';
 import type { SettingsSource } from './settings_source.ts';
 import { CONFIG_VARIABLE } from './variables.ts';
 
-/** etcd's own port: programs look for it there. */
+/** etcd's standard port, where its clients connect by default. */
 export const ETCD_LISTEN = '127.0.0.1:2379';
 
 export interface SettingOptions {
@@ -40,7 +40,7 @@ export interface SettingOptions {
 interface SettingOption {
   readonly option: Exclude<keyof SettingOptions, 'config'>;
   readonly flag: string;
-  /** In brackets: the flag alone says yes. */
+  /** The value placeholder. Square brackets make the value optional, and the bare flag then means yes. */
   readonly value: string;
   readonly section: string;
   readonly name: string;
@@ -275,7 +275,7 @@ export function withSettingOptions(command: Command): Command {
 export async function readSettings(options: SettingOptions): Promise<EffectiveSettings> {
   const sources: SettingsSource[] = [];
   if (options.config !== undefined) {
-    // Its parsers are for this alone: nobody else waits for them.
+    // Imported lazily, so that the JSON and YAML parsers load only when there is a config file.
     const { readConfigFile } = await import('./config_file.ts');
     sources.push(readConfigFile(options.config));
   }

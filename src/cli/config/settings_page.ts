@@ -1,4 +1,7 @@
-/** docs/configuration.md: every setting, made from the schema. `npm run docs` writes it, a test compares it. */
+/**
+ * Generates docs/configuration.md from the config schema. `npm run docs` writes the page, and a test checks
+ * that it is current.
+ */
 import { markdownTable } from '../terminal/markdown_table.ts';
 import { formatAmount } from './amounts.ts';
 import { variableOf } from './environment.ts';

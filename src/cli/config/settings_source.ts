@@ -1,10 +1,10 @@
-/** A place where settings are given: a file, the environment, options of a command. */
+/** A source of settings: a config file, the environment or command-line options. */
 
-/** Settings as they were read: nothing of them is checked yet. */
+/** Raw settings that are not yet validated. */
 export type Settings = Readonly<Record<string, unknown>>;
 
 export interface SettingsSource {
   readonly settings: Settings;
-  /** Names where a setting stands, for messages: `kvorum.yaml, line 3`. */
+  /** Returns a setting's location for messages, such as `kvorum.yaml, line 3`. */
   placeOf(setting: readonly string[]): string;
 }

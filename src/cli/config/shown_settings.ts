@@ -1,4 +1,4 @@
-/** Settings in force, each with the place it comes from: as YAML that can be read again, or as JSON. */
+/** Formats the effective settings and their sources as JSON, or as YAML that is a valid config file. */
 import { stringify } from 'yaml';
 import { shownSetting } from '../../settings/shown_config.ts';
 import { formatAmount } from './amounts.ts';
@@ -36,7 +36,7 @@ export function settingsAsJson(settings: EffectiveSettings, onlyGiven: boolean):
   );
 }
 
-/** Those without a value are left out. */
+/** Omits settings that have no value. */
 function shownOf({ config, placeOf }: EffectiveSettings, onlyGiven: boolean): Shown[] {
   return knownSettings().flatMap((setting) => {
     const { section, name } = setting;

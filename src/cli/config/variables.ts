@@ -1,6 +1,6 @@
-/** Names of environment variables that the command line knows beside those of the settings (environment.ts). */
+/** The CLI's environment variables, other than those derived from settings (environment.ts). */
 
-/** What `kvorum serve` is told of one node: a container has no command line of its own. */
+/** Per-node options of `kvorum serve`, for containers that are configured only through the environment. */
 export const NODE_VARIABLES = {
   data: 'KVORUM_DATA',
   id: 'KVORUM_ID',

@@ -1,4 +1,4 @@
-/** The store as of a moment from an archive of `kvorum backup start`, as the restoring commands take it. */
+/** Opens a restore point in a `kvorum backup start` archive as input for the restore commands. */
 import type { Past } from '../../node/offline/past_store.ts';
 import type { Moment, ReplayProgress } from '../../node/offline/replay.ts';
 import { openArchive } from '../backup/target_flags.ts';
@@ -9,7 +9,7 @@ export interface ArchivedPast {
   close(): Promise<void>;
 }
 
-/** @throws KvError NOT_FOUND: the archive does not have this moment; the message says which it has */
+/** @throws KvError NOT_FOUND if the archive does not cover `moment`. The message lists the covered ranges. */
 export async function archivedPast(
   from: string,
   encryptKeyFile: string | undefined,

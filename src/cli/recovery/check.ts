@@ -1,7 +1,8 @@
 /**
- * `kvorum check`: verifies a data directory that no node has open, without changing it; with --salvage it first puts what is left of a damaged log in its place.
+ * `kvorum check`: verifies an offline data directory without modifying it. With `--salvage`, it first
+ * replaces a damaged log with its readable part.
  *
- * Exit status 0: sound; 1: damage was found, or the directory can't be checked.
+ * Exits with 0 if the directory is intact, and 1 if it is damaged or cannot be checked.
  */
 import type { Command } from 'commander';
 import type { Damage } from '../../node/offline/check_directory.ts';
@@ -19,7 +20,7 @@ export function addCheck(program: Command): void {
     .addHelpText('after', '\nExample:\n  kvorum check ./data/node-1')
     .action(async (directory: string, { salvage }: { salvage?: boolean }) => {
       if (salvage === true) await salvageIn(directory);
-      // Loaded here: the other commands need nothing of it.
+      // Imported lazily, because other commands do not need these modules.
       const [{ checkDirectory }, { NodeDisk }, { SingleBar }] = await Promise.all([
         import('../../node/offline/check_directory.ts'),
         import('../../storage/disk/node_disk.ts'),
@@ -70,13 +71,13 @@ function damageLine({ file, offset, problem, keyRange }: Damage): string {
   return `${file}${offset === undefined ? '' : ` at byte ${offset}`}: ${problem}${keys}`;
 }
 
-/** Key ranges as text, as they are in print. */
+/** Formats key ranges for JSON in the same way as for text output. */
 function forJson({ keyRange, ...damage }: Damage): object {
   if (keyRange === undefined) return damage;
   return { ...damage, keyRange: { start: keyText(keyRange.start), end: keyText(keyRange.end) } };
 }
 
-/** A stored key without its space byte, on one line and not too long. */
+/** Formats a stored key without its key-space byte, escaped and truncated. */
 function keyText(key: Uint8Array | undefined): string {
   if (key === undefined) return 'the end';
   const shown = Buffer.from(key.subarray(1, 1 + SHOWN_KEY_BYTES)).toString('latin1');

@@ -1,4 +1,7 @@
-/** `kvorum recover`: a cluster of one from a member that is left, where a majority is lost for good. Talks to no node. */
+/**
+ * `kvorum recover`: turns a surviving member into a single-node cluster after a permanent loss of quorum.
+ * Works offline.
+ */
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
 import { KvError } from '../../errors.ts';
@@ -56,7 +59,7 @@ async function compare(directories: readonly string[], isJson: boolean): Promise
     try {
       survivors.push(await surveyDirectory(new NodeDisk(), directory));
     } catch (error) {
-      // The others may still have the data.
+      // Report this directory and continue, because the others may still have the data.
       if (!(error instanceof KvError) || directories.length === 1) throw error;
       note(`${error.message} [${error.code}]`);
     }
@@ -124,7 +127,7 @@ async function recover(directory: string, flags: RecoverFlags, isJson: boolean):
 
 const timeText = ({ timeMs }: Survivor): string => (timeMs === 0 ? '-' : new Date(timeMs).toISOString());
 
-/** What whoever confirms must know. */
+/** Returns the warnings that the operator must see before confirming. */
 function warningsOf(survivor: Survivor): string[] {
   const { identity, lastIndex, lastTerm, committedIndex, damages } = survivor;
   const lost = lostMembers(survivor);

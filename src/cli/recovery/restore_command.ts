@@ -1,5 +1,6 @@
 /**
- * `kvorum restore`: a new data directory from a snapshot, or from an archive as of a moment; or the keys of a prefix of the running cluster as of a moment (restore_prefix_command.ts).
+ * `kvorum restore`: creates a data directory from a snapshot or from a point in time in an archive. Can also
+ * restore one prefix of a running cluster (restore_prefix_command.ts).
  */
 import { resolve } from 'node:path';
 import { type Command, Option } from 'commander';
@@ -83,7 +84,7 @@ function momentIn({ at, revision }: RestoreFlags): Moment {
   };
 }
 
-/** @throws KvError INVALID_ARGUMENT for options that do not go together */
+/** @throws KvError INVALID_ARGUMENT for an invalid combination of options */
 function checkUse(file: string | undefined, flags: RestoreFlags, { timeMs, revision }: Moment): void {
   const { from, data, intoCluster, prefix, replace, dryRun } = flags;
   const refuse = (message: string): never => {
@@ -127,7 +128,7 @@ async function restoreMoment(flags: RestoreFlags, moment: Moment, isJson: boolea
 }
 
 async function directoryOptions(flags: RestoreFlags): Promise<NewDirectoryOptions> {
-  // Loaded here: the other commands need nothing of it.
+  // Imported lazily, because other commands do not need these modules.
   const [{ DEFAULT_BUMP_REVISION }, { NodeDisk }, { parseConfig }, { realPorts }, { checkFounders }] =
     await Promise.all([
       import('../../node/offline/raised_revision.ts'),

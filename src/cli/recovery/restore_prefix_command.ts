@@ -1,4 +1,7 @@
-/** `kvorum restore --into-cluster`: shows how the keys of a prefix differ from a moment in the past, asks, and brings them back. */
+/**
+ * `kvorum restore --into-cluster`: shows how the keys under a prefix have changed since a restore point, asks
+ * for confirmation and restores them.
+ */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -64,7 +67,10 @@ export async function restorePrefixCommand(
   });
 }
 
-/** From an archive, or from the history that the cluster still has. */
+/**
+ * Opens the keys at the restore point, from an archive if `--from` is set and otherwise from the cluster's
+ * own history.
+ */
 async function pastKeys(
   store: Store,
   prefix: string | Uint8Array,
@@ -111,7 +117,7 @@ function undoneCount({ counts }: PrefixDifference, mode: RestoreMode): number {
   return counts.missing + (mode === 'missing' ? 0 : counts.changed) + (mode === 'exact' ? counts.added : 0);
 }
 
-/** What has changed since the moment, and what becomes of it. */
+/** Formats the changes since the restore point, with the planned action for each kind. */
 function differenceTable({ counts, examples }: PrefixDifference, mode: RestoreMode): string {
   const words: Readonly<Record<ChangeKind, readonly [string, string]>> = {
     missing: ['deleted since', 'come back'],

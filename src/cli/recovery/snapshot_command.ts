@@ -1,4 +1,4 @@
-/** `kvorum snapshot save`: the whole store into a file, while it goes on. */
+/** `kvorum snapshot save`: writes a snapshot of a running store to a file. */
 import { dirname, resolve } from 'node:path';
 import type { Command } from 'commander';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
@@ -18,7 +18,7 @@ export function addSnapshot(program: Command): void {
     .action((file: string) => {
       const globals = program.opts<GlobalOptions>();
       return withStore(globals, async (store) => {
-        // Loaded here: the other commands need nothing of it.
+        // Imported lazily, because other commands do not need these modules.
         const [{ saveSnapshot }, { NodeDisk }] = await Promise.all([
           import('../../storage/snapshot/save_snapshot.ts'),
           import('../../storage/disk/node_disk.ts'),

@@ -1,4 +1,4 @@
-/** An alarm in words. */
+/** Formats an alarm for display. */
 import type { Alarm } from '../../kv/model/maintenance_command.ts';
 
 export function alarmText({ type, member }: Alarm): string {

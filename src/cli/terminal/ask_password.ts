@@ -1,4 +1,4 @@
-/** Asks somebody at the terminal for a password: what is typed is not shown. */
+/** Prompts for a password on the terminal without echoing it. */
 import { createInterface } from 'node:readline/promises';
 import { Writable } from 'node:stream';
 import { statusOf } from './signals.ts';
@@ -8,7 +8,7 @@ export const canAsk = (): boolean => process.stdin.isTTY === true && process.std
 export async function askPassword(question: string): Promise<string> {
   const nowhere = new Writable({ write: (_chunk, _encoding, done) => done() });
   const lines = createInterface({ input: process.stdin, output: nowhere, terminal: true, historySize: 0 });
-  // The interface takes Ctrl-C for itself.
+  // readline intercepts Ctrl-C, so exit explicitly.
   lines.once('SIGINT', () => {
     process.stderr.write('\n');
     process.exit(statusOf('SIGINT'));

@@ -1,11 +1,11 @@
-/** What each error code means, and what to do about it: for those who read the command line's messages, and for docs/errors.md. */
+/** The meaning of and remedy for each error code, used in CLI messages and docs/errors.md. */
 import type { ErrorCode } from '../../errors.ts';
 
 export interface ErrorAdvice {
   readonly means: string;
-  /** What helps; nothing where the message says it all. */
+  /** The suggested remedy. Omitted if the error message is enough. */
   readonly help?: string;
-  /** A write that fails so may have taken effect. */
+  /** A write that fails with this code may still have been applied. */
   readonly unsure?: true;
 }
 

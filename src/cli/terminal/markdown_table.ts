@@ -1,4 +1,4 @@
-/** A table of Markdown with its columns aligned, as the project's formatter has them. */
+/** Renders a Markdown table with aligned columns, matching the project's formatter. */
 export function markdownTable(rows: readonly (readonly string[])[]): string {
   const [heading = []] = rows;
   const widths = heading.map((_, at) => Math.max(3, ...rows.map((row) => (row[at] ?? '').length)));

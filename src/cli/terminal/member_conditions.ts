@@ -1,9 +1,12 @@
-/** What the leader tells of members that do not answer, and of spares, in words. */
+/** Formats the leader's view of unresponsive and spare members. */
 import { shownTime } from '../../foundation/durations.ts';
 import { conditionOf, type MemberCondition } from '../../service/member_metrics.ts';
 import type { MemberInfo, NodeStatus } from '../../wire/messages/messages.ts';
 
-/** `dead since 2026-12-24T08:00:00Z, replaced in 3 min`; empty for a member like any other. */
+/**
+ * Returns text such as `dead since 2026-12-24T08:00:00Z, replaced in 3 min`, or an empty string for an
+ * ordinary healthy member.
+ */
 export function conditionText(
   { silentMs, replacedInMs, isSpare }: MemberCondition,
   hasSpare: boolean,
@@ -18,7 +21,7 @@ export function conditionText(
   return `${since}, ${seconds === 0 ? 'due to be replaced' : `replaced in ${shownTime(seconds * 1_000)}`}`;
 }
 
-/** By id; only of those that there is something to say about. */
+/** Returns the condition texts by member id, omitting members with nothing to report. */
 export function conditionTexts(
   members: readonly MemberInfo[],
   nodes: readonly NodeStatus[],

@@ -1,4 +1,7 @@
-/** Moments as people type them: `2026-12-18T10:00Z`, `2026-12-18 10:00` and `10:00` by this machine's clock and zone, `2h ago`, `now`, milliseconds since 1970. */
+/**
+ * Parses user-entered times: `2026-12-18T10:00Z`, local times such as `2026-12-18 10:00` and `10:00`, `2h
+ * ago`, `now`, or Unix milliseconds.
+ */
 
 import { KvError } from '../../errors.ts';
 import { millisecondsOf } from '../../foundation/durations.ts';
@@ -19,10 +22,13 @@ const LONG_UNITS: Readonly<Record<string, string>> = {
   day: 'd',
   days: 'd',
 };
-/** Below it, a bare number is hardly meant as milliseconds since 1970. */
+/** A smaller bare number is unlikely to be a Unix time in milliseconds. */
 const LEAST_BARE_MS = 1e11;
 
-/** Milliseconds since 1970. @throws KvError INVALID_ARGUMENT, also for what lies ahead */
+/**
+ * Returns the Unix time in milliseconds.
+ * @throws KvError INVALID_ARGUMENT if the time is malformed or in the future
+ */
 export function momentOf(name: string, text: string, nowMs: number): number {
   const typed = text.trim();
   const moment = typed.toLowerCase() === 'now' ? nowMs : (dateOf(typed, nowMs) ?? agoOf(name, typed, nowMs));
@@ -50,13 +56,13 @@ function agoOf(name: string, typed: string, nowMs: number): number | undefined {
   return nowMs - millisecondsOf(name, `${digits}${LONG_UNITS[unit.toLowerCase()] ?? unit}`, 0);
 }
 
-/** undefined: no date, or one that does not exist. */
+/** Returns undefined if the text is not a valid date or time of day. */
 function dateOf(typed: string, nowMs: number): number | undefined {
   const match = DATE.exec(typed);
   if (match === null || (match[1] === undefined && match[4] === undefined)) return undefined;
   const zone = match[8]?.toLowerCase();
   const offsetMinutes = zone === undefined ? undefined : minutesOf(zone);
-  // Today, in the zone that is named.
+  // Today's date in the specified time zone.
   const today = new Date(offsetMinutes === undefined ? nowMs : nowMs + offsetMinutes * 60_000);
   const isLocal = offsetMinutes === undefined;
   const [year, month, day] =

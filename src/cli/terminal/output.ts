@@ -1,15 +1,18 @@
 /**
- * What the command line prints: results on standard output, everything else on standard error.
+ * CLI output. Results go to stdout and everything else to stderr.
  *
- * Invariants: with `--json` every line of standard output is one JSON document; bytes that are no text are shown as `base64:...`; the exit status is 0 for
- * success, 1 for a failure, 2 for a key that is not there (get) or a condition that did not hold (txn).
+ * Invariants:
+ * - With `--json`, each line of stdout is one JSON document.
+ * - Binary data is printed as `base64:...`.
+ * - The exit status is 0 for success, 1 for failure, and 2 for a missing key (get) or a failed condition
+ *   (txn).
  */
 
 import { isError, KvError } from '../../errors.ts';
 import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
 import { ERROR_GUIDE } from './error_guide.ts';
 
-/** All of them remove, wherever something can be removed. */
+/** Every command that removes something accepts all of these aliases. */
 const REMOVING = ['del', 'rm', 'delete', 'remove'];
 export const otherVerbs = (verb: string): string[] => REMOVING.filter((other) => other !== verb);
 
@@ -17,24 +20,27 @@ export const EXIT_FAILED = 1;
 export const EXIT_ABSENT = 2;
 
 const BASE64 = 'base64:';
-/** What a terminal would obey instead of showing it, but for line ends and tabs. */
+/** Terminal control characters, except newline and tab. */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
 const COMMANDS_OF_TERMINALS = /[\0-\x08\x0b-\x1f\x7f-\x9f]/g;
 
-/** Bytes as a person or a program reads them: what begins with `base64:` is bytes, never a text. */
+/**
+ * Formats bytes as UTF-8 text or as `base64:...`. Text that starts with `base64:` is also encoded, so the
+ * output is unambiguous.
+ */
 export function shown(bytes: Uint8Array): string {
   const text = tryDecodeUtf8(bytes);
   return text === undefined || text.startsWith(BASE64) ? base64Of(bytes) : text;
 }
 
-/** In a line of its own or beside others; `keyOf` reads it back. */
+/** Formats a key for single-line output. `keyOf` parses the result back. */
 export function shownKey(bytes: Uint8Array): string {
   const text = shown(bytes);
   // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
   return /[\0-\x1f\x7f-\x9f]/.test(text) ? base64Of(bytes) : text;
 }
 
-/** A key as it was typed: one that was printed as `base64:...` is the bytes it stands for. */
+/** Parses a key argument, decoding the `base64:...` form that the CLI prints. */
 export function keyOf(typed: string): string | Uint8Array {
   if (!typed.startsWith(BASE64)) return typed;
   const bytes = Buffer.from(typed.slice(BASE64.length), 'base64');
@@ -44,7 +50,7 @@ export function keyOf(typed: string): string | Uint8Array {
 const base64Of = (bytes: Uint8Array): string =>
   `${BASE64}${Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('base64')}`;
 
-/** Users' text stays text: a terminal shows what it would otherwise do. */
+/** Escapes control characters, so that user data cannot send commands to the terminal. */
 const forTerminal = (text: string): string =>
   text.replaceAll(COMMANDS_OF_TERMINALS, (sign) => `\\x${sign.charCodeAt(0).toString(16).padStart(2, '0')}`);
 
@@ -56,12 +62,13 @@ export function note(line: string): void {
   process.stderr.write(`${process.stderr.isTTY ? forTerminal(line) : line}\n`);
 }
 
-/** A reader that has enough (`| head`) ends a command quietly; a node goes on without one. */
+/** Makes a command exit quietly when its output pipe closes (`| head`). Server commands keep running. */
 export function exitOnBrokenPipe(goesOn: boolean): void {
   for (const stream of [process.stdout, process.stderr])
     stream.on('error', (error: NodeJS.ErrnoException) => {
       if (goesOn) return;
-      // A reader that has enough is no failure. A full disk behind `>` is one, and the only place to say so may be gone, too.
+      // A closed pipe is not a failure. Other errors are, such as a full disk behind `>`. They can be
+      // reported only if stderr still works.
       if (error.code === 'EPIPE') process.exit();
       if (stream === process.stdout) note(`kvorum: the output can't be written: ${error.message}`);
       process.exit(EXIT_FAILED);
@@ -72,7 +79,7 @@ export function printJson(value: unknown): void {
   print(JSON.stringify(value));
 }
 
-/** Columns padded to their widest cell; the first row is the heading. */
+/** Formats rows with each column padded to its widest cell. The first row is the header. */
 export function table(rows: readonly (readonly string[])[]): string {
   const widths: number[] = [];
   for (const row of rows)
@@ -89,7 +96,7 @@ export function table(rows: readonly (readonly string[])[]): string {
     .join('\n');
 }
 
-/** Says what failed and what to do about it, and sets the exit status. */
+/** Prints an error with a suggested remedy, and sets the exit status. */
 export function fail(error: unknown, json: boolean): void {
   process.exitCode = EXIT_FAILED;
   if (!(error instanceof KvError)) {

@@ -1,10 +1,13 @@
-/** Tells how long work gets on: a line a second on standard error, so that it can be read in a log as well. */
+/**
+ * Reports the progress of long-running work as one stderr line per second, which also reads well in a log
+ * file.
+ */
 import type { Clock } from '../../ports.ts';
 import { note } from './output.ts';
 
 const REPORT_MS = 1_000;
 
-/** Quick work says nothing. */
+/** Returns a throttled progress callback. It prints nothing during the first second. */
 export function progressNotes<T extends readonly unknown[]>(
   clock: Clock,
   lineOf: (...progress: T) => string,

@@ -1,10 +1,12 @@
-/** What ends a command from outside: Ctrl-C, a polite kill, a terminal that goes away. */
+/** The signals that terminate a command: SIGINT (Ctrl-C), SIGTERM and SIGHUP (terminal closed). */
 import { constants } from 'node:os';
 
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 export type EndSignal = (typeof SIGNALS)[number];
 
-/** Calls `run` at every such signal, which then does not end the process, until the answer is called. */
+/**
+ * Calls `run` on each termination signal instead of exiting. Returns a function that removes the listeners.
+ */
 export function onSignals(run: (signal: EndSignal) => void): () => void {
   for (const signal of SIGNALS) process.on(signal, run);
   return () => {
@@ -12,7 +14,7 @@ export function onSignals(run: (signal: EndSignal) => void): () => void {
   };
 }
 
-/** The exit status of whoever was ended by a signal, as shells have it. */
+/** Returns the conventional shell exit status of a process killed by `signal`. */
 export function statusOf(signal: NodeJS.Signals): number {
   return 128 + constants.signals[signal];
 }

@@ -1,4 +1,4 @@
-/** What a command is given on its standard input. */
+/** Reads a command's standard input. */
 
 export async function standardInput(): Promise<Buffer> {
   const chunks: Buffer[] = [];

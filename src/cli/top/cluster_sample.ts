@@ -1,4 +1,4 @@
-/** What `kvorum top` asks of a cluster, and what two answers say about the time between them. */
+/** Samples the cluster's status for `kvorum top`, and computes rates from two consecutive samples. */
 import type { AdminClient } from '../../client/cluster/admin.ts';
 import { KvError } from '../../errors.ts';
 import {
@@ -14,19 +14,19 @@ import { alarmText } from '../terminal/alarm_text.ts';
 import { conditionTexts } from '../terminal/member_conditions.ts';
 
 export interface ClusterSample {
-  /** Those that answer. */
+  /** The nodes that responded. */
   readonly nodes: readonly NodeStatus[];
-  /** Of the last time that there was a leader to ask. */
+  /** The last member list obtained from a leader. */
   readonly members: readonly MemberInfo[];
 }
 
-/** One member. What is not known is missing. */
+/** One member's row. Unknown values are undefined. */
 export interface TopNode {
   readonly id: number;
   readonly role: 'leader' | 'voter' | 'learner' | 'spare';
   readonly isUp: boolean;
   readonly health: string;
-  /** Committed entries that it has not applied yet. */
+  /** The number of committed entries that the member has not yet applied. */
   readonly lag?: number | undefined;
   readonly writesPerSecond?: number | undefined;
   readonly readsPerSecond?: number | undefined;
@@ -44,12 +44,12 @@ export interface TopNode {
 
 export interface TopView {
   readonly clusterId: string;
-  /** 0: nobody leads. */
+  /** The leader's id, or 0 if there is none. */
   readonly leader: number;
   readonly term: number;
   readonly revision: number;
   readonly nodes: readonly TopNode[];
-  /** What somebody should know: alarms, dead members. */
+  /** Warnings about alarms and dead members. */
   readonly notes: readonly string[];
 }
 
@@ -62,7 +62,7 @@ export async function takeSample(
   const [nodes, members] = await Promise.all([
     admin.clusterStatus({ signal }),
     admin.members({ signal }).catch((error: unknown): MembersResponse | undefined => {
-      // Without a leader nobody can say.
+      // The member list is unavailable without a leader.
       if (error instanceof KvError && error.retryable) return undefined;
       throw error;
     }),
@@ -127,7 +127,10 @@ function nodeOf(
   };
 }
 
-/** By the node's own time; undefined: it has restarted meanwhile, or does not count. */
+/**
+ * Computes a per-second rate using the node's own uptime. Returns undefined if the node restarted or does not
+ * report the counter.
+ */
 function rateOf(before: NodeStatus | undefined, now: NodeStatus, kind: ActivityKind): number | undefined {
   const counted = countedBy(now, kind);
   const countedBefore = before === undefined ? undefined : countedBy(before, kind);

@@ -1,18 +1,18 @@
 /**
- * A terminal that a command has to itself for a while: another screen, redrawn in place, and single keys.
+ * Full-screen terminal mode: uses the alternate screen, redraws in place and reads single key presses.
  *
- * Invariant: the terminal is as it was when `close` returns, and when the process ends in any way that it notices.
+ * Invariant: the terminal is restored by `close` and on any exit that the process can observe.
  */
 import type { ReadStream, WriteStream } from 'node:tty';
 
-/** The other screen; no cursor, and lines that are too long stay on their line. */
+/** Switches to the alternate screen, hides the cursor and disables line wrapping. */
 const ENTER = '\x1b[?1049h\x1b[?25l\x1b[?7l';
 const LEAVE = '\x1b[?7h\x1b[?25h\x1b[?1049l';
 const HOME = '\x1b[H';
 const CLEAR_LINE = '\x1b[K';
 const CLEAR_BELOW = '\x1b[J';
 
-/** Ctrl-C and Ctrl-D: nobody else makes signals of them here. */
+/** Includes Ctrl-C and Ctrl-D, which arrive as plain input in raw mode. */
 const ENDING_KEYS = ['q', 'Q', '\x03', '\x04'];
 const CTRL_Z = '\x1a';
 const STOPPED_MS = 50;
@@ -20,9 +20,9 @@ const STOPPED_MS = 50;
 export interface LiveScreenOptions {
   readonly input: ReadStream;
   readonly output: WriteStream;
-  /** Somebody wants to see something else. */
+  /** Called when the user presses a quit key. */
   readonly onQuit: () => void;
-  /** What is there has to be drawn anew. */
+  /** Called when the screen must be redrawn. */
   readonly onRedraw: () => void;
 }
 
@@ -42,13 +42,13 @@ export class LiveScreen {
     output.on('resize', onRedraw);
     process.on('SIGCONT', this.#onContinued);
     process.on('exit', this.#leave);
-    // Before the error is printed, which would vanish with this screen.
+    // Leave the alternate screen before the error is printed, or the message would vanish with it.
     process.on('uncaughtExceptionMonitor', this.#leave);
   }
 
   draw(lines: readonly string[]): void {
     const { output } = this.#options;
-    // A terminal that is slow gets the next picture instead.
+    // Skip this frame if the terminal has not consumed the previous one.
     if (!this.#isOpen || output.writableNeedDrain) return;
     output.write(HOME + lines.map((line) => line + CLEAR_LINE).join('\r\n') + CLEAR_BELOW);
   }
@@ -58,7 +58,7 @@ export class LiveScreen {
     this.#leave();
     clearTimeout(this.#stopped);
     input.off('data', this.#onKeys);
-    // It would keep the process waiting for keys.
+    // Otherwise stdin would keep the process alive.
     input.pause();
     output.off('resize', onRedraw);
     process.off('SIGCONT', this.#onContinued);
@@ -87,12 +87,12 @@ export class LiveScreen {
       if (key !== CTRL_Z) continue;
       this.#leave();
       process.kill(process.pid, 'SIGTSTP');
-      // Where no shell could wake it, the system does not stop it.
+      // Without a job-control shell, the kernel discards SIGTSTP and no SIGCONT follows. Resume on a timer.
       this.#stopped = setTimeout(this.#onContinued, STOPPED_MS);
     }
   };
 
-  /** After Ctrl-Z and `fg`. */
+  /** Restores the screen after Ctrl-Z and `fg`. */
   readonly #onContinued = (): void => {
     this.#leave();
     this.#enter();

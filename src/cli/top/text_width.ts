@@ -1,10 +1,11 @@
 /**
- * Text on a terminal: as many columns wide as it is shown, and never a command.
+ * Measures, truncates and escapes text for terminal display.
  *
- * A Chinese character or an emoji takes two columns, an accent of its own takes none. Terminals disagree on joined emoji; a line with some may be cut a little early.
+ * CJK characters and emoji take two columns, and combining marks take none. Terminals disagree on joined
+ * emoji, so lines that contain them may be truncated slightly early.
  */
 
-/** Control characters, and those that nobody sees but that change the order or the place of others. */
+/** Control characters, and invisible characters that affect text direction or layout. */
 const HIDDEN =
   // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
   /[\0-\x1f\x7f-\x9f\xad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff]/g;
@@ -12,7 +13,7 @@ const NO_COLUMN = /^[\p{Mn}\p{Me}]$/u;
 const TWO_COLUMNS =
   /^[\u1100-\u115f\u2e80-\u303e\u3041-\u4dbf\u4e00-\ua4cf\ua960-\ua97f\uac00-\ud7a3\uf900-\ufaff\ufe30-\ufe6f\uff00-\uff60\uffe0-\uffe6\u{1f300}-\u{1f64f}\u{1f680}-\u{1f6ff}\u{1f900}-\u{1f9ff}\u{20000}-\u{3fffd}]$/u;
 
-/** Somebody's text, for one line: what would not be seen is spelled out. */
+/** Escapes control and invisible characters, so that untrusted text is safe to display on one line. */
 export const lineOf = (text: string): string =>
   text.replaceAll(HIDDEN, (sign) => `\\u{${sign.charCodeAt(0).toString(16)}}`);
 
@@ -24,7 +25,7 @@ export function widthOf(text: string): number {
   return width;
 }
 
-/** What of it fits. */
+/** Truncates text to `width` terminal columns. */
 export function cutTo(text: string, width: number): string {
   let left = width;
   let cut = '';

@@ -1,4 +1,4 @@
-/** `kvorum top`: the members of a cluster, and how busy they are, as long as somebody looks. */
+/** `kvorum top`: a live view of the cluster's members and their load. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
 import type { AdminClient } from '../../client/cluster/admin.ts';
@@ -11,7 +11,7 @@ import { type ClusterSample, takeSample, viewOf } from './cluster_sample.ts';
 import { LiveScreen } from './live_screen.ts';
 import { plainTable, topLines } from './top_lines.ts';
 
-/** Between the two looks that a rate needs. */
+/** The delay between the first two samples, which the initial rates are computed from. */
 const FIRST_MS = 1_000;
 const LEAST_INTERVAL_MS = 100;
 
@@ -32,7 +32,7 @@ export function addTop(program: Command): void {
     });
 }
 
-/** Whether what is printed can be drawn over. */
+/** Returns whether stdout is a terminal that supports redrawing. */
 const isScreen = (): boolean =>
   process.stdout.isTTY === true && !['dumb', '', undefined].includes(process.env['TERM']);
 
@@ -47,7 +47,7 @@ async function onePicture(admin: AdminClient, isJson: boolean): Promise<void> {
 }
 
 async function live(admin: AdminClient, intervalMs: number): Promise<void> {
-  // Who can't reach anybody is told as by any other command.
+  // Sample before entering full-screen mode, so that an unreachable cluster is reported as a normal error.
   let now: ClusterSample = await takeSample(admin, undefined);
   let before: ClusterSample | undefined;
   let problem = '';
@@ -69,7 +69,7 @@ async function live(admin: AdminClient, intervalMs: number): Promise<void> {
     endedBy = signal;
     quit.abort();
   });
-  // At once, whatever is being waited for.
+  // Restore the terminal immediately, even if a request is in flight.
   quit.signal.addEventListener('abort', () => screen.close(), { once: true });
   screen.open();
   try {
@@ -81,7 +81,7 @@ async function live(admin: AdminClient, intervalMs: number): Promise<void> {
       } catch (error) {
         if (quit.signal.aborted) break;
         if (!(error instanceof KvError && error.retryable)) throw error;
-        // Nobody answers: all are shown as down, until somebody does.
+        // No node responded. Show all as down until one does.
         [before, now, problem] = [undefined, { nodes: [], members: now.members }, error.message];
       }
       draw();
@@ -93,7 +93,7 @@ async function live(admin: AdminClient, intervalMs: number): Promise<void> {
   if (endedBy !== undefined) process.exitCode = statusOf(endedBy);
 }
 
-/** False: it was aborted meanwhile. */
+/** Sleeps for `ms`. Returns false if the signal aborts. */
 async function hasWaited(ms: number, signal: AbortSignal): Promise<boolean> {
   try {
     await sleep(ms, undefined, { signal });

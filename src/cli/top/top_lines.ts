@@ -1,7 +1,9 @@
 /**
- * The lines of `kvorum top`: who leads, a table with one row for each member, and notes.
+ * Renders the screen of `kvorum top`: a summary, a table with one row per member, and warnings.
  *
- * Invariants: no line is wider than the window, and there are no more than it has room for; a narrow window has fewer columns; whatever somebody else has chosen is text (text_width.ts).
+ * Invariants:
+ * - The output fits the window's width and height. A narrow window shows fewer columns.
+ * - Untrusted text is escaped (text_width.ts).
  */
 
 import type { TopNode, TopView } from './cluster_sample.ts';
@@ -15,7 +17,7 @@ export interface Window {
 
 interface Column {
   readonly title: string;
-  /** Those with a higher number go first where there is no room. */
+  /** Columns with a higher rank are dropped first in a narrow window. */
   readonly rank: number;
   readonly isText?: boolean;
   readonly cell: (node: TopNode) => string;
@@ -46,14 +48,14 @@ const RED = '\x1b[31m';
 const REVERSED = '\x1b[7m';
 const PLAIN = '\x1b[0m';
 
-/** The table alone, as wide as it is: for pipes and files. */
+/** Renders only the table, at full width, for pipes and files. */
 export function plainTable({ nodes }: TopView): string {
   return tableOf(nodes, Number.POSITIVE_INFINITY)
     .map((line) => line.trimEnd())
     .join('\n');
 }
 
-/** @param problem why what is shown is not of now */
+/** @param problem Why the displayed data is not current. */
 export function topLines(view: TopView, window: Window, clock: string, problem = ''): string[] {
   const { columns, rows, hasColours } = window;
   const marked = (line: string, mark: string): string => (hasColours ? mark + line + PLAIN : line);
@@ -61,7 +63,7 @@ export function topLines(view: TopView, window: Window, clock: string, problem =
   const [heading = '', ...table] = tableOf(view.nodes, columns);
   const notes = [problem, ...view.notes].filter((note) => note !== '').map(lineOf);
   const head = headOf(view, clock).map(cut);
-  // The table comes before notes, and says what it has left out.
+  // The table has priority over the notes, and reports how many rows it omits.
   const room = Math.max(1, rows - head.length - 1 - Math.min(notes.length, 2));
   const isCut = table.length > room;
   const shown = isCut ? table.slice(0, room - 1) : table;
@@ -97,7 +99,7 @@ function headOf({ clusterId, leader, term, revision, nodes }: TopView, clock: st
   ];
 }
 
-/** The heading, and a line for each node. */
+/** Returns the header line and one line per node. */
 function tableOf(nodes: readonly TopNode[], columns: number): string[] {
   const all = COLUMNS.map((column) => {
     const cells = [column.title, ...nodes.map(column.cell)];
@@ -124,7 +126,7 @@ function tableOf(nodes: readonly TopNode[], columns: number): string[] {
   );
 }
 
-/** `0.3`, `42`, `9876`, `12.3k`, `4.6M` */
+/** Formats a number compactly: `0.3`, `42`, `9876`, `12.3k`, `4.6M`. */
 function count(value: number | undefined): string {
   if (value === undefined) return '-';
   if (value < 10) return String(Math.round(value * 10) / 10);

@@ -1,4 +1,7 @@
-/** What the command line asks of a cluster: status, membership, leadership. Changes are sent again only when they were certainly refused. */
+/**
+ * The CLI's client for cluster status, membership and leadership. A change is retried only if it was
+ * definitely rejected.
+ */
 
 import { KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
@@ -25,15 +28,18 @@ import { plainCall } from './plain_call.ts';
 export interface AdminOptions {
   readonly endpoints: readonly string[];
   readonly ports: Ports;
-  /** How to reach a node. Default: over TCP. */
+  /** Opens a connection to a node. Defaults to TCP. */
   readonly dial?: Dial | undefined;
   readonly timeoutMs?: number | undefined;
-  /** Who to be, where rights are enforced. With `password`. */
+  /** The user to authenticate as. Requires `password`. */
   readonly user?: string | undefined;
   readonly password?: string | undefined;
 }
 
-/** @throws KvError INVALID_ARGUMENT for endpoints that are none. Whether a node can be reached shows with the first call. */
+/**
+ * Creates a client that connects on its first call.
+ * @throws KvError INVALID_ARGUMENT for malformed endpoints
+ */
 export function connectAdmin(options: AdminOptions): AdminClient {
   return new AdminClient(new ClusterClient({ ...options, name: 'kvorum-admin' }));
 }
@@ -48,12 +54,12 @@ export class AdminClient implements AsyncDisposable {
     this.maintenance = new MaintenanceAdmin(new ClusterMaintenance(cluster));
   }
 
-  /** The status of one node: any of the endpoints. */
+  /** Returns the status of whichever node serves the call. */
   status(options: ChannelOptions = {}): Promise<NodeStatus> {
     return this.cluster.call(plainCall({ opcode: OPCODE.STATUS, read: readStatus }), options);
   }
 
-  /** The statuses of all members that can be reached. */
+  /** Returns the status of every reachable member. */
   clusterStatus(options: ChannelOptions = {}): Promise<NodeStatus[]> {
     return this.cluster.call(plainCall({ opcode: OPCODE.CLUSTER_STATUS, read: readStatuses }), options);
   }
@@ -62,7 +68,7 @@ export class AdminClient implements AsyncDisposable {
     return this.cluster.members(options);
   }
 
-  /** Adds a node as a learner; gives the id that it gets. */
+  /** Adds a node as a learner and returns its assigned id. */
   async memberAdd(request: MemberAddRequest, options: ChannelOptions = {}): Promise<MemberAddResponse> {
     const write = (writer: ByteWriter) => {
       writer.string(request.peerAddress).string(request.clientAddress);
@@ -73,7 +79,7 @@ export class AdminClient implements AsyncDisposable {
     return added;
   }
 
-  /** Makes a learner that has caught up a voter. */
+  /** Promotes a caught-up learner to voter. */
   memberPromote(id: number, options: ChannelOptions = {}): Promise<MembersResponse> {
     return this.changeMember(OPCODE.MEMBER_PROMOTE, id, options);
   }
@@ -82,7 +88,7 @@ export class AdminClient implements AsyncDisposable {
     return this.changeMember(OPCODE.MEMBER_REMOVE, id, options);
   }
 
-  /** Has others reach a member at other addresses; one that is missing stays as it is. */
+  /** Changes a member's advertised addresses. An omitted address stays unchanged. */
   memberUpdate(
     id: number,
     { peerAddress = '', clientAddress = '' }: MemberAddresses,
@@ -106,26 +112,28 @@ export class AdminClient implements AsyncDisposable {
     const call = { opcode, changes: true, write, read: readMembers };
     const changed = this.cluster.call(plainCall(call), options);
     return changed.then((members) => {
-      // Nodes go as they come: who asks for the next change must know who is left.
+      // Update the endpoints, so that the next call goes to a current member.
       this.cluster.endpoints.learn(members);
       return members;
     });
   }
 
-  /** Hands leadership to a member, or to one that the leader chooses (0); gives the new leader's id. */
+  /**
+   * Transfers leadership to member `to`, or lets the leader choose if `to` is 0. Returns the new leader's id.
+   */
   moveLeader(to = 0, options: ChannelOptions = {}): Promise<number> {
     const read = (reader: ByteReader) => reader.varint();
     const call = { opcode: OPCODE.MOVE_LEADER, changes: true, write: idField(to), read };
     return this.cluster.call(plainCall(call), options);
   }
 
-  /** Which release each member runs, and what the cluster waits for before it uses what is new. */
+  /** Returns each member's release, and the conditions that still block new features. */
   upgradeStatus(options: ChannelOptions = {}): Promise<UpgradeStatus> {
     const write = (writer: ByteWriter) => writer.bool(false);
     return this.cluster.call(plainCall({ opcode: OPCODE.UPGRADE, write, read: readUpgradeStatus }), options);
   }
 
-  /** Has the cluster use what is new; members of earlier releases are refused from then on. */
+  /** Enables the new release's features. The cluster then rejects members that run older releases. */
   finishUpgrade(options: ChannelOptions = {}): Promise<UpgradeStatus> {
     const write = (writer: ByteWriter) => writer.bool(true);
     const call = { opcode: OPCODE.UPGRADE, changes: true, write, read: readUpgradeStatus };

@@ -1,8 +1,10 @@
 /**
- * One call of a client, across its attempts.
+ * Tracks one client call across its attempts.
  *
- * Invariants: settles once; an attempt never has more time than the call has left, nor more than ATTEMPT_TIMEOUT_MS and what its size takes on slow links, so that a stuck
- * node does not use up the time in which another could answer.
+ * Invariants:
+ * - A call settles once, and no attempt outlasts its deadline.
+ * - By default, a retryable attempt is limited to `ATTEMPT_TIMEOUT_MS` plus its transfer time on a slow link.
+ *   A stuck node thus leaves time to try another.
  */
 import { KvError } from '../../errors.ts';
 import type { TraceContext } from '../../observability/tracing/tracer.ts';
@@ -13,60 +15,66 @@ import type { Reauthentication } from './credentials.ts';
 import type { ConnectionCall, TcpConnection } from './tcp_connection.ts';
 
 const ATTEMPT_TIMEOUT_MS = 2_000;
-/** A large request travels on from node to node: 8 Mbit/s. */
+/** The assumed bandwidth (8 Mbit/s) for forwarding a large request between nodes. */
 const SLOW_LINK_BYTES_PER_MS = 1_000;
 
-/** What is asked, the same in every attempt. */
+/** The part of a call that is the same in every attempt. */
 export interface CallRequest<T> {
   readonly opcode: number;
-  /** Bytes that it holds in memory, as far as they count. */
+  /** The request's approximate size in memory, counted against the client's limits. */
   readonly sizeBytes: number;
   readonly preferLeader: boolean;
-  /** It changes something: an attempt without an answer may have taken effect. */
+  /** True if the request modifies state, so an attempt without a response may have taken effect. */
   readonly changes: boolean;
-  /** Sending it twice does no harm. */
+  /** True if the request is idempotent. */
   readonly repeatable: boolean;
-  /** A node that has not come to the revision asked for is not the only one to ask. */
+  /** Whether to retry on another node after FUTURE_REVISION. */
   readonly retryWhenBehind: boolean;
-  /** What an answer may take that is known to take long; otherwise ATTEMPT_TIMEOUT_MS. */
+  /** Overrides `ATTEMPT_TIMEOUT_MS` for slow operations. */
   readonly attemptTimeoutMs?: number;
   write(writer: ByteWriter, timeoutMs: number): void;
   read(reader: ByteReader): T;
-  /** The error that an answer stands for when it says that this attempt was refused, and nothing of what became of attempts before. */
+  /**
+   * Returns an error if the response rejects only this attempt and leaves the outcome of earlier attempts
+   * unknown.
+   */
   refusal?(value: T): KvError | undefined;
 }
 
-/** What the next attempt of a call or a stream has to know of those before. */
+/** The retry state that a call or stream carries from one attempt to the next. */
 export interface Attempts {
-  /** Where the last one failed: another node is better, where there is one. */
+  /** The connection on which the last attempt failed. The next attempt prefers a different one. */
   avoid: TcpConnection | undefined;
-  /** The last one was refused for want of a name: its node is told anew, and asked again once it knows; others would have to be told first. */
+  /**
+   * Set if the last attempt was rejected as unauthenticated. The retry waits for that connection, because any
+   * other would also need to authenticate first.
+   */
   reauthentication: Reauthentication | undefined;
-  /** How many were refused for want of a name. */
+  /** How many attempts were rejected as unauthenticated. */
   unauthenticatedAttempts: number;
 }
 
-/** A call of any type, as the owner deals with it. */
+/** The owner's view of a call, independent of its result type. */
 export interface PendingCall extends Attempts {
   readonly request: Omit<CallRequest<unknown>, 'read' | 'refusal'>;
   readonly deadlineMs: number;
   readonly settled: boolean;
-  /** Some attempt may have taken effect. */
+  /** True if any attempt may have taken effect. */
   outcomeUnknown: boolean;
   readonly attempts: number;
-  /** Not to be sent again before, unless a renaming is over. */
+  /** The earliest time for a retry. A successful reauthentication allows it sooner. */
   notBeforeMs: number;
   lastError: KvError | undefined;
   /** Begins an attempt. */
   sendOn(connection: TcpConnection, nowMs: number): void;
-  /** Gives the caller the error, with what is known about the outcome. */
+  /** Rejects the call, setting `maybeApplied` if any attempt had an unknown outcome. */
   fail(error: KvError): void;
 }
 
 export interface CallOwner {
   attemptFailed(call: PendingCall, error: KvError, connection: TcpConnection): void;
   answered(call: PendingCall): void;
-  /** Its caller has the outcome. */
+  /** Called when a call settles. */
   end(): void;
   abandoned(call: PendingCall, connection: TcpConnection, requestId: number): void;
 }
@@ -122,7 +130,7 @@ export class Call<T> implements ConnectionCall, PendingCall {
   sendOn(connection: TcpConnection, nowMs: number): void {
     this.attempts++;
     const { sizeBytes, repeatable } = this.request;
-    // Without an answer there is no second attempt: the first has all the time.
+    // A non-idempotent request cannot be retried after a timeout, so its attempt gets all the remaining time.
     const { attemptTimeoutMs = repeatable ? ATTEMPT_TIMEOUT_MS : Number.POSITIVE_INFINITY } = this.request;
     const travelMs = sizeBytes / SLOW_LINK_BYTES_PER_MS;
     this.attemptTimeoutMs = Math.min(attemptTimeoutMs + travelMs, this.deadlineMs - nowMs);
@@ -131,7 +139,7 @@ export class Call<T> implements ConnectionCall, PendingCall {
     try {
       this.requestId = connection.send(this);
     } catch (error) {
-      // Nothing was sent: the request itself is at fault.
+      // The request is invalid and nothing was sent, so fail without retrying.
       this.connection = undefined;
       this.owner.answered(this);
       this.fail(asKvError(error));

@@ -1,4 +1,7 @@
-/** What is asked of a cluster about users and rights. A change is sent again only when it was certainly refused. */
+/**
+ * Sends user, role and permission requests to a cluster. A change is retried only if it was definitely
+ * rejected.
+ */
 
 import type { ByteWriter } from '../../wire/bytes/varint.ts';
 import {

@@ -1,9 +1,11 @@
 /**
- * Calls to a cluster: each finds a node that answers it, within its own time, and is repeated elsewhere where that is safe.
+ * Routes calls to a cluster's nodes, and retries them on other nodes when that is safe.
  *
- * Invariants: a call settles once, and at the latest a sweep after its deadline; `maybeApplied` is set when any attempt that reached a node had an
- * unknown outcome and no later one cleared it up; calls that must not be repeated are only sent again when they were certainly refused; calls and bytes in
- * flight are bounded: past that they wait, and past MAX_WAITING they fail as OVERLOADED.
+ * Invariants:
+ * - A call settles once, at most one sweep after its deadline.
+ * - `maybeApplied` is set if an attempt had an unknown outcome that no later attempt resolved.
+ * - Non-idempotent calls are retried only if they were definitely rejected.
+ * - Calls and bytes in flight are bounded. Further calls queue up to `MAX_WAITING`, then fail as OVERLOADED.
  */
 
 import { KvError } from '../../errors.ts';
@@ -24,39 +26,45 @@ import type { TcpConnection } from './tcp_connection.ts';
 
 export const DEFAULT_TIMEOUT_MS = 5_000;
 const SWEEP_MS = 50;
-/** Events of a watch that may be on their way or wait here; granted anew as batches are consumed. */
+/** A watch's flow-control window: the bytes of events that may be in flight or buffered. */
 const WATCH_WINDOW_BYTES = 4 * 1024 * 1024;
 const MAX_IN_FLIGHT_BYTES = 64 * 1024 * 1024;
 const MAX_WAITING = 20_000;
 const MAX_WAITING_BYTES = 128 * 1024 * 1024;
-/** Membership is asked for anew at least this often, at once when a connection comes or goes or a node says that it has changed, and no more often than MIN_REFRESH_MS. */
+/**
+ * The longest and shortest intervals between membership refreshes. A connection change or a node's
+ * notification triggers an early refresh.
+ */
 const REFRESH_MS = 10_000;
 const MIN_REFRESH_MS = 200;
 const REFRESH_TIMEOUT_MS = 1_500;
-/** Without an answer for so long, former members are asked as well. */
+/** If membership refreshes go unanswered this long, the client also tries former members. */
 const LOST_MS = 3_000;
 const CONNECT_TIMEOUT_MS = 2_000;
 const FOREVER_MS = 2 ** 31 - 1;
-/** A call that is refused for want of a name so often is refused for good. */
+/** How often a call is retried after being rejected as unauthenticated. */
 const MAX_NAMELESS_ATTEMPTS = 10;
-/** After so many attempts a call no longer follows every hint at once: two nodes may point to each other. */
+/** Leader redirects back off after this many attempts, because two nodes may point to each other. */
 const MAX_REDIRECTS = 8;
 
-/** Who to be; a node where rights are not enforced does not ask. */
+/** The login options are ignored by nodes that have authentication disabled. */
 export interface ClusterClientOptions extends LoginOptions {
   readonly endpoints: readonly string[];
   readonly ports: Ports;
-  /** Timers of connections. Where they do not keep the process alive, pending calls and streams do. Default: `ports`. */
+  /**
+   * Ports for connection timers. Defaults to `ports`. If these timers are unreferenced, only pending calls
+   * and streams keep the process alive.
+   */
   readonly background?: Ports | undefined;
   /** Called once, when the client is closed. */
   readonly onClose?: (() => void) | undefined;
-  /** How to reach a node. Default: over TCP. */
+  /** Opens a connection to a node. Defaults to TCP. */
   readonly dial?: Dial | undefined;
-  /** What `dial` is given for a member. Default: its address for clients. */
+  /** Maps a member to the address passed to `dial`. Defaults to its client address. */
   readonly addressOf?: AddressOf | undefined;
   readonly timeoutMs?: number | undefined;
   readonly name?: string | undefined;
-  /** Bytes of events that a watch lets a node send ahead of what is consumed. */
+  /** How many bytes of watch events a node may send ahead of the consumer. */
   readonly watchWindowBytes?: number | undefined;
 }
 
@@ -67,7 +75,7 @@ export class ClusterClient implements CallOwner {
   readonly endpoints: Endpoints;
   private readonly credentials: ClientCredentials | undefined;
   private readonly sweeper: TimerHandle;
-  /** Calls that wait for a connection, for room, or for the end of their pause; oldest first. */
+  /** Calls waiting for a connection, for capacity or for their backoff, oldest first. */
   private waiting: PendingCall[] = [];
   private waitingBytes = 0;
   private inFlightBytes = 0;
@@ -75,19 +83,19 @@ export class ClusterClient implements CallOwner {
   private refreshing = false;
   private refreshWanted = true;
   private lastRefreshMs = Number.NEGATIVE_INFINITY;
-  /** Since when a question for the members has had no answer. */
+  /** When the first membership refresh since the last response was attempted. */
   private unansweredSinceMs: number | undefined;
   private draining = false;
-  /** Calls wait that could not be sent: new ones line up behind them. */
+  /** True while a queued call cannot be sent. New calls queue behind it. */
   private blocked = false;
   private closed = false;
-  /** Calls and streams that somebody waits for. */
+  /** The number of unsettled calls and open streams. */
   private pending = 0;
   private readonly keepsAlive: boolean;
   private readonly onClose: (() => void) | undefined;
   private keepAlive: TimerHandle | undefined;
 
-  /** @throws KvError INVALID_ARGUMENT for endpoints that are none. */
+  /** @throws KvError INVALID_ARGUMENT for malformed endpoints */
   constructor(options: ClusterClientOptions) {
     this.ports = options.ports;
     const background = options.background ?? options.ports;
@@ -111,7 +119,7 @@ export class ClusterClient implements CallOwner {
     this.sweeper = background.timers.every(SWEEP_MS, () => this.sweep());
   }
 
-  /** Sends a request and gives what its answer reads as. */
+  /** Sends a request and returns the decoded response. */
   call<T>(request: CallRequest<T>, options: ChannelOptions): Promise<T> {
     return new Promise((resolve, reject) => {
       if (this.closed) {
@@ -133,7 +141,10 @@ export class ClusterClient implements CallOwner {
     });
   }
 
-  /** A connection that takes a stream: waits for one until the deadline. @throws KvError TIMEOUT, CANCELLED, CLOSED; CLUSTER_MISMATCH and the like, where no retry helps */
+  /**
+   * Waits until the deadline for a connection that can open a stream.
+   * @throws KvError TIMEOUT, CANCELLED, CLOSED, or a permanent error such as CLUSTER_MISMATCH
+   */
   async connectionForStream(
     of: Attempts,
     deadlineMs: number,
@@ -152,8 +163,8 @@ export class ClusterClient implements CallOwner {
   }
 
   /**
-   * What the first node to greet says of itself.
-   * @throws KvError what every endpoint failed with when they agree, else UNAVAILABLE with the reason of each.
+   * Returns the welcome message of the first node to complete the handshake.
+   * @throws KvError the permanent error that all endpoints share, or UNAVAILABLE with each one's reason
    */
   async firstGreeting(deadlineMs: number): Promise<Welcome> {
     this.begin();
@@ -189,12 +200,12 @@ export class ClusterClient implements CallOwner {
     for (const call of waiting) call.fail(new KvError('CLOSED', 'the client was closed'));
     this.endpoints.close();
     this.wakeStreams();
-    // A stream that nobody reads to its end does not end.
+    // An abandoned stream never calls `end`, so cancel the timer here.
     this.keepAlive?.cancel();
     this.onClose?.();
   }
 
-  /** Decides what becomes of a call whose attempt failed. */
+  /** Retries or fails a call after a failed attempt. */
   attemptFailed(call: PendingCall, error: KvError, connection: TcpConnection): void {
     this.inFlightBytes -= call.request.sizeBytes;
     if (error.maybeApplied) call.outcomeUnknown = true;
@@ -222,7 +233,7 @@ export class ClusterClient implements CallOwner {
       return;
     }
     call.lastError = error;
-    // A call that was told where the leader is goes there at once, and so does one to another node when its first connection was lost.
+    // Skip the backoff after a leader redirect, or if the first attempt lost its connection.
     const told = leaderless && this.endpoints.leaderKnown && call.attempts <= MAX_REDIRECTS;
     const atOnce = told || (connection.ended && call.attempts === 1);
     const pauseMs = atOnce ? 0 : retryPauseMs(error, call.attempts, () => this.ports.random.next());
@@ -232,8 +243,9 @@ export class ClusterClient implements CallOwner {
   }
 
   /**
-   * Whether an attempt that failed may be followed by another, and where: elsewhere after one of the `passing` errors, at the same node where it was refused for want of a name and
-   * that can be mended. Refusals for want of a name are counted apart from whatever else was met: an outage before says nothing about the name.
+   * Returns whether to retry: on another node for a code in `passing`, or on the same node after
+   * reauthenticating. Authentication rejections have their own counter, so an earlier outage does not use up
+   * their retries.
    */
   again(error: KvError, connection: TcpConnection, of: Attempts, kind: RequestKind): boolean {
     of.avoid = connection;
@@ -246,13 +258,15 @@ export class ClusterClient implements CallOwner {
     return true;
   }
 
-  /** The pause of a stream before its next attempt: none, if its connection is named anew, so that there is no time in which the name may change again. */
+  /**
+   * Backs off before a stream's retry. Skips that after reauthenticating, or the new token could go stale.
+   */
   async pause(of: Attempts, pauseMs: number): Promise<void> {
     if (of.reauthentication !== undefined && (await of.reauthentication.over)) return;
     await new Promise<void>((resolve) => this.ports.timers.after(pauseMs, resolve));
   }
 
-  /** Somebody waits for a call or a stream from now on, until `end`. */
+  /** Registers a pending call or stream, which keeps the process alive until `end`. */
   begin(): void {
     if (this.pending++ === 0 && this.keepsAlive && !this.closed)
       this.keepAlive = this.ports.timers.every(FOREVER_MS, () => undefined);
@@ -266,7 +280,7 @@ export class ClusterClient implements CallOwner {
     this.inFlightBytes -= call.request.sizeBytes;
   }
 
-  /** The caller gave up on a call that was sent. */
+  /** Called when the caller cancels a call that is in flight. */
   abandoned(call: PendingCall, connection: TcpConnection, requestId: number): void {
     this.inFlightBytes -= call.request.sizeBytes;
     connection.forget(requestId);
@@ -282,7 +296,7 @@ export class ClusterClient implements CallOwner {
     this.waitingBytes += sizeBytes;
   }
 
-  /** A connection for the next attempt; undefined: none now. */
+  /** Returns a connection for the next attempt, or undefined if none is available yet. */
   private pick(preferLeader: boolean, { avoid, reauthentication }: Attempts): TcpConnection | undefined {
     if (
       reauthentication === undefined ||
@@ -294,7 +308,7 @@ export class ClusterClient implements CallOwner {
     return state === 'named' && connection.hasRoom ? connection : undefined;
   }
 
-  /** False: not now. */
+  /** Returns false if the call cannot be sent yet. */
   private trySend(call: PendingCall, nowMs: number): boolean {
     const { sizeBytes, preferLeader } = call.request;
     if (this.inFlightBytes > 0 && this.inFlightBytes + sizeBytes > MAX_IN_FLIGHT_BYTES) return false;
@@ -305,7 +319,7 @@ export class ClusterClient implements CallOwner {
     return true;
   }
 
-  /** Sends what waits and may go now. */
+  /** Sends the queued calls that are ready and fails those past their deadline. */
   private drain(): void {
     if (this.streamWaiters.size > 0) this.wakeStreams();
     if (this.draining) return;
@@ -324,7 +338,7 @@ export class ClusterClient implements CallOwner {
       if (nowMs >= call.deadlineMs) call.fail(this.tooLate(call));
       else if (blocked || pauses(call, nowMs)) this.enqueue(call);
       else if (!this.trySend(call, nowMs)) {
-        // What comes after would overtake it; only calls for any node may still go, and they are looked at with the next answer.
+        // Hold back later calls so that they do not overtake this one. The next response drains again.
         blocked = true;
         this.enqueue(call);
       }
@@ -343,7 +357,7 @@ export class ClusterClient implements CallOwner {
   private unreachable(): KvError {
     const code = this.endpoints.usable.length === 0 ? this.endpoints.failureCode : 'TIMEOUT';
     if (code === 'AUTH_FAILED' && this.credentials?.refused !== undefined) return this.credentials.refused;
-    // The nodes were reached, and all say the same.
+    // The nodes are reachable and all reject the client with the same code.
     if (code === 'AUTH_FAILED' || code === 'UNSUPPORTED')
       return new KvError(code, this.endpoints.reasonsOf(code));
     return new KvError(code, `no node could be asked in time (${this.endpoints.explain()})`);
@@ -367,7 +381,7 @@ export class ClusterClient implements CallOwner {
     if (nowMs - this.lastRefreshMs >= MIN_REFRESH_MS) this.refresh(nowMs);
   }
 
-  /** Asks for the members and the leader. One question at a time; its failure only means that it is asked again. */
+  /** Fetches the members and the leader, one request at a time. A failure only schedules a retry. */
   private refresh(nowMs: number): void {
     if (this.refreshing || this.closed) return;
     this.unansweredSinceMs ??= nowMs;
@@ -401,7 +415,7 @@ export class ClusterClient implements CallOwner {
   }
 }
 
-/** Not yet to be sent again. */
+/** Returns true while a call must wait for its backoff or for reauthentication. */
 function pauses({ reauthentication, notBeforeMs }: PendingCall, nowMs: number): boolean {
   if (reauthentication?.state === 'named') return false;
   if (reauthentication?.state === 'under way' && reauthentication.connection.usable) return true;

@@ -1,4 +1,7 @@
-/** What is asked of a cluster about leases. All of it may be repeated: a keep-alive that comes twice keeps the lease alive once more. */
+/**
+ * Sends lease requests to a cluster. All are safe to retry, because a duplicate keep-alive only renews the
+ * lease again.
+ */
 
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
@@ -41,7 +44,7 @@ export class ClusterLeases implements LeaseCalls {
   }
 }
 
-/** The leader knows the store's time best, and gathers the keep-alives. */
+/** Lease calls prefer the leader, which has the most accurate store time and batches keep-alives. */
 function callOf<T>(
   opcode: number,
   write: (writer: ByteWriter) => void,

@@ -1,4 +1,4 @@
-/** What is asked of a cluster about its upkeep. Changes are sent again only when they were certainly refused. */
+/** Sends maintenance requests to a cluster. A change is retried only if it was definitely rejected. */
 import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
@@ -25,7 +25,7 @@ import type { ChannelOptions, MaintenanceCalls } from '../types/channel.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import { type PlainCall, plainCall } from './plain_call.ts';
 
-/** A hash, or a flush, takes as long as the store is large. */
+/** Hashing and flushing take time proportional to the store's size. */
 const LONG_TIMEOUT_MS = 120_000;
 
 export class ClusterMaintenance implements MaintenanceCalls {

@@ -1,8 +1,10 @@
 /**
- * A snapshot of a cluster's store: from the leader where it can be reached, else from any node.
+ * Streams a snapshot from a cluster: from the leader if it is reachable, otherwise from any node.
  *
- * Invariants: what arrives and is not consumed is bounded by the credit; another node is asked only before anything has come, since no two snapshots are of the same bytes; a stream
- * that does not come to its end fails, and never ends quietly.
+ * Invariants:
+ * - Buffered data is bounded by the flow-control credit.
+ * - The client switches nodes only before any data has arrived, because no two snapshots are byte-identical.
+ * - A truncated stream always throws.
  */
 import { KvError } from '../../errors.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
@@ -17,15 +19,16 @@ import type { Attempts } from './call.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import type { ConnectionStream } from './tcp_connection.ts';
 
-/** Bytes that may be on their way or wait here. */
+/** The flow-control window: the bytes that may be in flight or buffered. */
 const WINDOW_BYTES = 4 * 1024 * 1024;
 const GRANT_BYTES = WINDOW_BYTES / 4;
-/** A node writes its snapshot before it sends it. */
+/** This is long because a node writes the whole snapshot before sending it. */
 const OPEN_TIMEOUT_MS = 120_000;
 const PAUSE_MS = 200;
 
 /**
- * Resolves when a node has made one. The time-out is for that; the signal is for all of it.
+ * Resolves once a node has created the snapshot. The timeout covers only that step, while the signal also
+ * covers the download.
  * @throws KvError UNAVAILABLE, TIMEOUT, CANCELLED, NO_SPACE, PERMISSION_DENIED
  */
 export async function snapshotOfCluster(
@@ -41,7 +44,7 @@ export async function snapshotOfCluster(
   }
 }
 
-/** @param over called once when all chunks were taken, or nobody wants them any more */
+/** @param over Called once, when the consumer has read all chunks or stops reading. */
 async function snapshotOf(
   cluster: ClusterClient,
   options: ChannelOptions,
@@ -114,7 +117,7 @@ async function* chunksOf(
   }
 }
 
-/** What arrives, until it is asked for. */
+/** Buffers received snapshot chunks until the consumer reads them. */
 class SnapshotFlow implements ConnectionStream {
   readonly opcode = OPCODE.SNAPSHOT;
   error: KvError | undefined;
@@ -153,13 +156,13 @@ class SnapshotFlow implements ConnectionStream {
     this.wake();
   }
 
-  /** undefined: it has ended before it began. */
+  /** Waits for the snapshot header. Returns undefined if the stream fails or ends first. */
   async opened(): Promise<SnapshotHead | undefined> {
     while (this.head === undefined && !this.over) await this.news();
     return this.over && this.error !== undefined ? undefined : this.head;
   }
 
-  /** undefined: nothing more comes. */
+  /** Returns the next chunk, or undefined at the end of the stream. */
   async next(): Promise<Uint8Array | undefined> {
     while (this.arrived.length === 0 && !this.over) await this.news();
     return this.arrived.shift();

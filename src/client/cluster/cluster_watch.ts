@@ -1,9 +1,10 @@
 /**
- * A watch on a cluster: one stream after another, joined without a seam.
+ * A watch on a cluster that resumes transparently after reconnects.
  *
- * Invariants: every batch that is given out continues where the one before ended: after a reconnect the watch asks for the revision after the last whole
- * batch, parts of a batch that was cut off are dropped, and what was given out before is never given out again; what arrives and is not consumed is bounded by the
- * credit.
+ * Invariants:
+ * - Batches have no gaps or duplicates. After a reconnect, the watch drops any partial batch and resumes
+ *   after the last complete one.
+ * - Buffered data is bounded by the flow-control credit.
  */
 import { KvError } from '../../errors.ts';
 import type { KvEvent } from '../../kv/model/command.ts';
@@ -16,17 +17,23 @@ import type { Attempts } from './call.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import type { ConnectionStream } from './tcp_connection.ts';
 
-/** This share of the window is consumed before it is granted: a node goes on while any credit is left, so the rest never runs out for want of a grant. */
+/**
+ * Credit is replenished once this fraction of the window is consumed. A node sends while any credit remains,
+ * so delaying the grant never stalls it.
+ */
 const GRANT_SHARE = 1 / 4;
 const FIRST_PAUSE_MS = 25;
 const MAX_PAUSE_MS = 1_000;
-/** A stream that lasted so long had a name: who has none is refused at once. */
+/**
+ * A stream that lasted this long counts as authenticated, because nodes reject unauthenticated streams
+ * immediately.
+ */
 const NAMED_MS = 100;
 
 /**
- * Delivers until the signal aborts. Opening it takes no longer than the time-out; once it is open it outlasts any outage, unless the caller named a time-out, which
- * then bounds each outage.
- * @throws KvError COMPACTED, INVALID_ARGUMENT, CLOSED, UNAVAILABLE or TIMEOUT.
+ * Yields batches until the signal aborts. The timeout bounds opening the watch. Once open, the watch survives
+ * any outage, unless the caller set an explicit timeout, which then bounds each outage.
+ * @throws KvError COMPACTED, INVALID_ARGUMENT, CLOSED, UNAVAILABLE, TIMEOUT
  */
 export async function* watchCluster(
   cluster: ClusterClient,
@@ -75,7 +82,8 @@ async function* batches(
           owedBytes = 0;
         }
         opened = true;
-        // Progress that says nothing new, as after a reconnect, is not news to the consumer.
+        // Suppress progress notifications that do not advance the revision, such as the first after a
+        // reconnect.
         const news = next.batch.events.length > 0 || next.batch.revision >= fromRevision;
         fromRevision = Math.max(fromRevision, next.batch.revision + 1);
         if (news) {
@@ -106,7 +114,7 @@ interface Arrived {
   readonly sizeBytes: number;
 }
 
-/** What arrives on one stream, until it is asked for. */
+/** Reassembles one stream's batches and buffers them until the consumer reads them. */
 class WatchFlow implements ConnectionStream {
   readonly opcode = OPCODE.WATCH;
   error: KvError | undefined;
@@ -155,7 +163,7 @@ class WatchFlow implements ConnectionStream {
     waiter?.();
   }
 
-  /** The next whole batch; undefined when the stream has ended or the signal aborted. */
+  /** Returns the next complete batch, or undefined if the stream has ended or the signal has aborted. */
   async next(signal: AbortSignal | undefined): Promise<Arrived | undefined> {
     for (;;) {
       if (signal?.aborted) return undefined;

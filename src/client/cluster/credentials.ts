@@ -1,9 +1,13 @@
 /**
- * How a client names itself to the nodes: with its password once, with the token that it got for it from then on, until that is refused; or with a token of its caller's. Each connection is named
- * anew before its token ends.
+ * Authenticates a client's connections. The client sends its password once and reuses the resulting token
+ * until a node rejects it. The caller can also supply a token. Each connection reauthenticates before its
+ * token expires.
  *
- * Invariants: a connection is told who the client is before any call is sent on it; a node where rights are not enforced is taken as it is; a refused password is
- * remembered, so that a call fails instead of being repeated; a connection is told anew by one request at a time, for all who were refused on it.
+ * Invariants:
+ * - A connection is authenticated before any call is sent on it.
+ * - A node with authentication disabled is accepted.
+ * - A rejected password is remembered, so calls fail instead of retrying.
+ * - All calls rejected on one connection share a single reauthentication request.
  */
 import { KvError } from '../../errors.ts';
 import type { Clock } from '../../ports.ts';
@@ -12,45 +16,49 @@ import { wireTimeoutMs } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import type { TcpConnection } from './tcp_connection.ts';
 
-/** A connection that is told anew who this client is. */
+/** The state of one connection's reauthentication. */
 export interface Reauthentication {
   readonly connection: TcpConnection;
   state: 'under way' | 'named' | 'failed';
-  /** Resolves when it is over: true, if the connection has its name. */
+  /** Resolves to true if the reauthentication succeeds, and to false if it fails. */
   over: Promise<boolean>;
 }
 
 export interface LoginOptions {
   readonly user?: string | undefined;
   readonly password?: string | undefined;
-  /** In place of both. A function is asked whenever a connection begins, and before its token ends. */
+  /**
+   * An alternative to `user` and `password`. A function is called for each new connection and before the
+   * connection's token expires.
+   */
   readonly token?: string | (() => string | Promise<string>) | undefined;
 }
 
-/** A token is replaced when so much of its time is over. */
+/** A token is renewed after this fraction of its lifetime. */
 const RENEWAL_SHARE = 2 / 3;
-/** Between two attempts to replace one. */
+/** The minimum delay between two renewal attempts. */
 const LEAST_RENEWAL_MS = 1_000;
 
-/** Refusals after which the client has to name itself anew. */
+/** Errors after which the client must reauthenticate. */
 const AUTH_REQUIRED_CODES: ReadonlySet<string> = new Set(['UNAUTHENTICATED', 'USER_EMPTY']);
 
 export class ClientCredentials {
-  /** Why the password was refused. */
+  /** The error with which a node rejected the credentials, if any. */
   refused: KvError | undefined;
   readonly #given: () => Promise<Credentials>;
-  /** What the nodes gave for it may be shown in its place. */
+  /** Whether to cache the token that a node issues and use it instead of the original credentials. */
   readonly #keepsToken: boolean;
   readonly #timeoutMs: number;
   readonly #clock: Clock;
-  /** When to name a connection anew, on the monotonic clock. */
+  /** When each connection must reauthenticate, on the monotonic clock. */
   readonly #renewals = new WeakMap<TcpConnection, number>();
   readonly #reauthentication = new WeakMap<TcpConnection, Reauthentication>();
   readonly #renamed: () => void;
   #token: string | undefined;
 
   /**
-   * `renamed` is called when a connection was told anew, with or without success. undefined: the options name nobody.
+   * Returns undefined if the options contain no credentials.
+   * @param renamed Called when a reauthentication succeeds or fails.
    * @throws KvError INVALID_ARGUMENT
    */
   static of(
@@ -72,19 +80,22 @@ export class ClientCredentials {
     this.#renamed = renamed;
   }
 
-  /** Names those anew whose tokens are about to end. */
+  /** Reauthenticates the connections whose tokens are about to expire. */
   renew(connections: readonly TcpConnection[], nowMs: number): void {
     for (const connection of connections) {
       if (nowMs < (this.#renewals.get(connection) ?? Number.POSITIVE_INFINITY)) continue;
       this.#renewals.delete(connection);
       this.name(connection).catch(() => {
-        // The token still counts, and calls that are refused later have the connection named, too.
+        // The old token is still valid, and a call that is rejected later also triggers reauthentication.
         if (this.refused === undefined) this.#renewals.set(connection, nowMs + LEAST_RENEWAL_MS);
       });
     }
   }
 
-  /** Tells the node anew where a refusal was for want of a name, and gives what is under way; undefined: the refusal stands. */
+  /**
+   * Starts or joins a reauthentication of the connection after an authentication error. Returns undefined if
+   * the error is final.
+   */
   reauthenticate(error: KvError, connection: TcpConnection): Reauthentication | undefined {
     if (!AUTH_REQUIRED_CODES.has(error.code) || this.refused !== undefined) return undefined;
     const begun = this.#reauthentication.get(connection);
@@ -101,7 +112,10 @@ export class ClientCredentials {
     return reauthentication;
   }
 
-  /** Tells a node who this client is. @throws KvError AUTH_FAILED, and whatever cuts a call short */
+  /**
+   * Authenticates a connection, trying the cached token first.
+   * @throws KvError AUTH_FAILED, or any error that interrupts the request
+   */
   async name(connection: TcpConnection): Promise<void> {
     const token = this.#token;
     if (token !== undefined) {
@@ -122,13 +136,16 @@ export class ClientCredentials {
       if (isCode(error, 'AUTH_NOT_ENABLED')) return;
       if (!isCode(error, 'AUTH_FAILED') && !isCode(error, 'UNAUTHENTICATED')) throw error;
       const refusal = new KvError('AUTH_FAILED', error.message);
-      // A function may give a better token the next time.
+      // Do not remember the rejection for a token function, which may return a valid token next time.
       if (this.#keepsToken) this.refused = refusal;
       throw refusal;
     }
   }
 
-  /** What a node answered. `expiresAtMs` is of its wall clock; 0: does not pass. */
+  /**
+   * Stores an issued token and schedules its renewal. `expiresAtMs` is on the node's wall clock, and 0 means
+   * no expiry.
+   */
   #gave(connection: TcpConnection, token: string, expiresAtMs: number): void {
     if (this.#keepsToken && token !== '') this.#token = token;
     if (expiresAtMs === 0) return;

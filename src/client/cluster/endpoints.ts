@@ -1,9 +1,14 @@
 /**
- * The nodes that a client knows, its connections to them, and who leads.
+ * Tracks a client's known nodes, its connections to them, and the current leader.
  *
- * Invariants: those that the caller named are never forgotten; at most MAX_LEARNED others are known, of which members are never forgotten while room can be made otherwise; each has at most one
- * connection; one that fails is tried again after a jittered pause that doubles up to MAX_PAUSE_MS; former members are left, and only dialed when nobody else is there to ask (the
- * answer that made them former may be an old one); a connection whose node said goodbye is swept until the last of its calls is over.
+ * Invariants:
+ * - Endpoints configured by the caller are never forgotten.
+ * - At most `MAX_LEARNED` discovered endpoints are kept. Only former members are evicted.
+ * - Each endpoint has at most one connection. It reconnects with jittered exponential backoff, up to
+ *   `MAX_PAUSE_MS`.
+ * - Former members are disconnected. They are dialed only if no other node responds, because the membership
+ *   may be stale.
+ * - A connection whose node announced its shutdown is swept until its last call ends.
  */
 
 import { type ErrorCode, KvError } from '../../errors.ts';
@@ -19,43 +24,43 @@ const MAX_GIVEN = 256;
 const MAX_LEARNED = 16;
 const FIRST_PAUSE_MS = 50;
 const MAX_PAUSE_MS = 2_000;
-/** Attempts after which a node is taken to be gone: it may only have been starting. */
+/** A node counts as gone after this many failed attempts. Until then it may still be starting. */
 const CERTAIN_FAILURES = 6;
-/** Refusals that the next attempt will meet as well. */
+/** Connection errors that retrying cannot fix. */
 const PERMANENT: ReadonlySet<ErrorCode> = new Set([
   ...(['UNSUPPORTED_VERSION', 'CLUSTER_MISMATCH', 'AUTH_FAILED', 'UNSUPPORTED'] as const),
 ]);
 
 interface Endpoint {
   readonly address: string;
-  /** Named by the caller: perhaps another name of a member, or of several. */
+  /** True if the caller configured this address. It may be an alias for one or more members. */
   readonly given: boolean;
-  /** By the last answer, its node is no member any longer. */
+  /** True if the node is missing from the latest membership. */
   former: boolean;
   connection: TcpConnection | undefined;
   connecting: boolean;
-  /** Attempts that failed one after another. */
+  /** The number of consecutive failed attempts. */
   failures: number;
   nextTryMs: number;
   lastError: KvError | undefined;
 }
 
-/** '': it can't be reached. */
+/** Returns the address to dial for a member, or an empty string if it has none. */
 export type AddressOf = (member: Pick<MemberInfo, 'id' | 'clientAddress'>) => string;
 
 export interface EndpointsOptions {
   readonly addresses: readonly string[];
-  /** Where a member is dialed. Default: at its address for clients. */
+  /** Maps a member to the address to dial. Defaults to its client address. */
   readonly addressOf?: AddressOf | undefined;
   readonly ports: Ports;
   readonly dial: Dial | undefined;
   readonly connectTimeoutMs: number;
   readonly name: string;
-  /** Who to be on each connection; undefined: nobody. */
+  /** Authenticates each connection. Undefined for an anonymous client. */
   readonly credentials: ClientCredentials | undefined;
-  /** A connection came up, was lost, made progress, or another node leads. */
+  /** Called when a connection opens, closes or makes progress, or when the leader changes. */
   changed(): void;
-  /** Worth asking who leads and who the members are. */
+  /** Called when the known leader or membership may be stale. */
   uncertain(): void;
 }
 
@@ -63,14 +68,14 @@ export class Endpoints {
   private readonly options: EndpointsOptions;
   private readonly addressOf: AddressOf;
   private readonly endpoints = new Map<string, Endpoint>();
-  /** Their nodes take no new calls, and still owe answers. */
+  /** Connections that accept no new calls but still have responses pending. */
   private readonly leaving = new Set<TcpConnection>();
-  /** Greeted, and being told who this client is. */
+  /** Connections that have completed the handshake and are authenticating. */
   private readonly naming = new Set<TcpConnection>();
   private leaderId = 0;
   private leaderAddress: string | undefined;
   private clusterId: string | undefined;
-  /** How many of `endpoints` the caller has named. */
+  /** How many of `endpoints` the caller configured. */
   private given = 0;
   private turn = 0;
   private closed = false;
@@ -90,7 +95,7 @@ export class Endpoints {
       throw new KvError('INVALID_ARGUMENT', 'connect needs at least one endpoint');
   }
 
-  /** Connections that take calls. */
+  /** The connections that accept calls. */
   get usable(): TcpConnection[] {
     const usable: TcpConnection[] = [];
     for (const { connection } of this.endpoints.values()) {
@@ -103,7 +108,7 @@ export class Endpoints {
     return this.leader !== undefined;
   }
 
-  /** The connection to the leader, when there is one that takes calls. */
+  /** The connection to the leader, or undefined if there is no usable one. */
   get leader(): TcpConnection | undefined {
     if (this.leaderId === 0) return undefined;
     if (this.leaderAddress !== undefined) {
@@ -116,12 +121,15 @@ export class Endpoints {
     return undefined;
   }
 
-  /** A connection for a call: the leader's where asked for and known, else any in turn; `avoid` only when there is no other. */
+  /**
+   * Picks the leader's connection if it is preferred and known, and otherwise picks round-robin. Uses `avoid`
+   * only as a last resort.
+   */
   pick(preferLeader: boolean, avoid: TcpConnection | undefined): TcpConnection | undefined {
     if (preferLeader) {
       const leader = this.leader;
       if (leader !== undefined && leader !== avoid && leader.hasRoom) return leader;
-      // A leader that is merely busy is waited for: it answers soonest.
+      // Wait for a busy leader, which still responds sooner than any other node.
       if (leader !== undefined && leader !== avoid) return undefined;
     }
     const usable = this.usable;
@@ -139,7 +147,7 @@ export class Endpoints {
     return second;
   }
 
-  /** Why no node can be reached, for an error message. */
+  /** Describes each endpoint's state for an error message. */
   explain(): string {
     const reasons = [...this.endpoints.values()].map(({ address, connection, lastError }) => {
       if (connection?.usable) return `${address}: connected`;
@@ -148,23 +156,23 @@ export class Endpoints {
     return reasons.join('; ');
   }
 
-  /** What the nodes that failed with a code say, each thing once. */
+  /** Joins the distinct messages of the endpoints that failed with `code`. */
   reasonsOf(code: ErrorCode): string {
     const failures = [...this.endpoints.values()].flatMap(({ lastError }) => lastError ?? []);
     return [...new Set(failures.flatMap((one) => (one.code === code ? one.message : [])))].join('; ');
   }
 
-  /** The code that all endpoints failed with when it is one that no retry helps, else UNAVAILABLE. */
+  /** The permanent error code that all endpoints failed with, or UNAVAILABLE otherwise. */
   get failureCode(): ErrorCode {
     if (this.isElsewhere) return 'CLUSTER_MISMATCH';
     const codes = new Set([...this.endpoints.values()].map(({ lastError }) => lastError?.code));
-    // Those that are down could not say it, too.
+    // Ignore nodes that are down, because they had no chance to return the same error.
     if (codes.has('AUTH_FAILED') || codes.has('UNSUPPORTED')) codes.delete('UNAVAILABLE');
     const [code] = codes;
     return codes.size === 1 && code !== undefined && PERMANENT.has(code) ? code : 'UNAVAILABLE';
   }
 
-  /** Another cluster answers in place of the one that was known, as after a restore, and nobody else answers at all. */
+  /** True if only a different cluster responds at the known addresses, as happens after a restore. */
   private get isElsewhere(): boolean {
     const known = [...this.endpoints.values()];
     return (
@@ -173,12 +181,15 @@ export class Endpoints {
     );
   }
 
-  /** True when each endpoint was tried and has refused for a reason that stays. */
+  /** True if no connection is usable and the failure is permanent. */
   get allFailedForGood(): boolean {
     return this.usable.length === 0 && this.failureCode !== 'UNAVAILABLE';
   }
 
-  /** @param unanswered nobody has said for long who the members are: former ones are worth asking. */
+  /**
+   * @param unanswered True if membership refreshes have long gone unanswered. Former members are then dialed
+   * too.
+   */
   sweep(nowMs: number, unanswered: boolean): void {
     for (const connection of this.leaving) {
       connection.sweep(nowMs);
@@ -194,7 +205,7 @@ export class Endpoints {
     }
   }
 
-  /** What a node that refused a call as not leading says about the leader. */
+  /** Applies the leader hint from a non-leader's error response. */
   hint(details: KvError['details']): void {
     const { leader, leaderAddress } = details;
     if (typeof leader === 'number') this.leads(leader);
@@ -203,20 +214,19 @@ export class Endpoints {
     this.add(this.leaderAddress, false);
   }
 
-  /** Nobody is known to lead. */
   forgetLeader(): void {
     this.leaderId = 0;
     this.leaderAddress = undefined;
   }
 
-  /** Takes over the membership: new nodes are connected to, former ones left. */
+  /** Applies a membership response: connects to new members and disconnects from former ones. */
   learn(response: MembersResponse): void {
     if (response.members.length === 0) return;
     const ids = new Set(response.members.map((member) => member.id));
     const current = new Set(response.members.map(this.addressOf));
     for (const endpoint of this.endpoints.values()) {
       const { address, given, connection } = endpoint;
-      // What the caller named may lead to a member under another name.
+      // A configured address may be an alias of a current member.
       const unknown =
         given && (connection === undefined ? !endpoint.former : ids.has(connection.welcome.nodeId));
       endpoint.former = !current.has(address) && !unknown;
@@ -263,7 +273,7 @@ export class Endpoints {
     this.connect(endpoint);
   }
 
-  /** Makes room by the former member that has been known longest. */
+  /** Evicts the oldest discovered endpoint that is a former member. Returns false if there is none. */
   private forgetFormer(): boolean {
     for (const { address, given, former, connection } of this.endpoints.values()) {
       if (given || !former) continue;
@@ -292,7 +302,7 @@ export class Endpoints {
     );
   }
 
-  /** Before anything is asked the node is told by whom. */
+  /** Authenticates a connection after its handshake, before any call uses it. */
   private greeted(endpoint: Endpoint, connection: TcpConnection): void {
     const { credentials } = this.options;
     if (credentials === undefined || this.closed || !connection.usable) {
@@ -319,7 +329,7 @@ export class Endpoints {
       connection.close();
       return;
     }
-    // Lost in the same turn in which it was greeted.
+    // The connection closed in the same event loop turn as its handshake.
     if (!connection.usable) {
       this.failed(endpoint, new KvError('UNAVAILABLE', 'the node closed the connection'));
       return;

@@ -1,4 +1,7 @@
-/** Calls that are short fields behind a time-out, there and back: all but those of keys. */
+/**
+ * Builds simple calls whose request is a timeout followed by a few small fields. Used for everything except
+ * key operations.
+ */
 
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { wireTimeoutMs } from '../../wire/client/client_codec.ts';
@@ -8,14 +11,17 @@ const CALL_BYTES = 200;
 
 export interface PlainCall<T> {
   readonly opcode: number;
-  /** What stands behind the time-out. Default: nothing. */
+  /** Writes the fields that follow the timeout, if there are any. */
   readonly write?: (writer: ByteWriter) => void;
   readonly read: (reader: ByteReader) => T;
-  /** It changes something: it goes to the leader if possible, and is sent again only when it was certainly refused. */
+  /**
+   * True if the call modifies state. It then prefers the leader and is retried only if it was definitely
+   * rejected.
+   */
   readonly changes?: boolean;
-  /** Default: where it changes something. */
+  /** Defaults to the value of `changes`. */
   readonly preferLeader?: boolean;
-  /** What an answer may take that is known to take long. */
+  /** Overrides the per-attempt timeout for slow operations. */
   readonly attemptTimeoutMs?: number;
 }
 

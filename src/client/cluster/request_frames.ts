@@ -1,4 +1,6 @@
-/** Writes a request as the node reads it: its frame, and before it the frame that names its trace, for a node that reads such. */
+/**
+ * Encodes a request frame, preceded by a TRACE frame if the request is traced and the node supports tracing.
+ */
 import { KvError } from '../../errors.ts';
 import type { TraceContext } from '../../observability/tracing/tracer.ts';
 import type { ByteWriter } from '../../wire/bytes/varint.ts';
@@ -7,12 +9,14 @@ import { beginFrame, endFrame, FRAME_HEADER_BYTES, OPCODE } from '../../wire/cli
 
 export interface WrittenRequest {
   readonly opcode: number;
-  /** Of a sampled trace. */
+  /** Set only if the request belongs to a sampled trace. */
   readonly trace?: TraceContext | undefined;
   write(writer: ByteWriter): void;
 }
 
-/** @throws KvError REQUEST_TOO_LARGE when it is longer than the node takes; nothing was written then. */
+/**
+ * @throws KvError REQUEST_TOO_LARGE if the request exceeds the node's frame limit. `out` is then unchanged.
+ */
 export function writeRequest(
   out: ByteWriter,
   request: WrittenRequest,

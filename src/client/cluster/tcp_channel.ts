@@ -1,8 +1,11 @@
 /**
- * The channel of a store over a cluster: writes and linearizable reads prefer the leader, other reads and watches go to any node.
+ * Implements `Channel` for a remote cluster. Writes and linearizable reads prefer the leader. Other reads and
+ * watches go to any node.
  *
- * Invariants: a write may be sent several times, so it must carry a session (needsSession); a watch delivers every batch once and in order across
- * reconnects; records that come back are private copies.
+ * Invariants:
+ * - A write may be sent more than once, so it must carry a session (`needsSession`).
+ * - A watch delivers every batch once and in order across reconnects.
+ * - Returned records are private copies.
  */
 import { KvError } from '../../errors.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
@@ -40,7 +43,7 @@ import { ClusterMaintenance } from './cluster_maintenance.ts';
 import { snapshotOfCluster } from './cluster_snapshot.ts';
 import { watchCluster } from './cluster_watch.ts';
 
-/** What a call holds in memory beside its bytes. */
+/** A call's estimated memory overhead in addition to its payload. */
 const CALL_OVERHEAD_BYTES = 100;
 
 export class TcpChannel implements Channel {
@@ -119,8 +122,8 @@ class WriteRequest implements CallRequest<CommandResult> {
   }
 
   /**
-   * Any other refusal is what became of the write, whichever attempt brought it there. These say only that this attempt found no session, no place in it, or
-   * no right: one before may have been applied.
+   * Session, session capacity and authorization errors apply only to this attempt, so an earlier attempt may
+   * have been applied. Any other failure is the write's final outcome.
    */
   refusal(result: CommandResult): KvError | undefined {
     if (result.type !== 'failed') return undefined;
@@ -129,7 +132,7 @@ class WriteRequest implements CallRequest<CommandResult> {
   }
 }
 
-/** A read of keys, in one answer. */
+/** The base class for key reads that have a single response. */
 abstract class ReadCall<R extends ReadOptions, T> implements CallRequest<T> {
   abstract readonly opcode: number;
   readonly sizeBytes: number;
@@ -147,7 +150,7 @@ abstract class ReadCall<R extends ReadOptions, T> implements CallRequest<T> {
   }
 
   abstract write(writer: ByteWriter, timeoutMs: number): void;
-  /** Records are copies. */
+  /** Decodes the response, copying records out of the receive buffer. */
   abstract read(reader: ByteReader): T;
 }
 
@@ -196,7 +199,7 @@ class ScanCall extends ReadCall<ScanPageRequest, ScanPageResponse> {
   }
 
   write(writer: ByteWriter, timeoutMs: number): void {
-    // No credit: a single page, as a RESULT.
+    // Zero credit requests a single page in a RESULT frame.
     writer.varint(wireTimeoutMs(timeoutMs)).varint(0);
     writeScan(writer, this.request);
   }

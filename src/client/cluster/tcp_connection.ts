@@ -1,9 +1,12 @@
 /**
- * One connection of a client to a node: greeting, pipelined calls, streams, keep-alive. It knows nothing of other nodes and never repeats anything.
+ * A client's connection to one node: handshake, pipelined calls, streams and keep-alive. It never retries.
  *
- * Invariants: every call and stream that was sent is told its outcome exactly once: an answer, an error, or the loss of the connection; calls of one turn
- * of the event loop leave in few writes; there is no timer per call: the owner calls `sweep` now and then; a connection that stays silent although
- * an answer is due is given up after PING_AFTER_MS + PING_TIMEOUT_MS; no attempt is late while a large frame is on its way, in either direction.
+ * Invariants:
+ * - Each call and stream is notified exactly once of its response, its error or the connection's loss.
+ * - Requests from one event loop turn are coalesced into few writes.
+ * - Calls have no timers. The owner calls `sweep` periodically.
+ * - With a response pending, a silent connection is dropped after `PING_AFTER_MS` + `PING_TIMEOUT_MS`.
+ * - Attempt timeouts are suspended while a large frame is in transit in either direction.
  */
 
 import { KvError } from '../../errors.ts';
@@ -18,63 +21,63 @@ import { beginFrame, endFrame, FrameReader, OPCODE } from '../../wire/client/cli
 import { asKvError, decodeError } from '../../wire/error_codec.ts';
 import { type WrittenRequest, writeRequest } from './request_frames.ts';
 
-/** Silence, while an answer is due, after which the node is asked whether it lives. */
+/** The client pings after this much silence while a response is pending. */
 const PING_AFTER_MS = 500;
-/** The same while only streams are open. */
+/** The ping delay while only streams are open. */
 const PING_STREAMS_AFTER_MS = 2_000;
 const PING_IDLE_AFTER_MS = 10_000;
 const PING_TIMEOUT_MS = 1_500;
-/** After a sign that a large frame moves, calls wait this long for the next one, or for their answer. */
+/** How long attempt timeouts stay suspended after a large frame last made progress. */
 const MOVING_MS = 2_000;
-/** Unsent requests of this size leave before the end of the turn. */
+/** Once this many bytes are buffered, they are flushed before the end of the event loop turn. */
 const EAGER_FLUSH_BYTES = 256 * 1024;
-/** Fewer requests are not worth a write of their own. */
+/** The fewest requests that justify an early flush. */
 const MIN_EAGER_FLUSH_REQUESTS = 32;
-/** So much of one frame without its end: it is large, or the link is slow. */
+/** An incomplete frame of this size indicates a large frame or a slow link. */
 const LARGE_FRAME_BYTES = 4 * 1024;
-/** A node that takes less is of no use. */
+/** The client rejects a node whose frame limit is lower. */
 const MIN_FRAME_BYTES = 1024;
-/** Longest frame that this client takes. */
+/** The largest frame that this client accepts. */
 export const CLIENT_MAX_FRAME_BYTES = 128 * 1024 * 1024;
 
-/** A request with one answer. */
+/** A request with a single response. */
 export interface ConnectionCall extends WrittenRequest {
-  /** Without an answer it may have taken effect all the same. */
+  /** True if the request modifies state, so it may take effect even without a response. */
   readonly changes: boolean;
-  /** On the owner's monotonic clock. */
+  /** When this attempt times out, on the owner's monotonic clock. */
   attemptDeadlineMs: number;
-  /** Until then the attempt goes on while a large frame moves. Default: `attemptDeadlineMs`. */
+  /** The extended deadline while a large frame is in transit. Defaults to `attemptDeadlineMs`. */
   readonly deadlineMs?: number;
-  /** The payload of the RESULT. What it throws ends the connection. */
+  /** Receives the payload of the RESULT frame. An exception closes the connection. */
   answered(reader: ByteReader): void;
   failed(error: KvError, connection: TcpConnection): void;
 }
 
-/** A request with a stream of answers. */
+/** A request with a stream of responses. */
 export interface ConnectionStream extends WrittenRequest {
   data(reader: ByteReader, sizeBytes: number): void;
-  /** Nothing follows. undefined: ended in good order. */
+  /** Called when the stream ends. `error` is undefined for a normal end. */
   ended(error: KvError | undefined): void;
 }
 
 export interface ConnectionOptions {
   readonly ports: Ports;
-  /** Default: over TCP. */
+  /** Opens the transport. Defaults to TCP. */
   readonly dial?: Dial | undefined;
   readonly timeoutMs: number;
-  /** Who connects, for the node's log. */
+  /** The client name that appears in the node's log. */
   readonly name: string;
-  /** After the greeting: the connection is lost or leaving; no new calls are taken. Called once. */
+  /** Called once when an established connection is lost or starts draining. It accepts no new calls. */
   closed(connection: TcpConnection, error: KvError): void;
-  /** The node said who leads; 0 when it does not know. Unasked: because the members have changed. */
+  /** Reports the leader's id, or 0 if unknown. An unsolicited report means that the membership changed. */
   leader(connection: TcpConnection, leader: number, unasked: boolean): void;
-  /** Answers came: there may be room for more calls. */
+  /** Called after responses arrive, which may free capacity for more calls. */
   progressed(connection: TcpConnection): void;
 }
 
 /**
- * Connects and greets.
- * @throws KvError UNAVAILABLE, TIMEOUT, PROTOCOL, UNSUPPORTED_VERSION, or what the node refuses with (OVERLOADED).
+ * Connects and performs the handshake.
+ * @throws KvError UNAVAILABLE, TIMEOUT, PROTOCOL, UNSUPPORTED_VERSION, or the node's error (OVERLOADED)
  */
 export function openConnection(address: string, options: ConnectionOptions): Promise<TcpConnection> {
   return new Promise((resolve, reject) => {
@@ -84,7 +87,7 @@ export function openConnection(address: string, options: ConnectionOptions): Pro
 
 export class TcpConnection {
   readonly address: string;
-  /** Calls sent and not answered. */
+  /** The calls in flight, by request id. */
   private readonly calls = new PendingMap<number, ConnectionCall>();
   private readonly streams = new Map<number, ConnectionStream>();
   private readonly options: ConnectionOptions;
@@ -105,10 +108,10 @@ export class TcpConnection {
   private leavingBecause: KvError | undefined;
   private lastReceivedMs: number;
   private pingSentMs: number | undefined;
-  /** Pings without a pong so far. */
+  /** The number of unanswered pings. */
   private pongsDue = 0;
   private lastSweepMs: number;
-  /** When a large frame was last seen to move: part of one arrived here, or the node said so of one that it receives. */
+  /** When a large frame last made progress, either inbound or, as reported by the node, outbound. */
   private movedMs = Number.NEGATIVE_INFINITY;
   private lastSentMs: number;
 
@@ -150,23 +153,23 @@ export class TcpConnection {
     this.flush();
   }
 
-  /** What the node said of itself. REQUIRES: the connection was greeted. */
+  /** The node's welcome message. Throws until the handshake is complete. */
   get welcome(): Welcome {
     if (this.greeting === undefined) throw new KvError('INTERNAL', 'the connection was not greeted yet');
     return this.greeting;
   }
 
-  /** Takes calls and streams. */
+  /** True while the connection accepts new calls and streams. */
   get usable(): boolean {
     return !this.gone && this.leavingBecause === undefined;
   }
 
-  /** Lost or closed: every call and stream was told. */
+  /** True once the connection is lost or closed and all calls and streams have been notified. */
   get ended(): boolean {
     return this.gone;
   }
 
-  /** May take one more call now. */
+  /** True if the connection is usable and below the node's limit on concurrent requests. */
   get hasRoom(): boolean {
     return this.usable && this.calls.size < this.welcome.limits.maxRequests;
   }
@@ -176,8 +179,8 @@ export class TcpConnection {
   }
 
   /**
-   * Sends a call; gives its number for `forget`. REQUIRES: usable.
-   * @throws KvError REQUEST_TOO_LARGE when it is longer than the node takes; nothing was sent.
+   * Sends a call and returns its request id for `forget`. The connection must be usable.
+   * @throws KvError REQUEST_TOO_LARGE if the request exceeds the node's limit. Nothing is sent.
    */
   send(call: ConnectionCall): number {
     const requestId = this.nextId();
@@ -187,7 +190,7 @@ export class TcpConnection {
     return requestId;
   }
 
-  /** Opens a stream; gives its number for `grant` and `cancel`. REQUIRES: usable. */
+  /** Opens a stream and returns its request id for `grant` and `cancel`. The connection must be usable. */
   open(stream: ConnectionStream): number {
     const requestId = this.nextId();
     this.writeRequest(stream, requestId);
@@ -195,13 +198,13 @@ export class TcpConnection {
     return requestId;
   }
 
-  /** The outcome of a call is of no interest any longer. */
+  /** Stops tracking a call. Its response will be ignored. */
   forget(requestId: number): void {
     this.calls.delete(requestId);
     this.leaveWhenDone();
   }
 
-  /** Lets a stream send so many bytes more. */
+  /** Grants a stream more flow-control credit. */
   grant(requestId: number, creditBytes: number): void {
     if (this.gone || !this.streams.has(requestId)) return;
     const start = beginFrame(this.out, OPCODE.CREDIT, requestId);
@@ -210,16 +213,16 @@ export class TcpConnection {
     this.flushLater();
   }
 
-  /** Ends a stream from this side; it hears nothing more. */
+  /** Cancels a stream, which then receives no further callbacks. */
   cancel(requestId: number): void {
     if (this.gone || !this.streams.delete(requestId)) return;
     this.writeEmpty(OPCODE.CANCEL, requestId);
   }
 
-  /** Times calls out and sees to it that a dead connection is noticed. */
+  /** Times out overdue calls and sends pings to detect a dead connection. */
   sweep(nowMs: number): void {
     if (this.gone || this.greeting === undefined) return;
-    // After a pause of this very process the node's answers may wait unread: give them a turn first.
+    // If this process was paused, responses may be waiting unread. Skip this sweep so that they are read.
     const overslept = nowMs - this.lastSweepMs > PING_AFTER_MS;
     this.lastSweepMs = nowMs;
     this.peakCalls = this.calls.size;
@@ -238,7 +241,7 @@ export class TcpConnection {
     }
     this.leaveWhenDone();
     const idlePingMs = Math.min(PING_IDLE_AFTER_MS, this.greeting.limits.idleTimeoutMs / 3);
-    // The node's own PING may stand behind a large answer: it hears from this side without having asked.
+    // The node's PING may be queued behind a large response, so send an unsolicited PONG.
     if (moving && nowMs - this.lastSentMs >= idlePingMs) this.writeEmpty(OPCODE.PONG, 0);
     const silentMs = nowMs - this.lastReceivedMs;
     if (this.pingSentMs !== undefined) {
@@ -323,7 +326,7 @@ export class TcpConnection {
       case OPCODE.RESULT: {
         const call = this.calls.get(requestId);
         if (call === undefined) return;
-        // Read before it is removed: an unreadable answer is the loss of the connection, and the call must hear of it.
+        // Decode before removing the call, so that it is notified if a decode error closes the connection.
         call.answered(reader);
         this.calls.delete(requestId);
         return;
@@ -342,7 +345,7 @@ export class TcpConnection {
         return;
       }
       case OPCODE.PING:
-        // Sent while part of a large request has arrived at the node, too.
+        // The node also sends PING to report progress while it receives a large request.
         this.movedMs = this.lastReceivedMs;
         this.writeEmpty(OPCODE.PONG, requestId);
         return;
@@ -371,7 +374,7 @@ export class TcpConnection {
       return;
     }
     const { maxFrameBytes, maxRequests } = welcome.limits;
-    // Nothing could be asked of such a node, not even who leads.
+    // Such a node could not serve any request, not even a leader lookup.
     if (maxFrameBytes < MIN_FRAME_BYTES || maxRequests < 1) {
       throw new KvError(
         'PROTOCOL',
@@ -403,7 +406,7 @@ export class TcpConnection {
     }
   }
 
-  /** A node that says goodbye answers what it has begun; then the connection is of no use. */
+  /** After GOAWAY, closes the connection once the node has answered all calls in flight. */
   private leaveWhenDone(): void {
     if (this.leavingBecause !== undefined && !this.gone && this.calls.size === 0)
       this.lose(this.leavingBecause);
@@ -424,11 +427,11 @@ export class TcpConnection {
     const unknown = new KvError(error.code, error.message, { maybeApplied: true, cause: error });
     for (const call of calls) call.failed(call.changes ? unknown : error, this);
     for (const stream of streams) stream.ended(error);
-    // Calls that failed may go to another node now.
+    // Let the owner retry the failed calls on another node.
     if (this.greeting !== undefined) this.options.progressed(this);
   }
 }
 
-/** Some streams know better what a failure means. */
+/** Passes a KvError through, because some transports report a more specific error. */
 const lossOf = (cause: Error): KvError =>
   cause instanceof KvError ? cause : new KvError('UNAVAILABLE', cause.message, { cause });

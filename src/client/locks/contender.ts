@@ -1,8 +1,11 @@
 /**
- * Standing in line for a lock or an office, and having it.
+ * Acquires and holds a lock or an election's leadership.
  *
- * Invariants: an attempt that fails leaves no place behind, or one that ends with its lease, which nobody keeps alive any more; the holder is told of a loss no later than the store may give the place to
- * another, as far as this process runs at all (which is what the fence is for).
+ * Invariants:
+ * - A failed attempt removes its queue entry, or leaves one that expires with a lease that is no longer
+ *   renewed.
+ * - The holder is notified of a loss before the store can grant the lock to another client, unless this
+ *   process is paused. The fencing token covers that case.
  */
 import { KvError } from '../../errors.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
@@ -25,7 +28,7 @@ import type { CallOptions } from '../types/store_types.ts';
 import { recipeStore } from './recipe_channel.ts';
 
 const DEFAULT_TTL_MS = 60_000;
-/** For undoing what was begun; what cannot be undone ends with the lease. */
+/** The timeout for cleaning up a failed attempt. Anything left expires with the lease. */
 const UNDO_TIMEOUT_MS = 2_000;
 const NO_OPTIONS: CallOptions = {};
 
@@ -34,7 +37,10 @@ export interface ContenderParts {
   readonly leases: LeaseClient;
 }
 
-/** Waits in line until it is first. @throws KvError LEASE_EXPIRED, TIMEOUT, CANCELLED, CLOSED and what calls throw */
+/**
+ * Joins the queue and waits until this client is first.
+ * @throws KvError LEASE_EXPIRED, TIMEOUT, CANCELLED, CLOSED, or any error from the underlying calls
+ */
 export async function contend(
   { source, leases }: ContenderParts,
   line: LockQueue,
@@ -58,7 +64,7 @@ export async function contend(
       return new HeldPlace(source, undo, place, lease, revision);
     } catch (error) {
       await undo.afterFailure();
-      // A call that ended with the signal does not say why: the time may be over, or the lease lost.
+      // An aborted call hides the cause. Throw the signal's reason instead: a timeout or a lost lease.
       checkSignal(signal);
       throw error;
     }
@@ -67,7 +73,9 @@ export async function contend(
   }
 }
 
-/** How a place is given up: with its lease, or alone where the lease is another's. */
+/**
+ * Releases a queue entry by revoking its lease, or by deleting only the key if the caller supplied the lease.
+ */
 class Undo {
   readonly #parts: ContenderParts;
   readonly #contention: Contention;
@@ -86,19 +94,19 @@ class Undo {
     else await leave(recipeStore(this.#parts.source, options), place);
   }
 
-  /** A lease of its own carries nothing any more once the place is lost. */
+  /** Stops renewing a lease that was granted only for the lost entry. */
   lost(): void {
     if (this.#own) this.#lease.close();
   }
 
-  /** Of an attempt that has failed: the error that is told is that one. */
+  /** Cleans up after a failed attempt. Swallows store errors so that the original error is reported. */
   async afterFailure(): Promise<void> {
     const options = { timeoutMs: UNDO_TIMEOUT_MS };
     try {
       if (this.#own) await this.#revoke(options);
       else await this.#contention.leave(recipeStore(this.#parts.source, options));
     } catch (error) {
-      // Nobody keeps a lease of its own alive any more: the place ends with it.
+      // An owned lease is no longer renewed, so the entry expires with it.
       if (!(error instanceof KvError)) throw error;
     }
   }
@@ -108,7 +116,7 @@ class Undo {
     try {
       await this.#parts.leases.revoke(this.#lease.id, options);
     } catch (error) {
-      // Ended before.
+      // The lease has already ended.
       if (!(error instanceof KvError && error.code === 'LEASE_NOT_FOUND')) throw error;
     }
   }
@@ -123,9 +131,12 @@ export class HeldPlace implements Held {
   readonly #source: LeaseSource;
   readonly #undo: Undo;
   readonly #loss = new AbortController();
-  /** That of the lease, for this place alone: a lease may carry many, and a signal that many listen to is taken for a leak. */
+  /**
+   * A signal derived from the lease's. Many locks may share a lease, and listening to it directly would
+   * trigger Node's listener leak warning.
+   */
   readonly #ended: AbortSignal;
-  /** Aborts when it is given up or lost. */
+  /** Aborts when the lock is released or lost. */
   readonly #life = new AbortController();
   #givenUp: Promise<void> | undefined;
 
@@ -148,12 +159,12 @@ export class HeldPlace implements Held {
     return this.#loss.signal;
   }
 
-  /** @throws KvError when it could not be given up: then it ends with its lease, or may be given up again */
+  /** @throws KvError if the release fails. The caller can retry, or let the entry expire with its lease. */
   giveUp(options: CallOptions = NO_OPTIONS): Promise<void> {
     this.#life.abort();
     this.#givenUp ??= this.#undo.run(this.place, options).catch((error: unknown) => {
       this.#givenUp = undefined;
-      // What is lost needs no giving up.
+      // Ignore the error if the lock is already lost.
       if (!(error instanceof KvError && this.signal.aborted)) throw error;
     });
     return this.#givenUp;
@@ -163,7 +174,10 @@ export class HeldPlace implements Held {
     return this.giveUp();
   }
 
-  /** A key that somebody deletes, or a lease that somebody revokes, is heard of at once, not at the next renewal. */
+  /**
+   * Watches the key, so that a deletion or a revoked lease is detected immediately rather than at the next
+   * renewal.
+   */
   async #watchKey(revision: number): Promise<void> {
     const { signal } = this.#life;
     const store: RecipeStore = recipeStore(this.#source, NO_OPTIONS);
@@ -176,7 +190,7 @@ export class HeldPlace implements Held {
         try {
           await store.goOn(error, signal);
         } catch (final) {
-          // Who cannot be told of a loss must not rely on having it.
+          // Without the watch a loss would go unnoticed, so treat the lock as lost.
           this.#lose(final);
         }
       }

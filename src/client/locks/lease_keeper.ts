@@ -1,8 +1,12 @@
 /**
  * Keeps one lease alive.
  *
- * Invariants: the holder is told of the loss no later than the store may end the lease, whatever becomes of the network: the time of a lease counts from before its renewal was
- * sent, on this process's monotonic clock, less what the store's clock may be faster; a renewal whose answer does not come is sent again while there is time; nothing runs after close or loss.
+ * Invariants:
+ * - The holder is notified of a loss before the store can expire the lease, regardless of network failures.
+ *   The TTL is measured on the local monotonic clock from before the renewal was sent, minus a margin for
+ *   clock drift.
+ * - An unanswered renewal is retried while time remains.
+ * - Nothing runs after the keeper is closed or the lease is lost.
  */
 import { KvError } from '../../errors.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
@@ -10,9 +14,12 @@ import { MAX_TIMER_MS } from '../../recipes/retry_backoff.ts';
 import type { LeaseCalls } from '../types/channel.ts';
 import type { KeptLease } from '../types/lease_types.ts';
 
-/** Renewals within one time to live: two may be lost. */
+/** Renewing three times per TTL tolerates two lost renewals. */
 const RENEWALS_PER_TTL = 3;
-/** The store's clock leans by one part in a hundred at most towards the leader's wall clock; clocks of machines differ by less than the rest. */
+/**
+ * The fraction of the TTL that is safe to rely on. The store's clock slews by at most 1% towards the leader's
+ * wall clock, and the other 1% covers drift between machines.
+ */
 const CERTAIN_SHARE = 0.98;
 const MIN_PAUSE_MS = 20;
 const MAX_PAUSE_MS = 1_000;
@@ -25,7 +32,7 @@ export interface LeaseKeeperOptions {
   readonly closed: AbortSignal;
   readonly id: bigint;
   readonly ttlMs: number;
-  /** Monotonic; when the request was sent that gave the lease its present time. */
+  /** The monotonic send time of the request that last granted or renewed the lease. */
   readonly sentAtMs: number;
 }
 
@@ -35,7 +42,7 @@ export class LeaseKeeper implements KeptLease {
   readonly #options: LeaseKeeperOptions;
   readonly #controller = new AbortController();
   readonly #storeClosed = (): void => this.#lose(new KvError('CLOSED', 'the store was closed'));
-  /** One of its own: a signal that many listen to is taken for a leak. */
+  /** A derived signal, because many listeners on the store's signal would trigger Node's leak warning. */
   readonly #closed: AbortSignal;
   #over = false;
   #endMs = 0;
@@ -100,7 +107,7 @@ export class LeaseKeeper implements KeptLease {
       },
       (error: unknown) => {
         if (this.#over) return;
-        // What it was is told when time is up.
+        // Keep the error to report as the cause if the lease expires.
         this.#lastError = error;
         this.#renewIn(Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, this.ttlMs / PAUSES_PER_TTL)));
       },

@@ -1,4 +1,4 @@
-/** `lock` and `election` of the public store, over the line of contenders (recipes/lock_queue.ts). */
+/** Implements the store's `lock` and `election` on top of a queue of contenders (recipes/lock_queue.ts). */
 import { KvError } from '../../errors.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
 import { announce, checkSignal, firstOf, type LockQueue, lineOf } from '../../recipes/lock_queue.ts';
@@ -11,7 +11,7 @@ import type { CallOptions, Key } from '../types/store_types.ts';
 import { type ContenderParts, contend, type HeldPlace } from './contender.ts';
 import { recipeStore } from './recipe_channel.ts';
 
-/** What stands behind a name: a slash, and a lease in hexadecimal with its sign. */
+/** The length of the key suffix after the name: a slash and a signed hexadecimal lease id. */
 const PLACE_BYTES = 18;
 const NO_BYTES = new Uint8Array(0);
 const NO_OPTIONS: CallOptions = {};

@@ -1,7 +1,8 @@
 /**
- * A store's channel as recipes use it.
+ * Adapts a store's channel to the interface that the lock and election recipes use.
  *
- * Invariant: a wait outlasts whatever passes, as long as its signal lets it: a leader that is gone, nodes that cannot be reached.
+ * Invariant: a wait survives transient failures, such as a lost leader or unreachable nodes, until its signal
+ * aborts.
  */
 
 import type { TxnBody, TxnResult } from '../../kv/model/command.ts';
@@ -13,7 +14,7 @@ import { unexpected } from '../requests/unexpected_result.ts';
 import type { LeaseSource } from '../store_leases.ts';
 import type { CallOptions } from '../types/store_types.ts';
 
-/** @param options for each of the calls */
+/** @param options Applied to every call. */
 export function recipeStore(source: LeaseSource, options: CallOptions): RecipeStore {
   return {
     async txn(body: TxnBody): Promise<TxnResult> {

@@ -1,8 +1,11 @@
 /**
- * Signals and time-outs for calls of code that heeds them not at all or in part: a service in this process, a thread's mailbox.
+ * Enforces signals and timeouts for callees that do not fully support them, such as an in-process service or
+ * a worker thread's mailbox.
  *
- * Invariants: a call whose signal was aborted before does not happen; one that is aborted later, or whose time is over, ends for its caller and goes on where it is carried out;
- * no listener and no timer outlasts the call.
+ * Invariants:
+ * - A call never starts if its signal is already aborted.
+ * - A later abort or timeout rejects the caller's promise, but the operation keeps running.
+ * - No listener or timer outlives the call.
  */
 import { KvError } from '../../errors.ts';
 import type { Timers } from '../../ports.ts';
@@ -10,14 +13,14 @@ import type { MaybePromise } from '../../record.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import { cancelled } from './deadline.ts';
 
-/** What carries a call out says in this time why it took too long, if it can. */
+/** Extra time for the callee to report its own, more specific timeout error. */
 const GRACE_MS = 150;
 
 /**
- * Carries out a call within its options.
- * @param changes a call that was ended may still change something
- * @param timers undefined: the time-out is the callee's affair
- * @throws KvError CANCELLED and TIMEOUT, also as rejections
+ * Runs a call under its signal and timeout.
+ * @param changes Whether the call may still modify state after it is cancelled or times out.
+ * @param timers If undefined, the callee enforces the timeout.
+ * @throws KvError CANCELLED or TIMEOUT, either synchronously or as a rejection
  */
 export function withinOptions<T>(
   { signal, timeoutMs }: ChannelOptions,
@@ -50,7 +53,10 @@ export function withinOptions<T>(
   });
 }
 
-/** The chunks of a stream until the signal is aborted. @throws KvError CANCELLED */
+/**
+ * Yields a stream's chunks until the signal aborts.
+ * @throws KvError CANCELLED
+ */
 export async function* chunksUntilAborted<T>(
   chunks: AsyncIterable<T>,
   signal: AbortSignal | undefined,

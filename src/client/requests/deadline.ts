@@ -1,4 +1,4 @@
-/** Bounding a wait by a time-out and an AbortSignal. */
+/** Bounds a wait with a deadline and an AbortSignal. */
 import { KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
 
@@ -7,8 +7,8 @@ export function cancelled(maybeApplied: boolean): KvError {
 }
 
 /**
- * Waits for `promise`, but no longer than until `deadlineMs` (monotonic clock) or the signal.
- * @throws KvError TIMEOUT, CANCELLED, or what the promise fails with.
+ * Waits for `promise` until the monotonic time `deadlineMs` or until the signal aborts.
+ * @throws KvError TIMEOUT, CANCELLED, or the promise's own error
  */
 export function waitUntil<T>(
   promise: Promise<T>,
@@ -19,7 +19,7 @@ export function waitUntil<T>(
 ): Promise<T> {
   return new Promise((resolve, reject) => {
     if (signal?.aborted) {
-      // Its failure is for those who still wait.
+      // Prevent an unhandled rejection. Other waiters still receive the error.
       promise.catch(() => undefined);
       reject(cancelled(false));
       return;

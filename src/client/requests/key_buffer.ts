@@ -3,7 +3,7 @@ import { SPACE_USER } from '../../kv/model/keyspace.ts';
 import type { Key } from '../types/store_types.ts';
 import { checkKey, storedKeyOf } from './key_range.ts';
 
-/** Longer keys are allocated. */
+/** Longer keys get a newly allocated buffer. */
 const MAX_KEY_UNITS = 128;
 const MAX_BYTES_PER_UNIT = 3;
 

@@ -1,7 +1,9 @@
 /**
- * Keys and ranges as callers name them, turned into stored keys and half-open ranges.
+ * Converts callers' keys and bounds to stored keys and half-open ranges.
  *
- * Invariants: what comes out lies in the user space and within the limits, or a KvError says what is wrong with it; an empty range is `undefined`.
+ * Invariants:
+ * - Results lie within the user key space and the size limits. Invalid input throws a descriptive KvError.
+ * - An empty range is `undefined`.
  */
 import { KvError } from '../../errors.ts';
 import { prefixEnd, SPACE_USER, USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
@@ -14,12 +16,12 @@ export interface StoredRange {
 }
 export interface SelectedKeys {
   readonly key: Uint8Array;
-  /** Of [key, end); undefined: the one key. */
+  /** The exclusive end of the range, or undefined for a single key. */
   readonly end: Uint8Array | undefined;
 }
 
 /**
- * A key as it is stored: UTF-8 for a string, behind the space byte.
+ * Returns a key's stored form: the key-space byte followed by the key, with strings encoded as UTF-8.
  * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE
  */
 export function storedKeyOf(key: Key, maxKeyBytes: number): Uint8Array {
@@ -27,26 +29,32 @@ export function storedKeyOf(key: Key, maxKeyBytes: number): Uint8Array {
   return spaced(key);
 }
 
-/** A prefix as it is stored; it may be empty. The node knows how long it may be. @throws KvError INVALID_ARGUMENT */
+/**
+ * Returns the stored form of a possibly empty prefix. The node checks its length.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function storedPrefixOf(prefix: Key): Uint8Array {
   boundLength(prefix, Number.MAX_SAFE_INTEGER);
   return spaced(prefix);
 }
 
-/** @throws KvError INVALID_ARGUMENT for what is no key or is empty, KEY_TOO_LARGE */
+/** @throws KvError INVALID_ARGUMENT (empty key or wrong type), KEY_TOO_LARGE */
 export function checkKey(key: Key, maxKeyBytes: number): void {
   const length = boundLength(key, maxKeyBytes);
   if (length === 0) throw new KvError('INVALID_ARGUMENT', 'the key is empty');
 }
 
-/** Checks type and size of a key or a bound, which may be empty; gives its length in units of its own. */
+/**
+ * Validates the type and size of a possibly empty key or bound. Returns its length in bytes, or in UTF-16
+ * units for a string.
+ */
 function boundLength(key: Key, maxKeyBytes: number): number {
   if (typeof key === 'string') {
-    // No character takes more than three bytes a UTF-16 unit: short strings need no counting.
+    // A UTF-16 unit encodes to at most three bytes, so short strings need no byte count.
     if (key.length * 3 > maxKeyBytes && Buffer.byteLength(key) > maxKeyBytes) {
       throw keyTooLarge(Buffer.byteLength(key), maxKeyBytes);
     }
-    // As UTF-8 all halves of characters are the same: different keys would overwrite each other.
+    // All lone surrogates encode to the same UTF-8 bytes, so distinct keys would collide.
     if (!key.isWellFormed())
       throw new KvError('INVALID_ARGUMENT', 'the key holds half a character, such as a cut emoji');
   } else if (key instanceof Uint8Array) {
@@ -90,7 +98,7 @@ const firstBehind = (bound: Key | undefined): Uint8Array | undefined =>
   bound === undefined ? undefined : keyAfter(spaced(bound));
 
 /**
- * The range of stored keys that all bounds name together; `undefined` when it holds no key.
+ * Intersects all bounds into one range of stored keys. Returns undefined if the range is empty.
  * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE
  */
 export function rangeOf(bounds: KeyBounds, maxKeyBytes: number): StoredRange | undefined {
@@ -102,7 +110,7 @@ export function rangeOf(bounds: KeyBounds, maxKeyBytes: number): StoredRange | u
   }
   if (bounds.prefix !== undefined) {
     start = spaced(bounds.prefix);
-    // The space byte is never 0xff: a prefix of 0xff bytes ends with the space.
+    // The key-space byte is never 0xff, so an all-0xff prefix ends at the end of the user space.
     end = prefixEnd(start) ?? USER_SPACE_END;
   }
   for (const first of [firstAt(bounds.start), firstAt(bounds.gte), firstBehind(bounds.gt)])
@@ -113,7 +121,7 @@ export function rangeOf(bounds: KeyBounds, maxKeyBytes: number): StoredRange | u
 }
 
 /**
- * The key or the range that is named: without `end` it is the one key; `undefined` for a range that holds no key.
+ * Resolves a selection to a single key (no `end`) or a range. Returns undefined for an empty range.
  * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE
  */
 export function keysOf(selection: KeySelection, maxKeyBytes: number): SelectedKeys | undefined {

@@ -1,15 +1,16 @@
 /**
- * What callers in plain JavaScript get wrong, said before it does harm: a range whose only bound is misspelt would be all keys, a time to live of another name none.
+ * Catches option mistakes by plain JavaScript callers. Otherwise a misspelled bound would select all keys,
+ * and a misnamed TTL would be ignored.
  *
- * Refused are arguments of another type, names that nearly are one of the call's, and names that other stores use for the same. Any other unknown property is passed over: callers hand in objects of
- * their own.
+ * Rejects non-object arguments, near misses of valid names, and the names that other stores use for the same
+ * option. Other unknown properties are ignored, because callers may pass their own objects.
  *
- * Invariant: a name that is known costs one look-up.
+ * Invariant: checking a valid name costs one lookup.
  */
 import { KvError } from '../../errors.ts';
 import { nearestOf } from '../../foundation/did_you_mean.ts';
 
-/** What other stores call it -> what it is called here, and what there is to say of it. */
+/** Maps other stores' option names to the equivalent name here, with an optional hint. */
 const ELSEWHERE: Readonly<Record<string, readonly [name: string, hint?: string]>> = {
   ttl: ['ttlMs', 'in milliseconds'],
   ex: ['ttlMs', 'in milliseconds'],
@@ -51,7 +52,7 @@ export class KnownOptions {
   readonly #call: string;
   readonly #names: ReadonlySet<string>;
 
-  /** @param call how the call is named to its caller */
+  /** @param call The call's name in error messages. */
   constructor(call: string, names: readonly string[]) {
     this.#call = call;
     this.#names = new Set(names);

@@ -1,7 +1,10 @@
 /**
- * What calls of the public store are made of: keys, values, numbers and single operations, and batches of those. Transactions: txn_form.ts.
+ * Validates and converts the keys, values, numbers, operations and batches of store calls. See txn_form.ts
+ * for transactions.
  *
- * Invariants: everything a caller gives is checked before it is encoded, with a KvError that names what is wrong; keys in a command are stored keys.
+ * Invariants:
+ * - All input is validated before encoding, and a KvError describes any problem.
+ * - Keys in a command are in stored form.
  */
 import { KvError } from '../../errors.ts';
 import type { DeleteOp, Operation, PutOp, TouchOp } from '../../kv/model/command.ts';
@@ -18,21 +21,21 @@ export interface StoreLimits {
   readonly maxTxnOperations: number;
 }
 
-/** How a store's values become bytes and back, and what its stored keys are shown as. */
+/** Converts a store's values to and from bytes, and its stored keys to the caller's key type. */
 export interface ValueForm<In, Out, K = Uint8Array> {
   encode(value: In): Uint8Array | string;
   decode(bytes: Uint8Array): Out;
   key(stored: Uint8Array): K;
 }
 
-/** Values and keys as they are. */
+/** Passes values and keys through as raw bytes. */
 export const BYTES: ValueForm<Value, Uint8Array> = {
   encode: (value) => value,
   decode: (bytes) => bytes,
   key: userKey,
 };
 
-/** Up to here comparing all pairs of keys costs less than a set of them. */
+/** Up to this many operations, comparing keys pairwise is cheaper than building a set. */
 const FEW_OPERATIONS = 16;
 
 /** @throws KvError INVALID_ARGUMENT, VALUE_TOO_LARGE */
@@ -53,7 +56,10 @@ export function checkValue(value: unknown, maxValueBytes: number): asserts value
   }
 }
 
-/** A number of milliseconds that a key lives. @throws KvError INVALID_ARGUMENT */
+/**
+ * Validates a TTL in milliseconds. Returns 0 if it is undefined.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function checkTtl(ttlMs: number | undefined, what = 'ttlMs'): number {
   if (ttlMs === undefined) return 0;
   if (!Number.isSafeInteger(ttlMs) || ttlMs < 0) {
@@ -62,7 +68,10 @@ export function checkTtl(ttlMs: number | undefined, what = 'ttlMs'): number {
   return ttlMs;
 }
 
-/** A revision that a caller names. @throws KvError INVALID_ARGUMENT */
+/**
+ * Validates a revision. Returns 0 if it is undefined.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function checkRevision(revision: number | undefined, what: string): number {
   if (revision === undefined) return 0;
   if (!Number.isSafeInteger(revision) || revision < 0) {
@@ -71,7 +80,10 @@ export function checkRevision(revision: number | undefined, what: string): numbe
   return revision;
 }
 
-/** @throws KvError DUPLICATE_KEY when a key stands in the batch twice, TOO_MANY_OPERATIONS, and what single operations throw. */
+/**
+ * @throws KvError DUPLICATE_KEY if a key appears twice, TOO_MANY_OPERATIONS, or any operation's validation
+ * error
+ */
 export function batchOperations<In>(
   operations: readonly BatchOperation<In>[],
   form: ValueForm<In, unknown, unknown>,
@@ -87,7 +99,7 @@ export function batchOperations<In>(
   throw new KvError('DUPLICATE_KEY', `the key ${key} stands in the batch twice`, { details: { key } });
 }
 
-/** Position of the first operation whose key stood there before; -1: none. */
+/** Returns the index of the first operation that repeats an earlier key, or -1 if there is none. */
 function firstRepeated(operations: readonly (PutOp | DeleteOp)[]): number {
   if (operations.length <= FEW_OPERATIONS) {
     for (let i = 1; i < operations.length; i++) {
@@ -105,7 +117,7 @@ function firstRepeated(operations: readonly (PutOp | DeleteOp)[]): number {
   return -1;
 }
 
-/** Loads in key order need no set. */
+/** Strictly ascending keys, as in sorted bulk loads, cannot contain duplicates and need no set. */
 function ascending(operations: readonly (PutOp | DeleteOp)[]): boolean {
   for (let i = 1; i < operations.length; i++)
     if (compareKeys(operations[i - 1]!.key, operations[i]!.key) >= 0) return false;
@@ -114,7 +126,7 @@ function ascending(operations: readonly (PutOp | DeleteOp)[]): boolean {
 
 function sameKey(a: Uint8Array, b: Uint8Array): boolean {
   if (a.length !== b.length) return false;
-  // From the end: keys of one application tend to share their beginning.
+  // Compare from the end, because an application's keys tend to share a prefix.
   for (let i = a.length - 1; i >= 0; i--) if (a[i] !== b[i]) return false;
   return true;
 }
@@ -156,7 +168,10 @@ export function putOperation<In>(
   return { type: 'put', key, value, ttlMs, lease, prevKv: false, ignoreValue: false, ignoreLease: false };
 }
 
-/** 0n: none, or left to the store. @throws KvError INVALID_ARGUMENT */
+/**
+ * Validates a lease id. Returns 0n for undefined, meaning no lease or an id that the store chooses.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function checkedLease(id: bigint | undefined): bigint {
   if (id === undefined) return 0n;
   if (typeof id !== 'bigint') throw new KvError('INVALID_ARGUMENT', `a lease is a bigint, not ${typeof id}`);
@@ -185,7 +200,7 @@ export function valueBytes<In>(
   return typeof encoded === 'string' ? Buffer.from(encoded, 'utf8') : encoded;
 }
 
-/** A record as callers see it. */
+/** Converts a stored record to a public entry. */
 export function entryOf<Out, K>(record: StoredRecord, form: ValueForm<never, Out, K>): KeyEntry<Out, K> {
   return {
     key: form.key(record.key),
@@ -198,7 +213,7 @@ export function entryOf<Out, K>(record: StoredRecord, form: ValueForm<never, Out
   };
 }
 
-/** The same without the value. */
+/** Like `entryOf`, but omits the value. */
 export function keyOf<K>(record: StoredRecord, form: ValueForm<never, unknown, K>): KeyEntry<undefined, K> {
   return {
     key: form.key(record.key),

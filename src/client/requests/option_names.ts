@@ -1,4 +1,4 @@
-/** The options of every public call, by name: what known_options.ts lets through. A new option needs its name here. */
+/** The valid option names of every public call, checked by known_options.ts. Add each new option here. */
 import { BOUNDS } from './key_range.ts';
 import { KnownOptions } from './known_options.ts';
 
@@ -35,7 +35,7 @@ export const COMPARE = new KnownOptions('a comparison', [
   ],
 ]);
 
-/** By type. */
+/** The valid fields of each operation type. */
 export const OPERATIONS: Readonly<Record<string, KnownOptions>> = {
   put: new KnownOptions('the operation put', [
     ...['type', 'key', 'value', 'ttlMs', 'lease', 'ignoreValue', 'ignoreLease', 'prevKv'],

@@ -1,7 +1,7 @@
 /**
- * Ranges of the public store: what callers ask for, checked and as it is sent; and what comes back, with its values decoded.
+ * Validates and builds range requests for the public store, and decodes their results.
  *
- * Invariant: an empty range is asked for like any other, since its answer tells a revision.
+ * Invariant: an empty range is still sent, because the response carries a revision.
  */
 import { invalidArgument } from '../../errors.ts';
 import type { RangeSelection, SortOrder, SortTarget } from '../../kv/model/command.ts';
@@ -44,7 +44,10 @@ export function rangeRequest(options: RangeOptions, maxKeyBytes: number, seenRev
   };
 }
 
-/** The keys of a range, which may be empty. @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
+/**
+ * Resolves a selection to a key or a possibly empty range.
+ * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE
+ */
 export function selectedKeys(selection: KeySelection, maxKeyBytes: number): SelectedKeys {
   return keysOf(selection, maxKeyBytes) ?? NO_KEYS;
 }
@@ -70,14 +73,14 @@ export function selectionOf(view: RangeView): RangeSelection {
   };
 }
 
-/** Keys lie in order: upwards they need no sort. */
+/** Keys are stored in order, so ascending key order needs no sort. */
 function sortOrderOf({ sortOrder = 'ascend' }: RangeView, target: SortTarget): SortOrder {
   if (sortOrder !== 'ascend' && sortOrder !== 'descend')
     throw invalidArgument(`sortOrder is ${String(sortOrder)}, allowed: ascend, descend`);
   return target === 'key' && sortOrder === 'ascend' ? 'none' : sortOrder;
 }
 
-/** Entries as callers see them: without a value where only keys were asked for. */
+/** Converts stored records to public entries, omitting values if `keysOnly` is set. */
 export function entriesOf<Out, K>(
   records: readonly StoredRecord[],
   keysOnly: boolean,

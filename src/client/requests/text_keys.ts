@@ -1,23 +1,26 @@
-/** Keys as text, for stores that were asked for them. */
+/** Decodes keys to strings for stores opened with `keys: 'utf8'`. */
 import { KvError } from '../../errors.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
 
 export interface KeyForm {
-  /** How keys are read: `'utf8'` as text; without it as bytes. */
+  /** Set to `'utf8'` to receive keys as strings. By default they are bytes. */
   readonly keys?: 'utf8' | undefined;
 }
 
-/** What a decoder puts in place of bytes that are no text. */
+/** The character that decoders substitute for invalid UTF-8. */
 const REPLACEMENT = '\ufffd';
 
-/** Whether keys are to be read as text. @throws KvError INVALID_ARGUMENT */
+/**
+ * Returns whether keys should be decoded to strings.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function wantsTextKeys({ keys }: KeyForm): boolean {
   if (keys === undefined) return false;
   if (keys === 'utf8') return true;
   throw new KvError('INVALID_ARGUMENT', `keys is ${JSON.stringify(keys)}, allowed: "utf8"`);
 }
 
-/** @throws KvError UNSUPPORTED: another key would be shown in its place */
+/** @throws KvError UNSUPPORTED if the key is not valid UTF-8, because decoding would yield a different key */
 export function textKey(stored: Uint8Array): string {
   const key = userKey(stored);
   const bytes = Buffer.from(key.buffer, key.byteOffset, key.length);

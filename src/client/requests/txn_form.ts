@@ -1,8 +1,9 @@
 /**
- * How transactions of the public store become commands, and their results answers.
+ * Converts public transaction requests to commands, and command results to public responses.
  *
- * Invariants: everything a caller gives is checked before it is encoded, with a KvError that names what is wrong; an answer is read by the operations that it
- * answers: one that does not fit them is PROTOCOL.
+ * Invariants:
+ * - All input is validated before encoding, and a KvError describes any problem.
+ * - Results are decoded against the request's operations. A mismatch throws PROTOCOL.
  */
 import { KvError } from '../../errors.ts';
 import type {
@@ -41,7 +42,7 @@ import { entriesOf, selectedKeys, selectionOf } from './ranges.ts';
 
 const NO_BYTES = new Uint8Array(0);
 
-/** @throws KvError INVALID_ARGUMENT, TOO_MANY_OPERATIONS, TXN_TOO_DEEP, and what keys and values throw */
+/** @throws KvError INVALID_ARGUMENT, TOO_MANY_OPERATIONS, TXN_TOO_DEEP, or a key or value validation error */
 export function txnBody<In>(
   request: TxnRequest<In>,
   form: ValueForm<In, unknown, unknown>,
@@ -164,7 +165,7 @@ function txnCompare<In>(
   );
 }
 
-/** What a comparison may be about. */
+/** The fields that a comparison can test. */
 const COMPARED: ReadonlySet<string> = new Set([
   'value',
   'exists',
@@ -184,7 +185,7 @@ function numberIn(
   return compare[target];
 }
 
-/** 0n: attached to none. */
+/** Validates a lease operand. 0n matches keys without a lease. */
 function comparedLease(lease: bigint): bigint {
   if (lease === undefined) throw new KvError('INVALID_ARGUMENT', 'a comparison names the lease, or 0n');
   return lease === 0n ? 0n : checkedLease(lease);
@@ -203,7 +204,10 @@ function comparedKeys(
   return range;
 }
 
-/** The answer to a transaction, with the values decoded. @throws KvError PROTOCOL when it is none to `request` */
+/**
+ * Builds the public response to a transaction, decoding its values.
+ * @throws KvError PROTOCOL if the result does not match `request`
+ */
 export function txnResponse<Out, K>(
   request: TxnRequest<unknown>,
   result: TxnResult,

@@ -1,19 +1,21 @@
 /**
- * How long a call pauses before its next attempt.
+ * Computes the backoff before a call's next attempt.
  *
- * Invariants: pauses are jittered, so that callers who failed together do not come back together; they stay short while the cluster may be electing a leader, which takes a
- * fraction of a second, and grow where a node is overloaded or an outage lasts.
+ * Invariants:
+ * - Delays are jittered, so clients that fail together do not retry together.
+ * - Delays stay short during a possible election, which takes under a second. They grow if a node is
+ *   overloaded or an outage persists.
  */
 import type { KvError } from '../../errors.ts';
 
 const FIRST_PAUSE_MS = 25;
 const MAX_PAUSE_MS = 400;
-/** What calls meet while the leader is gone and no other is elected yet. */
+/** The errors that calls see while the cluster is electing a new leader. */
 const DURING_ELECTION: ReadonlySet<string> = new Set(['NOT_LEADER', 'NO_LEADER', 'UNAVAILABLE', 'CLOSED']);
-/** So many attempts outlast an election; what still fails then is an outage. */
+/** This many attempts outlast an election. Further failures indicate an outage. */
 const ELECTION_ATTEMPTS = 16;
 
-/** @param attempts made so far, at least 1 */
+/** @param attempts The number of attempts so far, at least 1. */
 export function retryPauseMs({ code }: KvError, attempts: number, random: () => number): number {
   const doublings = DURING_ELECTION.has(code) ? Math.max(1, attempts - ELECTION_ATTEMPTS) : attempts;
   return Math.min(MAX_PAUSE_MS, FIRST_PAUSE_MS * 2 ** Math.min(doublings, 8)) * random();

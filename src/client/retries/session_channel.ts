@@ -1,6 +1,6 @@
 /**
- * Makes retried writes safe: wraps a channel that may send a write twice, and gives each write a session and a
- * sequence number. The store above it knows nothing of sessions.
+ * Makes retried writes safe: wraps a channel that may send a write twice, and gives each write a session and
+ * a sequence number. The store above it knows nothing of sessions.
  *
  * Invariant: after a session expires, only a write that was certainly not applied is sent again.
  */

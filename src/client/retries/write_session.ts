@@ -1,9 +1,13 @@
 /**
- * The session that makes retried writes happen once (Raft thesis, section 6.3): hands out sequence numbers and knows which writes are answered.
+ * The client session that deduplicates retried writes (Raft thesis, section 6.3). Assigns sequence numbers
+ * and tracks completed writes.
  *
- * Invariants: a sequence is used for one write only; `acknowledgedBelow` never passes a write whose caller still waits; no more than `window` sequences lie between
- * the oldest waiting write and the next one, so that the nodes can keep all results; a session is opened when the first write needs it, and anew
- * after it has expired.
+ * Invariants:
+ * - Each sequence number belongs to one write.
+ * - `acknowledgedBelow` never passes a pending write.
+ * - Sequence numbers run at most `window` ahead of the oldest pending write, so the nodes can cache all
+ *   results.
+ * - A session is opened on the first write, and reopened after it expires.
  */
 import { KvError } from '../../errors.ts';
 import type { WriteId } from '../../kv/model/command.ts';
@@ -13,25 +17,31 @@ export class WriteSession {
   private readonly window: number;
   private session = 0;
   private nextSequence = 1;
-  /** Every sequence below is answered. */
+  /** All writes with a lower sequence number are complete. */
   private answeredBelow = 1;
-  /** Answered sequences from answeredBelow on. */
+  /** Sequence numbers above `answeredBelow` that completed out of order. */
   private readonly answered = new Set<number>();
   private opening: Promise<void> | undefined;
   private waiting: (() => void)[] = [];
 
-  /** @param openOnNode opens a session and gives its number. @param window writes that may wait for their answer at once. */
+  /**
+   * @param openOnNode Opens a session and returns its id.
+   * @param window The maximum number of writes in flight.
+   */
   constructor(openOnNode: () => Promise<number>, window: number) {
     this.openOnNode = openOnNode;
     this.window = Math.max(1, window);
   }
 
-  /** The open session's number; 0 when there is none. */
+  /** The open session's id, or 0 if there is none. */
   get id(): number {
     return this.session;
   }
 
-  /** An id for a new write; undefined when `ready()` must be awaited first. Each id must be given to `end` once. */
+  /**
+   * Returns an id for a new write, or undefined if the caller must first await `ready()`. Pass each id to
+   * `end` exactly once.
+   */
   tryBegin(): WriteId | undefined {
     if (this.session === 0 || this.nextSequence - this.answeredBelow >= this.window) return undefined;
     return {
@@ -41,7 +51,10 @@ export class WriteSession {
     };
   }
 
-  /** Resolves when `tryBegin` may succeed (others may be faster: try again). @throws what opening a session failed with. */
+  /**
+   * Resolves when `tryBegin` may succeed. Callers must loop, because another write may take the slot. Rejects
+   * if opening a session fails.
+   */
   ready(): Promise<void> {
     if (this.session === 0) {
       this.opening ??= this.open();
@@ -50,7 +63,10 @@ export class WriteSession {
     return new Promise((resolve) => this.waiting.push(resolve));
   }
 
-  /** The write is over for its caller, however it went: nobody will repeat it or ask for its result. */
+  /**
+   * Marks a write as complete, whatever its outcome. It will not be retried, so its result is no longer
+   * needed.
+   */
   end(id: WriteId): void {
     if (id.session !== this.session) return;
     if (id.sequence === this.answeredBelow) this.answeredBelow++;
@@ -59,7 +75,7 @@ export class WriteSession {
     this.wake();
   }
 
-  /** The nodes have forgotten this session. */
+  /** Discards a session that the cluster has expired. */
   expired(session: number): void {
     if (session !== this.session) return;
     this.session = 0;

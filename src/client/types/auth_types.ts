@@ -1,4 +1,4 @@
-/** Users, roles and rights as callers of the public API see them. */
+/** Public API types for users, roles and permissions. */
 import type { PermissionKind } from '../../kv/model/auth_types.ts';
 import type { AdminAction } from '../../wire/commands/actions.ts';
 import type { AuthStatus, UserInfo } from '../../wire/messages/auth_messages.ts';
@@ -9,7 +9,10 @@ interface CallOptions {
 }
 type Key = string | Uint8Array;
 
-/** One key, the keys with a prefix ('' for all), or those from `start` (included) to `end` (not included; left out: to the last). */
+/**
+ * Selects one key, a prefix ('' for all keys), or the range [start, end). Without `end`, the range extends to
+ * the last key.
+ */
 export type GrantKeys =
   | { readonly key: Key }
   | { readonly prefix: Key }
@@ -18,28 +21,40 @@ export type GrantKeys =
 export interface RoleGrant {
   readonly permission: PermissionKind;
   readonly key: Uint8Array;
-  /** The first key that is not covered; undefined: it is about one key. Empty: to the last key. */
+  /** The exclusive end of the range. Undefined for a single key, and empty for an unbounded range. */
   readonly end: Uint8Array | undefined;
 }
 
 export interface RoleInfo {
   readonly name: string;
   readonly grants: readonly RoleGrant[];
-  /** What the role allows of administration. */
+  /** The administrative actions that the role permits. */
   readonly actions: readonly AdminAction[];
 }
 
-/** Once rights are enforced, all but `status` and looking at oneself needs the action `users`, and what concerns the role root needs that role. */
+/**
+ * Manages users and roles. With authentication enabled, every call needs the `users` action, except `status`
+ * and reading the caller's own account. Changes that involve the root role require that role.
+ */
 export interface StoreAuth {
-  /** From now on nobody does anything without a right to it. @throws KvError ROOT_USER_NOT_FOUND, ROOT_ROLE_NOT_GRANTED */
+  /**
+   * Enables authentication and permission checks.
+   * @throws KvError ROOT_USER_NOT_FOUND, ROOT_ROLE_NOT_GRANTED
+   */
   enable(options?: CallOptions): Promise<void>;
   disable(options?: CallOptions): Promise<void>;
   status(options?: CallOptions): Promise<AuthStatus>;
-  /** Without a password the user exists and cannot authenticate. @throws KvError USER_EXISTS, USER_EMPTY, INVALID_ARGUMENT */
+  /**
+   * Adds a user. If `password` is undefined, password login is disabled for that user.
+   * @throws KvError USER_EXISTS, USER_EMPTY, INVALID_ARGUMENT
+   */
   addUser(user: string, password: string | undefined, options?: CallOptions): Promise<void>;
   /** @throws KvError USER_NOT_FOUND */
   deleteUser(user: string, options?: CallOptions): Promise<void>;
-  /** Whoever has authenticated with the password before has to do it anew. @throws KvError USER_NOT_FOUND */
+  /**
+   * Changes a password. Clients that used the old one must authenticate again.
+   * @throws KvError USER_NOT_FOUND
+   */
   changePassword(user: string, password: string | undefined, options?: CallOptions): Promise<void>;
   /** @throws KvError USER_NOT_FOUND, ROLE_NOT_FOUND */
   grantRole(user: string, role: string, options?: CallOptions): Promise<void>;
@@ -52,11 +67,17 @@ export interface StoreAuth {
   addRole(role: string, options?: CallOptions): Promise<void>;
   /** @throws KvError ROLE_NOT_FOUND */
   deleteRole(role: string, options?: CallOptions): Promise<void>;
-  /** In place of what the role was granted on the very same keys. @throws KvError ROLE_NOT_FOUND, INVALID_AUTH_MANAGEMENT */
+  /**
+   * Grants a permission, replacing any grant that the role has on exactly the same keys.
+   * @throws KvError ROLE_NOT_FOUND, INVALID_AUTH_MANAGEMENT
+   */
   grant(role: string, kind: PermissionKind, keys: GrantKeys, options?: CallOptions): Promise<void>;
   /** @throws KvError ROLE_NOT_FOUND, PERMISSION_NOT_GRANTED */
   revoke(role: string, keys: GrantKeys, options?: CallOptions): Promise<void>;
-  /** Allows a part of the administration. @throws KvError ROLE_NOT_FOUND, INVALID_ARGUMENT, UNSUPPORTED (a node of an earlier release) */
+  /**
+   * Grants an administrative action to a role.
+   * @throws KvError ROLE_NOT_FOUND, INVALID_ARGUMENT, UNSUPPORTED (a node runs an older release)
+   */
   grantAction(role: string, action: AdminAction, options?: CallOptions): Promise<void>;
   /** @throws KvError ROLE_NOT_FOUND, PERMISSION_NOT_GRANTED, INVALID_ARGUMENT, UNSUPPORTED */
   revokeAction(role: string, action: AdminAction, options?: CallOptions): Promise<void>;

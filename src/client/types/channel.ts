@@ -1,5 +1,6 @@
 /**
- * What the store needs from below: implemented over TCP (tcp_channel.ts) and, in the embedded store, straight over the service.
+ * The transport interface under the public store. A cluster client implements it over TCP (tcp_channel.ts),
+ * and the embedded store calls the service directly.
  */
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts';
@@ -35,13 +36,13 @@ import type { StoreSnapshot } from './snapshot_types.ts';
 export interface ChannelOptions {
   readonly timeoutMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
-  /** The span of the call, for the node that answers it. */
+  /** The call's trace context, propagated to the serving node. */
   readonly trace?: TraceContext | undefined;
 }
 
 export const NOT_AT_ONCE: unique symbol = Symbol('not at once');
 
-/** What it is asked of: a service in this process, or a cluster. */
+/** User and role requests, served by an in-process service or a cluster. */
 export interface AuthCalls {
   change(request: AuthRequest, options: ChannelOptions): Promise<void>;
   status(options: ChannelOptions): Promise<AuthStatus>;
@@ -51,14 +52,17 @@ export interface AuthCalls {
   roles(options: ChannelOptions): Promise<string[]>;
 }
 
-/** Keep-alives of leases and looks at them, of a service in this process or of a cluster; they are granted and revoked by commands. */
+/**
+ * Lease keep-alives and queries, served by an in-process service or a cluster. Grants and revocations are
+ * sent as write commands instead.
+ */
 export interface LeaseCalls {
   keepAlive(lease: bigint, options: ChannelOptions): Promise<LeaseKeepAliveResponse>;
   timeToLive(lease: bigint, withKeys: boolean, options: ChannelOptions): Promise<LeaseTimeToLiveResponse>;
   list(options: ChannelOptions): Promise<LeasesResponse>;
 }
 
-/** What looks after the store, of a service in this process or of a cluster. Prefixes are stored keys. */
+/** Maintenance requests, served by an in-process service or a cluster. Prefixes are in stored form. */
 export interface MaintenanceCalls {
   compact(request: CompactRequest, options: ChannelOptions): Promise<number>;
   hash(request: HashRequest, options: ChannelOptions): Promise<KeyHash>;
@@ -70,37 +74,50 @@ export interface MaintenanceCalls {
 }
 
 export interface Channel {
-  /** True when writes need a session and sequence numbers, because a retry may happen below. */
+  /** True if the channel may retry writes, which then need a session and sequence numbers. */
   readonly needsSession: boolean;
-  /** Where users and rights can be asked for. */
+  /** Present if the channel supports user and role management. */
   readonly auth?: AuthCalls | undefined;
-  /** Where leases can be kept alive. */
+  /** Present if the channel supports lease keep-alives and queries. */
   readonly leases?: LeaseCalls | undefined;
-  /** Where the store can be looked after. */
+  /** Present if the channel supports maintenance calls. */
   readonly maintenance?: MaintenanceCalls | undefined;
   /**
-   * `decoded`: what `command` says, for a channel in this process; valid during the call. The bytes are the caller's again as soon as there is a result, and not a
-   * promise. A session that the nodes have forgotten is thrown (SESSION_EXPIRED, with `maybeApplied` where an attempt before may have been applied); other refusals are
-   * results.
+   * Submits an encoded command. The caller may reuse the bytes once the result is available, but not while a
+   * promise is pending.
+   * @param decoded The decoded command, for in-process channels. Valid only during the call.
+   * @throws KvError SESSION_EXPIRED, with `maybeApplied` if an earlier attempt may have been applied. Other
+   * rejections are returned as results.
    */
   write(command: Uint8Array, options: ChannelOptions, decoded?: Command): MaybePromise<CommandResult>;
-  /** A put without a session, straight to a store in this process; checked by the caller. undefined: `write` will do. @throws KvError */
+  /**
+   * The fast path for a sessionless put to an in-process store. The caller validates the arguments. Returns
+   * undefined if the caller must fall back to `write`.
+   * @throws KvError
+   */
   putAtOnce?(
     key: Uint8Array | string,
     value: Uint8Array | string,
     ttlMs: number,
     options: ChannelOptions,
   ): MaybePromise<CommandResult> | undefined;
-  /** A linearizable read of a store in this process: a value of the caller's own; undefined: no such key; NOT_AT_ONCE: `get` will do. @throws KvError */
+  /**
+   * The fast path for a linearizable read from an in-process store. Returns a value that the caller owns,
+   * undefined for a missing key, or `NOT_AT_ONCE` if the caller must fall back to `get`.
+   * @throws KvError
+   */
   valueAtOnce?(storedKey: Uint8Array): Uint8Array | undefined | typeof NOT_AT_ONCE;
-  /** Records are copies or private to the caller. */
+  /** The caller owns the returned records. */
   get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse>;
   scan(request: ScanPageRequest, options: ChannelOptions): MaybePromise<ScanPageResponse>;
-  /** A whole range in one answer. */
+  /** Reads a whole range in one response. */
   range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse>;
-  /** Delivers batches until the signal aborts; reconnects inside, without gaps or duplicates; ends only by throwing. */
+  /**
+   * Yields batches until the signal aborts, reconnecting without gaps or duplicates. Otherwise ends only by
+   * throwing.
+   */
   watch(request: WatchRequest, options: ChannelOptions): AsyncIterable<WatchBatch>;
-  /** Where the whole store can be had. */
+  /** Present if the channel can stream a snapshot of the whole store. */
   snapshot?(options: ChannelOptions): Promise<StoreSnapshot>;
   close(): Promise<void>;
 }

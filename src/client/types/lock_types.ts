@@ -1,62 +1,83 @@
-/** Locks and elections as callers of the public store see them. Clients of etcd (`etcdctl lock`, `etcdctl elect`) contend for the same ones: the layout of the keys is theirs. */
+/**
+ * Public API types for locks and elections. They use etcd's key layout, so they interoperate with `etcdctl
+ * lock` and `etcdctl elect`.
+ */
 import type { ChannelOptions as CallOptions } from './channel.ts';
 import type { KeptLease } from './lease_types.ts';
 
 export interface ContendOptions {
-  /** How long the place outlives this process. Default one minute. With `lease`: that lease's. */
+  /**
+   * How long the lock or leadership survives if this process dies. Defaults to one minute. Ignored if `lease`
+   * is set.
+   */
   readonly ttlMs?: number | undefined;
-  /** Stand on this lease, which several locks may share, and which outlives them, rather than on one of its own. A name can be had once with a lease. */
+  /**
+   * Uses this lease instead of granting a new one. Several locks may share it, and it outlives them. One
+   * lease can hold a given name only once.
+   */
   readonly lease?: KeptLease | undefined;
-  /** How long to wait for it altogether (TIMEOUT). Default: as long as it takes. */
+  /** The total time to wait before failing with TIMEOUT. Unlimited by default. */
   readonly timeoutMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 
-/** What somebody has until it is given up or lost. */
+/** A lock or leadership that is held until it is released or lost. */
 export interface Held extends AsyncDisposable {
-  /** The key that stands for it: `NAME/LEASE`, the lease in hexadecimal. */
+  /** The holder's key, `NAME/LEASE`, with the lease id in hexadecimal. */
   readonly key: Uint8Array;
-  /** The fencing token: greater than that of every holder before. */
+  /** The fencing token, which is greater than that of every previous holder. */
   readonly fence: number;
   readonly lease: bigint;
   /**
-   * Aborts when it is lost: the lease has ended or may have (never later than the store ends it), or somebody has deleted the key. The reason is a KvError. Giving it up does not
-   * abort it.
+   * Aborts with a KvError when ownership is lost: the key was deleted, or the lease has ended or may have.
+   * This happens no later than the store expires the lease. A voluntary release does not abort the signal.
    */
   readonly signal: AbortSignal;
-  /** For `compare` of a transaction: holds only as long as this holder has it. */
+  /** A condition for a transaction's `compare` that is true only while this holder has ownership. */
   readonly held: { readonly key: Uint8Array; readonly createRevision: number };
 }
 
 export interface Lock extends Held {
-  /** Gives it up; whoever waits longest has it next. Once it is lost, or released, there is nothing left to do. */
+  /**
+   * Releases the lock to the client that has waited longest. Has no effect if the lock is already lost or
+   * released.
+   */
   release(options?: CallOptions): Promise<void>;
 }
 
-/** Somebody's office, until it resigns or loses it. */
+/** Leadership of an election, held until the leader resigns or loses it. */
 export interface Leadership<In> extends Held {
-  /** Says something else to those who observe. @throws KvError NOT_ELECTED when the office is lost */
+  /**
+   * Publishes a new value to observers.
+   * @throws KvError NOT_ELECTED if leadership was lost
+   */
   proclaim(value: In, options?: CallOptions): Promise<void>;
-  /** As `release` of a lock. */
+  /** Gives up leadership, like `release` on a lock. */
   resign(options?: CallOptions): Promise<void>;
 }
 
 export interface ElectionLeader<Out> {
   readonly key: Uint8Array;
-  /** What it said last. */
+  /** The value that the leader last published. */
   readonly value: Out;
-  /** Its fencing token. */
+  /** The leader's fencing token. */
   readonly fence: number;
-  /** When it said so. */
+  /** The revision at which `value` was published. */
   readonly revision: number;
   readonly lease: bigint;
 }
 
 export interface Election<In, Out> {
-  /** Resolves once this candidate leads. @throws KvError LEASE_EXPIRED, TIMEOUT, CANCELLED */
+  /**
+   * Resolves once this candidate becomes the leader.
+   * @throws KvError LEASE_EXPIRED, TIMEOUT, CANCELLED
+   */
   campaign(value: In, options?: ContendOptions): Promise<Leadership<In>>;
-  /** undefined: nobody leads. */
+  /** Returns the current leader, or undefined if there is none. */
   leader(options?: CallOptions): Promise<ElectionLeader<Out> | undefined>;
-  /** Who leads, now and whenever that or what it says changes. Ends with the signal or the store's close. Who leads for a moment only may be left out. */
+  /**
+   * Yields the current leader, then each change of leader or value. Short-lived leaders may be skipped. Ends
+   * when the signal aborts or the store closes.
+   */
   observe(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<ElectionLeader<Out>>;
 }

@@ -1,4 +1,4 @@
-/** The upkeep of a store as callers of the public API see it: compaction, hashes, alarms, quotas. What each does: docs/upkeep.md. */
+/** Public API types for store maintenance: compaction, hashes, alarms and quotas. See docs/upkeep.md. */
 import type { AlarmType } from '../../kv/model/maintenance_command.ts';
 
 interface CallOptions {
@@ -7,22 +7,24 @@ interface CallOptions {
 }
 type Key = string | Uint8Array;
 
-/** Limits; 0 or missing: no such limit. */
+/** Quota limits. A value of 0 or undefined means unlimited. */
 export interface QuotaSettings {
-  /** Of keys and values. */
+  /** The limit on the total size of keys and values. */
   readonly maxBytes?: number | undefined;
   readonly maxKeys?: number | undefined;
-  /** At each node, of those who reach it through a door. */
+  /** Enforced per node, for requests that arrive through a door. */
   readonly maxRequestsPerSecond?: number | undefined;
 }
-/** A quota and what there is under its prefix. 0: no such limit. */
+/** A quota and the current usage under its prefix. A limit of 0 means unlimited. */
 export interface Quota {
-  /** Empty: all keys. */
+  /** An empty prefix covers all keys. */
   readonly prefix: Uint8Array;
   readonly maxBytes: number;
   readonly maxKeys: number;
   readonly maxRequestsPerSecond: number;
-  /** False: what lies there is still being counted, and the limits do not hold yet. */
+  /**
+   * False while the existing keys are still being counted. The limits are not enforced until counting ends.
+   */
   readonly counted: boolean;
   readonly bytes: number;
   readonly keys: number;
@@ -30,71 +32,87 @@ export interface Quota {
 
 export interface AlarmOf {
   readonly type: AlarmType;
-  /** Whom it concerns; 0: nobody in particular. */
+  /** The id of the affected member, or 0 for no specific member. */
   readonly member: number;
 }
 export interface StoreAlarm extends AlarmOf {
-  /** A node raised it, and takes it back when the cause is gone; otherwise it stays until it is cleared. */
+  /**
+   * True if a node raised the alarm and clears it once the cause is gone. Other alarms must be cleared
+   * manually.
+   */
   readonly byNode: boolean;
 }
 
-/** What one node holds, as one number. */
+/** A hash of one node's data. */
 export interface NodeHash {
   readonly revision: number;
   readonly compactRevision: number;
   /** SHA-256 in hexadecimal. */
   readonly hash: string;
-  /** What went into it. */
+  /** The number of key versions that were hashed. */
   readonly versions: number;
 }
 
-/** What the members hold, at one revision. */
+/** The hashes of all members at one revision. */
 export interface HashComparison {
   readonly revision: number;
-  /** History below it does not count. */
+  /** History below this revision is excluded from the hashes. */
   readonly compactRevision: number;
   readonly members: readonly {
     readonly id: number;
-    /** undefined: the member gave none. */
+    /** Undefined if the member returned no hash. */
     readonly hash: NodeHash | undefined;
-    /** Why it gave none. */
+    /** Why the member returned no hash. */
     readonly problem: string;
   }[];
-  /** Those whose hash is not that of most; where none is, all of them. */
+  /**
+   * The ids of the members whose hash differs from the majority's. Lists all members if there is no majority.
+   */
   readonly differing: readonly number[];
 }
 
-/** Once rights are enforced, all but a look at the alarms needs an action: `compaction`, `maintenance` (hashes), `alarms`, `quotas`. */
+/**
+ * Store maintenance. With authentication enabled, every call except listing alarms needs an action:
+ * `compaction`, `maintenance` (hashes), `alarms` or `quotas`.
+ */
 export interface StoreMaintenance {
   /**
-   * Drops history up to a revision, which stays readable; gives the store's. `physical`: only when the node asked has flushed what there was.
+   * Discards history before `revision`, which itself stays readable. Returns the store's current revision.
+   * With `physical`, resolves only after the serving node has flushed.
    * @throws KvError COMPACTED, FUTURE_REVISION
    */
   compact(
     revision: number,
     options?: CallOptions & { readonly physical?: boolean | undefined },
   ): Promise<number>;
-  /** Compares what all members hold; for those that differ the alarm corrupt is raised. May take two minutes. */
+  /**
+   * Compares the hashes of all members, and raises the `corrupt` alarm for those that differ. May take up to
+   * two minutes.
+   */
   hash(options?: CallOptions): Promise<HashComparison>;
-  /** Of one node: any of the endpoints, or the one in this process. `compactRevision`: history below it does not count. */
+  /**
+   * Hashes the data of one node: any endpoint, or the embedded node. History below `compactRevision` is
+   * excluded.
+   */
   nodeHash(
     options?: CallOptions & {
       readonly revision?: number | undefined;
       readonly compactRevision?: number | undefined;
     },
   ): Promise<NodeHash>;
-  /** The active ones. */
+  /** Returns the active alarms. */
   alarms(options?: CallOptions): Promise<readonly StoreAlarm[]>;
-  /** Gives the alarm concerned; undefined when there was none to clear. */
+  /** Raises or clears an alarm and returns it. Returns undefined if there was no such alarm to clear. */
   changeAlarm(
     action: 'raise' | 'clear',
     alarm: AlarmOf,
     options?: CallOptions,
   ): Promise<StoreAlarm | undefined>;
-  /** By prefix. */
+  /** Returns all quotas, sorted by prefix. */
   quotas(options?: CallOptions): Promise<readonly Quota[]>;
   /**
-   * Sets the quota of a prefix, the empty one for all keys, in place of what it had; gives the store's revision. What lies under it is counted first, then the limits hold.
+   * Sets or replaces a prefix's quota and returns the store's revision. An empty prefix covers all keys. The
+   * limits apply once the existing keys have been counted.
    * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE, OVERLOADED
    */
   setQuota(prefix: Key, settings: QuotaSettings, options?: CallOptions): Promise<number>;

@@ -1,10 +1,13 @@
-/** Snapshots as callers of the public store see them. */
+/** Public API types for snapshots. */
 
-/** A whole store as of one revision, on its way into a file that `kvorum restore` opens (docs/formats/snapshot.md). */
+/**
+ * A streamed snapshot of the whole store at one revision. Save it to a file for `kvorum restore`
+ * (docs/formats/snapshot.md).
+ */
 export interface StoreSnapshot {
   readonly revision: number;
-  /** Of all chunks together. */
+  /** The total size of all chunks. */
   readonly sizeBytes: number;
-  /** To be taken once, and to its end: it ends by throwing where not all has come. */
+  /** Must be iterated once, to the end. Throws if the snapshot is incomplete. */
   readonly chunks: AsyncIterable<Uint8Array>;
 }

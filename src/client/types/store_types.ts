@@ -1,8 +1,8 @@
 /**
- * The public store: one interface for the embedded store (`open`) and for a cluster (`connect`).
+ * The public `Store` interface, shared by the embedded store (`open`) and the cluster client (`connect`).
  *
- * Keys and values given as strings are UTF-8. Values come back as bytes unless the store was given a codec. Every call takes
- * `signal` and `timeoutMs` and fails with a KvError only.
+ * String keys and values are encoded as UTF-8. Values are returned as bytes unless the store has a codec.
+ * Every call accepts `signal` and `timeoutMs`, and fails only with a KvError.
  */
 
 import type { ReadLevel } from '../../wire/messages/messages.ts';
@@ -26,60 +26,64 @@ export interface CallOptions {
   readonly timeoutMs?: number | undefined;
 }
 export interface ReadCallOptions extends CallOptions {
-  /** Default: linearizable. */
+  /** The consistency level. Defaults to linearizable. */
   readonly level?: ReadLevel | undefined;
-  /** Read the store as of a revision that is still kept. */
+  /** Reads at this revision, which must not be compacted. */
   readonly revision?: number | undefined;
   /**
-   * Read the store as of a wall-clock time in milliseconds that is still kept, by the store's clock (docs/data_model.md): waits for one that is up to a second ahead; FUTURE_REVISION for one further ahead. Not
-   * with `revision`.
+   * Reads at this Unix time in milliseconds on the store's clock (docs/data_model.md). The time must be
+   * within the retained history. The read waits for a time up to one second ahead, and fails with
+   * FUTURE_REVISION beyond that. Cannot be combined with `revision`.
    */
   readonly atTimeMs?: number | undefined;
 }
 export interface PutOptions extends CallOptions {
-  /** The key expires so many milliseconds after the write. */
+  /** The key expires this many milliseconds after the write. */
   readonly ttlMs?: number | undefined;
-  /** The key goes when this lease ends. */
+  /** The key is deleted when this lease ends. */
   readonly lease?: bigint | undefined;
 }
-/** Bounds of a range of keys. All that are given hold; none: all keys. */
+/** The bounds of a key range. All specified bounds apply together. No bounds means all keys. */
 export interface KeyBounds {
   readonly prefix?: Key | undefined;
-  /** First key, included. */
+  /** The inclusive lower bound. */
   readonly start?: Key | undefined;
-  /** First key that is not included. */
+  /** The exclusive upper bound. */
   readonly end?: Key | undefined;
-  /** As `start`. */
+  /** An alias of `start`. */
   readonly gte?: Key | undefined;
   readonly gt?: Key | undefined;
-  /** As `end`. */
+  /** An alias of `end`. */
   readonly lt?: Key | undefined;
   readonly lte?: Key | undefined;
 }
 export interface ScanOptions extends ReadCallOptions, KeyBounds {
   readonly reverse?: boolean | undefined;
   readonly limit?: number | undefined;
-  /** Entries come without their values. */
+  /** Omits values from the entries. */
   readonly keysOnly?: boolean | undefined;
 }
-/** Which keys: one, or those of a range; nothing: all keys. */
+/** Selects one key or a range. An empty selection means all keys. */
 export interface KeySelection extends KeyBounds {
-  /** Only this key; not with the others. */
+  /** Selects only this key. Cannot be combined with bounds. */
   readonly key?: Key | undefined;
 }
-/** What is shown of a range. Filters come before the sort, the sort before the limit. */
+/** Options that shape a range result. Filters apply first, then the sort, then the limit. */
 export interface RangeView {
-  /** At most so many entries, from 1. */
+  /** The maximum number of entries, at least 1. */
   readonly limit?: number | undefined;
-  /** Default: by key. Ties stand in the order of their keys. */
+  /** The field to sort by. Defaults to the key, which also breaks ties. */
   readonly sortTarget?: 'key' | 'version' | 'createRevision' | 'modRevision' | 'value' | undefined;
   /** Default: ascend. */
   readonly sortOrder?: 'ascend' | 'descend' | undefined;
-  /** Entries come without their values. */
+  /** Omits values from the entries. */
   readonly keysOnly?: boolean | undefined;
-  /** Count all keys of the range, those beyond the limit and those that are filtered out as well. Without it `count` is the number of entries. */
+  /**
+   * Makes `count` include every key in the range, ignoring the limit and filters. Otherwise `count` is the
+   * number of returned entries.
+   */
   readonly withTotal?: boolean | undefined;
-  /** The same, and no entries. */
+  /** Counts every key in the range and returns no entries. */
   readonly countOnly?: boolean | undefined;
   /** @deprecated Use `withTotal`. */
   readonly counted?: boolean | undefined;
@@ -90,16 +94,24 @@ export interface RangeView {
 }
 export interface RangeOptions extends ReadCallOptions, KeySelection, RangeView {}
 export interface CountOptions extends ReadCallOptions, KeySelection {}
-/** All of it as of one revision. */
+/** The result of a range read, consistent at one revision. */
 export interface RangeAnswer<V = Uint8Array, K = Uint8Array> {
-  /** The store's; of a read of the newest it is the one that is shown, so that a watch from the next one misses nothing. */
+  /**
+   * The store's revision. A read of the latest state reflects exactly this revision, so a watch from the next
+   * one misses nothing.
+   */
   readonly revision: number;
   readonly entries: readonly KeyEntry<V, K>[];
-  /** There are entries beyond the limit, or beyond what an answer may hold where there is a limit. */
+  /**
+   * True if more entries exist beyond `limit`, or if a read with a limit reached the maximum response size.
+   */
   readonly more: boolean;
   readonly count: number;
 }
-/** What stands for the value where `O` are the options of the read: undefined with `keysOnly`, and perhaps where that is only known when they are used. */
+/**
+ * The value type for read options `O`: undefined with `keysOnly`, and `Out | undefined` if `keysOnly` is
+ * known only at run time.
+ */
 export type ShownValue<O, Out> = O extends { readonly keysOnly: true }
   ? undefined
   : 'keysOnly' extends keyof O
@@ -108,7 +120,7 @@ export type ShownValue<O, Out> = O extends { readonly keysOnly: true }
       : Out | undefined
     : Out;
 export interface WatchOptions extends CallOptions, KeySelection {
-  /** First revision wanted; from now on when left out. */
+  /** The first revision to deliver. By default only future changes are delivered. */
   readonly fromRevision?: number | undefined;
   readonly prevKv?: boolean | undefined;
 }
@@ -119,7 +131,7 @@ export interface KeyEntry<V = Uint8Array, K = Uint8Array> {
   readonly createRevision: number;
   readonly modRevision: number;
   readonly version: number;
-  /** Wall-clock milliseconds; undefined when the key does not expire. */
+  /** The expiry as Unix time in milliseconds, or undefined if the key does not expire. */
   readonly expiresAtMs: number | undefined;
   /** The lease that the key is attached to. */
   readonly lease: bigint | undefined;
@@ -144,31 +156,37 @@ export type BatchOperation<V = Value> =
       readonly lease?: bigint | undefined;
     }
   | { readonly type: 'delete'; readonly key: Key };
-/** A put that changes only what it says: with `ignoreValue` and `ignoreLease` the key must be there (KEY_NOT_FOUND). */
+/**
+ * A put within a transaction. With `ignoreValue` or `ignoreLease` it updates the key partially, and fails
+ * with KEY_NOT_FOUND if the key is missing.
+ */
 interface TxnPut {
   readonly type: 'put';
   readonly key: Key;
   readonly ttlMs?: number | undefined;
-  /** The key goes when this lease ends; not with ignoreLease. */
+  /** The key is deleted when this lease ends. Cannot be combined with `ignoreLease`. */
   readonly lease?: bigint | undefined;
   /** Keep the lease that the key is attached to. */
   readonly ignoreLease?: boolean | undefined;
-  /** Tell the entry that is replaced. */
+  /** Includes the replaced entry in the result. */
   readonly prevKv?: boolean | undefined;
 }
 export type TxnOperation<V = Value> =
   | (TxnPut & { readonly value: V; readonly ignoreValue?: false | undefined })
-  /** Keeps the value. */
+  /** A put that keeps the existing value. */
   | (TxnPut & { readonly ignoreValue: true; readonly value?: undefined })
   | { readonly type: 'delete'; readonly key: Key; readonly prevKv?: boolean | undefined }
   | { readonly type: 'get'; readonly key: Key; readonly revision?: number | undefined }
   | { readonly type: 'touch'; readonly key: Key; readonly ttlMs: number }
-  /** Names its range by one bound at least; `prefix: ''` is all keys. */
+  /** Requires at least one bound. Use `prefix: ''` to delete all keys. */
   | ({ readonly type: 'deleteRange'; readonly prevKv?: boolean | undefined } & KeyBounds)
   | ({ readonly type: 'range'; readonly revision?: number | undefined } & KeySelection & RangeView)
   | ({ readonly type: 'txn' } & TxnRequest<V>);
 type Relation = '=' | '!=' | '>' | '<';
-/** One key, or all keys of [key, end), or all that begin with `prefix`: each of them must compare so. A range without keys compares as a key that is not there. */
+/**
+ * The keys to compare: one key, the range [key, end), or a prefix. Every key must satisfy the comparison. A
+ * range without keys behaves like a missing key.
+ */
 type Compared =
   | { readonly key: Key; readonly end?: Key | undefined; readonly prefix?: undefined }
   | { readonly prefix: Key; readonly key?: undefined; readonly end?: undefined };
@@ -178,32 +196,38 @@ interface Operator {
   /** @deprecated Use `op`. */
   readonly is?: Relation | undefined;
 }
-/** A key that is not there has version, revisions and lease 0, and no value: every comparison of that is false. */
+/**
+ * A transaction condition. A missing key has version, revisions and lease 0, and fails every value
+ * comparison.
+ */
 export type TxnCompare<V = Value> = Compared &
   (
     | ({ readonly value: V } & Operator)
     | ({ readonly version: number } & Operator)
     | ({ readonly modRevision: number } & Operator)
     | ({ readonly createRevision: number } & Operator)
-    /** 0n: attached to none. */
+    /** 0n matches a key without a lease. */
     | ({ readonly lease: bigint } & Operator)
-    /** Of a range: whether it holds any key. */
+    /** For a range, tests whether it contains any key. */
     | { readonly exists: boolean }
   );
 export interface TxnRequest<V = Value> {
-  /** All must hold; none: always true. Those of nested transactions, too, see the store as it was before the whole. */
+  /**
+   * All conditions must hold, and an empty list is true. Nested conditions also see the state before the
+   * outermost transaction.
+   */
   readonly compare?: readonly TxnCompare<V>[] | undefined;
   readonly then: readonly TxnOperation<V>[];
   readonly else?: readonly TxnOperation<V>[] | undefined;
 }
 export type TxnOperationResult<V = Uint8Array, K = Uint8Array> =
-  /** `previous`: with prevKv, where there was one. */
+  /** `previous` is set if `prevKv` was requested and the key existed. */
   | { readonly type: 'put'; readonly previous?: KeyEntry<V, K> }
-  /** `previous`: with prevKv. */
+  /** `previous` is set if `prevKv` was requested. */
   | { readonly type: 'delete'; readonly deleted: number; readonly previous?: readonly KeyEntry<V, K>[] }
   | { readonly type: 'touch'; readonly found: boolean }
   | { readonly type: 'get'; readonly entry: KeyEntry<V, K> | undefined }
-  /** Values are missing with keysOnly. */
+  /** Values are undefined if `keysOnly` was requested. */
   | {
       readonly type: 'range';
       readonly entries: readonly KeyEntry<V | undefined, K>[];
@@ -218,68 +242,101 @@ export type TxnOperationResult<V = Uint8Array, K = Uint8Array> =
 export interface TxnResponse<V = Uint8Array, K = Uint8Array> {
   readonly succeeded: boolean;
   readonly revision: number;
-  /** One for each operation of the branch that was taken. */
+  /** One result for each operation in the executed branch. */
   readonly results: readonly TxnOperationResult<V, K>[];
 }
 
 export interface IncrementOptions extends CallOptions {
-  /** Default 1; may be negative. */
+  /** The amount to add. Defaults to 1 and may be negative. */
   readonly by?: number | undefined;
-  /** The key expires so many milliseconds after this call. A key that expires by itself needs it at every call; 0: never. */
+  /**
+   * The key expires this many milliseconds after this call, or never if 0. Required on every call if the key
+   * already has a TTL.
+   */
   readonly ttlMs?: number | undefined;
 }
 
-/** `In` is what is put, `Out` what is read: strings or bytes and bytes, or a codec's type on both sides. `K` is what keys are read as. */
+/**
+ * A key-value store. `In` is the value type for writes and `Out` for reads. By default writes accept strings
+ * or bytes and reads return bytes. With a codec, both are the codec's type. `K` is the type of returned keys.
+ */
 export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends AsyncDisposable {
-  /** The value, or undefined when there is no such key. */
+  /** Returns the value, or undefined if the key does not exist. */
   get(key: Key, options?: ReadCallOptions): Promise<Out | undefined>;
   getEntry(key: Key, options?: ReadCallOptions): Promise<KeyEntry<Out, K> | undefined>;
   put(key: Key, value: In, options?: PutOptions): Promise<{ readonly revision: number }>;
   delete(key: Key, options?: CallOptions): Promise<{ readonly revision: number; readonly deleted: boolean }>;
-  /** Deletes all keys of a range at one revision; it names a bound, and all keys are `{ prefix: '' }`. @throws KvError REQUEST_TOO_LARGE: more than `limits.maxDeleteRangeKeys` */
+  /**
+   * Deletes all keys in a range in a single revision. Requires a bound: use `{ prefix: '' }` for all keys.
+   * @throws KvError REQUEST_TOO_LARGE if the range exceeds `limits.maxDeleteRangeKeys`
+   */
   deleteRange(
     range: KeyBounds & CallOptions,
   ): Promise<{ readonly revision: number; readonly deleted: number }>;
-  /** Keys in order, as of one revision, fetched in pages as they are consumed. A key stands for all keys that begin with it. */
+  /**
+   * Iterates over keys in order at one revision, fetching pages on demand. A plain key argument is treated as
+   * a prefix.
+   */
   scan<const O extends ScanOptions | Key = object>(
     options?: O,
   ): AsyncIterable<KeyEntry<ShownValue<O, Out>, K>>;
-  /** A range in one answer, filtered, sorted, limited and counted where it lies. @throws KvError REQUEST_TOO_LARGE: give a limit, or scan it */
+  /**
+   * Reads a range in one response. The node does the filtering, sorting, limiting and counting.
+   * @throws KvError REQUEST_TOO_LARGE if the result is too large. Set a limit or use `scan`.
+   */
   range<const O extends RangeOptions = object>(options?: O): Promise<RangeAnswer<ShownValue<O, Out>, K>>;
-  /** How many keys a range holds. */
+  /** Returns the number of keys in a range. */
   count(options?: CountOptions): Promise<number>;
-  /** All of it at one revision, or none. A key may stand in it once (DUPLICATE_KEY). */
+  /**
+   * Applies all operations atomically in a single revision.
+   * @throws KvError DUPLICATE_KEY if a key appears more than once
+   */
   batch(
     operations: readonly BatchOperation<In>[],
     options?: CallOptions,
   ): Promise<{ readonly revision: number }>;
   txn(request: TxnRequest<In>, options?: CallOptions): Promise<TxnResponse<Out, K>>;
-  /** Events in order, without gaps or duplicates, across reconnects. Ends only with the signal, the store's close or an error. */
+  /**
+   * Yields events in order, without gaps or duplicates, across reconnects. Ends only when the signal aborts,
+   * the store closes or an error occurs.
+   */
   watch(options?: WatchOptions): AsyncIterable<WatchEvent<Out, K>>;
-  /** Sets a key's time to live anew (0: never expires). False when there is no such key. */
+  /** Resets a key's TTL, where 0 removes the expiry. Returns false if the key does not exist. */
   touch(key: Key, options: { readonly ttlMs: number } & CallOptions): Promise<boolean>;
-  /** The whole store as the leader has it, where it can be reached, else as another node has it. Not for threads that read. @throws KvError UNAVAILABLE, NO_SPACE */
+  /**
+   * Streams a snapshot of the whole store from the leader, or from another node if the leader is unreachable.
+   * Not available in reader threads.
+   * @throws KvError UNAVAILABLE, NO_SPACE
+   */
   snapshot(options?: CallOptions): Promise<StoreSnapshot>;
-  /** Leases: keys that go together, when whoever put them is gone. */
+  /** Manages leases. The keys attached to a lease are deleted together when its owner stops renewing it. */
   readonly leases: StoreLeases;
-  /** Waits until nobody has the lock, and has it: until it is released or lost. @throws KvError TIMEOUT, CANCELLED, LEASE_EXPIRED */
+  /**
+   * Acquires the named lock, waiting until it is free. The lock is held until it is released or lost.
+   * @throws KvError TIMEOUT, CANCELLED, LEASE_EXPIRED
+   */
   lock(name: Key, options?: ContendOptions): Promise<Lock>;
-  /** One leader at a time, and what it says. */
+  /** Returns the named election, in which one candidate at a time leads and publishes a value. */
   election(name: Key): Election<In, Out>;
-  /** Users, roles and rights. */
+  /** Manages users, roles and permissions. */
   readonly auth: StoreAuth;
-  /** Compaction, hashes, alarms, quotas. */
+  /** Maintenance operations: compaction, hashes, alarms and quotas. */
   readonly maintenance: StoreMaintenance;
   /** @deprecated Use `maintenance`. */
   readonly upkeep: StoreMaintenance;
   /**
-   * Adds to a whole number that stands as decimal text (`'42'`), and gives the sum. A missing key counts as 0; a lease stays.
-   * @throws KvError INVALID_ARGUMENT when the value is no such number, or the sum is beyond Number.MAX_SAFE_INTEGER
+   * Atomically adds to an integer stored as decimal text (`'42'`) and returns the sum. A missing key counts
+   * as 0. The key keeps its lease.
+   * @throws KvError INVALID_ARGUMENT if the value is not an integer or the sum exceeds
+   * Number.MAX_SAFE_INTEGER
    */
   increment(key: Key, options?: IncrementOptions): Promise<number>;
-  /** The same store with values of another type. Closing either closes both. */
+  /** Returns a view of this store that converts values with `codec`. Closing either closes both. */
   withCodec<V>(codec: Codec<V>): Store<V, V, K>;
-  /** The same store with keys that are read as text. One that is no UTF-8 is refused where it is met (UNSUPPORTED). */
+  /**
+   * Returns a view of this store that returns keys as strings. Reading a key that is not valid UTF-8 fails
+   * with UNSUPPORTED.
+   */
   withTextKeys(): Store<In, Out, string>;
   close(): Promise<void>;
 }

@@ -1,19 +1,22 @@
 /**
- * What the clocks of a cluster may have shown, in terms of the true time: the judge of everything that has a time to live.
+ * Bounds a cluster's clock readings in terms of true time. The TTL and lease checkers rely on these bounds.
  *
- * A node's wall clock is `trueMs + offsetMs + (trueMs - fromMs) * (rate - 1)` from `fromMs` on, until it is set anew; its monotonic clock runs at
- * the same rate and is never set. The store's time follows monotonic clocks (node/store_clock.ts), so where some wall clock was wrong only their rates bound it; while all are right, it is
- * the time of day.
+ * From `fromMs` until its next setting, a node's wall clock reads `trueMs + offsetMs + (trueMs - fromMs) *
+ * (rate - 1)`. Its monotonic clock runs at the same rate but never jumps. Store time follows the monotonic
+ * clocks (node/store_clock.ts). It equals true time if all wall clocks are correct, and is otherwise bounded
+ * only by their rates.
  *
- * Invariants: settings are kept by ascending time for each node; queries take time linear in the settings.
+ * Invariants:
+ * - Each node's settings are sorted by time.
+ * - Queries take time linear in the number of settings.
  */
 
 export interface ClockSetting {
   readonly node: string | number;
-  /** True time from which it holds. */
+  /** The true time at which this setting takes effect. */
   readonly fromMs: number;
   readonly offsetMs: number;
-  /** 1: as fast as true time. */
+  /** The clock's speed relative to true time. 1 means no drift. */
   readonly rate: number;
 }
 
@@ -27,7 +30,10 @@ interface Stretch {
 export class ClockBounds {
   private readonly stretches: Stretch[] = [];
 
-  /** @param settings of all nodes; a node without a setting from the start on is right until its first. @param nodes all of them. */
+  /**
+   * @param nodes All nodes of the cluster.
+   * @param settings The settings of all nodes. A node's clock is correct until its first setting.
+   */
   constructor(nodes: readonly (string | number)[], settings: readonly ClockSetting[]) {
     for (const node of nodes) {
       const own = settings.filter((setting) => setting.node === node).sort((a, b) => a.fromMs - b.fromMs);
@@ -40,18 +46,18 @@ export class ClockBounds {
     }
   }
 
-  /** Whether no clock was ever wrong. */
+  /** True if no clock ever had an offset or drift. */
   get right(): boolean {
     return this.stretches.every(({ offsetMs, rate }) => offsetMs === 0 && rate === 1);
   }
 
-  /** The rates of the slowest and the fastest clock, at whatever time. */
+  /** The lowest and highest rate of any clock during the run. */
   get rates(): { readonly slowest: number; readonly fastest: number } {
     const rates = this.stretches.map(({ rate }) => rate);
     return { slowest: Math.min(1, ...rates), fastest: Math.max(1, ...rates) };
   }
 
-  /** The lowest that any node's clock showed within [fromMs, toMs]. */
+  /** Returns the lowest reading of any node's clock within [fromMs, toMs]. */
   lowest(fromMs: number, toMs: number): number {
     let lowest = Number.POSITIVE_INFINITY;
     for (const stretch of this.stretches) {
@@ -62,7 +68,7 @@ export class ClockBounds {
     return lowest;
   }
 
-  /** The highest that any node's clock showed at or before `toMs`: the store's time is never above. */
+  /** Returns the highest reading of any node's clock up to `toMs`, which is an upper bound on store time. */
   highest(toMs: number): number {
     let highest = Number.NEGATIVE_INFINITY;
     for (const stretch of this.stretches) {

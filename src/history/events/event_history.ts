@@ -1,12 +1,14 @@
 /**
- * The history of a store by revision, put together from all that anybody was told: acknowledged writes, what watchers saw, what reads showed, and, where there
- * is one, the dump of a settled node.
+ * Reconstructs a store's history by revision from all observations: acknowledged writes, watch events, reads,
+ * and optionally the dump of a settled node.
  *
- * Values are unique, so the sources must agree on what a (revision, key) wrote; where they don't, that is a violation in itself. A history need not be complete: a write
- * whose outcome nobody learnt and whose value nobody saw is missing. `covered` tells for which revisions everything is known: those that a watcher of all keys
- * (or the dump) went through.
+ * Values are unique, so all sources must agree on each (revision, key). A disagreement is a violation. The
+ * history may be incomplete: it lacks writes with an unknown outcome whose value was never observed. `covers`
+ * reports which revisions are fully known from the dump or from a watcher of all keys.
  *
- * Invariants: versions of a key are ordered by revision, one for each; building takes linear time but for one sort.
+ * Invariants:
+ * - A key's versions are sorted by revision, with at most one per revision.
+ * - Construction takes linear time apart from sorting.
  */
 import {
   type EntrySeen,
@@ -24,14 +26,14 @@ export interface KeyVersion {
   readonly revision: number;
   readonly key: string;
   type: 'put' | 'delete';
-  /** undefined while only a touch is known to have written it. */
+  /** Undefined while this version is known only from a touch. */
   value: string | undefined;
-  /** 0 where no source told. */
+  /** 0 if no source reported it. */
   createRevision: number;
   version: number;
-  /** undefined where no source told; 0: never expires. */
+  /** Undefined if no source reported it, and 0 if the key never expires. */
   expiresAtMs: number | undefined;
-  /** Who told first. */
+  /** The first source that reported this version. */
   readonly source: string;
 }
 
@@ -47,11 +49,11 @@ export interface HistorySources {
 export class EventHistory {
   readonly byKey = new Map<string, KeyVersion[]>();
   readonly byRevision = new Map<number, KeyVersion[]>();
-  /** Of acknowledged writes: who wrote the revision. */
+  /** Maps each revision to the acknowledged write that created it. */
   readonly writers = new Map<number, OperationRecord>();
-  /** The operation that puts a value, whatever became of it. */
+  /** Maps each value to the operation that tried to put it, whatever the outcome. */
   readonly putters = new Map<string, OperationRecord>();
-  /** Disjoint, ascending. */
+  /** The fully known revision ranges, disjoint and in ascending order. */
   readonly coverage: { from: number; to: number }[] = [];
   readonly violations: readonly Violation[];
   /** The largest revision that any source mentions. */
@@ -80,7 +82,7 @@ export class EventHistory {
     this.violations = this.found.list;
   }
 
-  /** The version of a key that a read at `revision` shows: its last one at or below; undefined when no source knows one. */
+  /** Returns the key's latest known version at or before `revision`, or undefined if there is none. */
   versionAt(key: string, revision: number): KeyVersion | undefined {
     const versions = this.byKey.get(key);
     if (versions === undefined) return undefined;
@@ -88,23 +90,23 @@ export class EventHistory {
     return next === 0 ? undefined : versions[next - 1];
   }
 
-  /** Whether all writes of the revisions from `from` up to and including `to` are known. */
+  /** Returns whether all writes in the revisions [from, to] are known. */
   covers(from: number, to: number): boolean {
     if (from > to) return true;
     return this.coverage.some((part) => part.from <= from && to <= part.to);
   }
 
-  /** Whether an operation of unknown outcome may have written the key's value again. */
+  /** Returns whether a touch with an unknown outcome may have rewritten the key. */
   maybeTouched(key: string): boolean {
     return this.maybeTouchedKeys.has(key);
   }
 
-  /** The lease that a value was put with. */
+  /** Returns the lease attached by the put that wrote `value`. */
   leaseOf(value: string | undefined): string | undefined {
     return value === undefined ? undefined : this.leases.get(value);
   }
 
-  /** Whether the key may have been attached to a lease, with which it goes. */
+  /** Returns whether the key may have been attached to a lease, whose end would delete it. */
   maybeLeased(key: string): boolean {
     return this.leasedKeys.has(key);
   }
@@ -177,7 +179,7 @@ export class EventHistory {
         if (step.type === 'delete' && unknown) this.maybeDeletedKeys.add(step.key);
         const expires = (step.type === 'put' || step.type === 'touch') && step.ttlMs > 0;
         if (expires && unknown) this.maybeExpiringKeys.add(step.key);
-        // One that was acknowledged says how many keys it removed, not which.
+        // Include acknowledged range deletes too, because they report only a count and not the keys.
         if (step.type === 'deleteRange' && operation.outcome !== 'fail') this.maybeDeletedRanges.push(step);
       }
     }
@@ -275,16 +277,22 @@ export class EventHistory {
   }
 }
 
-/** The first revision of which a watcher must have been given everything; Infinity when it was given nothing yet. */
+/**
+ * Returns the first revision from which a watcher must have received every event, or Infinity if that is not
+ * yet known.
+ */
 export function firstCovered(watcher: WatcherRecord): number {
   if (watcher.fromRevision > 0) return watcher.fromRevision;
   const first = watcher.batches[0];
   if (first === undefined) return Number.POSITIVE_INFINITY;
-  // What came before the first batch may have been before the watch: with events it begins at the first of them.
+  // Earlier revisions may predate the watch. Coverage starts at the first batch's first event, or after that
+  // batch if it is empty.
   return Math.max(watcher.seenRevision + 1, first.events[0]?.revision ?? first.revision + 1);
 }
 
-/** The last revision of which it was given everything: a batch that it left in the middle does not count. */
+/**
+ * Returns the last revision for which a watcher received every event. A partly consumed batch does not count.
+ */
 export function lastCovered(watcher: WatcherRecord): number {
   const { batches, ended } = watcher;
   const last = batches.length - 1;
@@ -295,7 +303,7 @@ export function lastCovered(watcher: WatcherRecord): number {
   return last === 0 ? 0 : batches[last - 1]!.revision;
 }
 
-/** The index of the first version above `revision`. */
+/** Returns the index of the first version after `revision`. */
 export function firstAbove(versions: readonly KeyVersion[], revision: number): number {
   let low = 0;
   let high = versions.length;

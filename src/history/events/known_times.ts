@@ -1,12 +1,18 @@
-/** When a store came to a revision: after somebody had asked for what it holds, and before somebody knew of it. From all that operations and watchers were told. */
+/**
+ * Bounds when the store reached each revision: after its writes were invoked, and before any operation or
+ * watcher observed it.
+ */
 import { type OperationRecord, type WatcherRecord, wrote } from './observations.ts';
 
 /** Building sorts once; look-ups take logarithmic time. */
 export class KnownTimes {
   readonly #revisions: number[] = [];
-  /** By place in `#revisions`: the earliest time at which that revision or a later one was told. */
+  /** Parallel to `#revisions`: the earliest time at which that revision or a later one was observed. */
   readonly #times: number[] = [];
-  /** Of acknowledged writes, ascending, and by place in it: when the last one so far was asked for. */
+  /**
+   * The sorted revisions of acknowledged writes and, in parallel, the latest invocation time up to each
+   * revision.
+   */
   readonly #written: number[] = [];
   readonly #askedMs: number[] = [];
 
@@ -35,18 +41,21 @@ export class KnownTimes {
     }
   }
 
-  /** The store had not come to the revision before this: some write up to it had not been asked for. -Infinity when nothing is known of that. */
+  /**
+   * Returns a lower bound on when the store reached `revision`: the latest invocation of any write up to it.
+   * Returns -Infinity if unknown.
+   */
   notBefore(revision: number): number {
     return this.#askedMs[firstAtOrAbove(this.#written, revision + 1) - 1] ?? Number.NEGATIVE_INFINITY;
   }
 
-  /** Infinity when nobody ever was told. */
+  /** Returns an upper bound on when the store reached `revision`, or Infinity if it was never observed. */
   by(revision: number): number {
     return this.#times[firstAtOrAbove(this.#revisions, revision)] ?? Number.POSITIVE_INFINITY;
   }
 }
 
-/** The place of the first number of an ascending list that is not below `least`. */
+/** Returns the index of the first number in `sorted` that is at least `least`. */
 export function firstAtOrAbove(sorted: readonly number[], least: number): number {
   let low = 0;
   let high = sorted.length;

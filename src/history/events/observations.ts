@@ -1,25 +1,33 @@
 /**
- * What clients of a store did and saw, as plain data: the input of the checkers in this folder.
+ * Plain-data records of what clients did and observed. They are the input of the checkers in this folder.
  *
- * One shape for every call: an operation is a list of steps (a put has one, a transaction several, with a second list for its else branch). Keys and values are
- * strings; checkers rely on values being unique: a value is put by one step of one operation, ever. Revisions are the store's; times are milliseconds of one
- * common clock (the simulator's, or the monotonic clock of one recording process).
+ * Every operation is a list of steps. A put has one, and a transaction has several plus a second list for its
+ * else branch. Keys and values are strings. The checkers require unique values, each put by exactly one step.
+ * Revisions come from the store. Times are milliseconds on one shared clock: the simulator's, or the
+ * recording process's monotonic clock.
  *
- * Invariants: `ok` operations carry the revision of their answer and one result for each step of the branch that was taken; `fail` says that the operation
- * certainly did not happen, `info` that nobody knows.
+ * Invariants:
+ * - An `ok` operation carries its response's revision and one result for each step of the executed branch.
+ * - `fail` means that the operation definitely did not happen. `info` means that the outcome is unknown.
  */
 import type { TxnAnswer, TxnAsked } from './reference_txn.ts';
 
-/** The room of those who stand in line for locks and offices: what is put there is put by the recipes, and judged by contention_check.ts. */
+/**
+ * The key prefix for lock and election queues. The recipes write these keys, and contention_check.ts checks
+ * them.
+ */
 export const LINES = 'c/';
 
-/** ok: it happened. fail: it certainly did not. info: unknown, it may still happen later. */
+/**
+ * `ok`: the operation took effect. `fail`: it definitely did not. `info`: unknown, and it may still take
+ * effect later.
+ */
 export type Outcome = 'ok' | 'fail' | 'info';
 
-/** Something that is changed beside the work of the clients. */
+/** An administrative change that runs concurrently with the client workload. */
 export interface Change {
   readonly invokedMs: number;
-  /** Infinity: it has no answer yet. */
+  /** Infinity until the response arrives. */
   settledMs: number;
   outcome: Outcome;
 }
@@ -30,7 +38,7 @@ export type Step =
       readonly key: string;
       readonly value: string;
       readonly ttlMs: number;
-      /** The lease that the key is attached to, as a decimal number; none when left out. */
+      /** The decimal id of the lease to attach the key to, if any. */
       readonly lease?: string | undefined;
     }
   | { readonly type: 'delete'; readonly key: string }
@@ -41,7 +49,7 @@ export type Step =
       readonly type: 'scan';
       readonly start: string;
       readonly end: string;
-      /** 0: no limit. */
+      /** The maximum number of entries, or 0 for no limit. */
       readonly limit: number;
       readonly reverse: boolean;
     }
@@ -51,16 +59,16 @@ export type Step =
   | { readonly type: 'look'; readonly lease: string }
   | { readonly type: 'compact'; readonly revision: number };
 
-/** A key as a read showed it. */
+/** An entry returned by a read. */
 export interface EntrySeen {
   readonly key: string;
   readonly value: string;
   readonly createRevision: number;
   readonly modRevision: number;
   readonly version: number;
-  /** Wall-clock milliseconds of the store; 0 when it does not expire. */
+  /** The expiry in milliseconds on the store's wall clock, or 0 if the key does not expire. */
   readonly expiresAtMs: number;
-  /** The lease that it is attached to, '0' for none; left out where the read did not tell. */
+  /** The attached lease, or '0' for none. Omitted if the read did not report it. */
   readonly lease?: string | undefined;
 }
 
@@ -70,13 +78,16 @@ export type StepResult =
   | { readonly type: 'touch'; readonly found: boolean }
   | { readonly type: 'get'; readonly entry: EntrySeen | undefined }
   | { readonly type: 'scan'; readonly entries: readonly EntrySeen[] }
-  /** Of a grant, and of a keep-alive: `ttlMs` 0 says that there is no such lease. */
+  /** The result of a grant or keep-alive. A `ttlMs` of 0 means that the lease does not exist. */
   | { readonly type: 'lease'; readonly lease: string; readonly ttlMs: number }
-  /** What is left of a lease's time; -1: there is no such lease. */
+  /** The result of a TTL query. A `remainingMs` of -1 means that the lease does not exist. */
   | { readonly type: 'look'; readonly lease: string; readonly remainingMs: number }
   | { readonly type: 'done' };
 
-/** `=` on one property of a key. A missing key has no value (every value comparison is false) and the numbers 0. */
+/**
+ * An equality test on one property of a key. A missing key fails every value comparison, and its numeric
+ * properties are 0.
+ */
 export type CompareStep =
   | { readonly key: string; readonly value: string }
   | { readonly key: string; readonly modRevision: number }
@@ -85,7 +96,7 @@ export type CompareStep =
 
 export type Level = 'linearizable' | 'sequential' | 'eventual';
 
-/** `nested` and `range` are told by `NestedCall`, the others by steps alone. */
+/** `nested` and `range` calls are described by `NestedCall`. The other kinds need only their steps. */
 export type CallKind =
   | 'get'
   | 'scan'
@@ -103,7 +114,9 @@ export type CallKind =
   | 'compact';
 const READS: ReadonlySet<CallKind> = new Set(['get', 'scan', 'range', 'leaseKeepAlive', 'leaseLook']);
 
-/** A transaction with transactions in it, or a range with its options (then the only operation of `success`). */
+/**
+ * A nested transaction, or a range read with options, which is recorded as the only operation in `success`.
+ */
 export interface NestedCall {
   readonly asked: TxnAsked;
   answer: TxnAnswer | undefined;
@@ -115,28 +128,31 @@ export interface OperationRecord {
   readonly client: string;
   readonly kind: CallKind;
   readonly invokedMs: number;
-  /** Infinity while it has not settled. */
+  /** Infinity while the operation is pending. */
   settledMs: number;
   outcome: Outcome;
   errorCode: string | undefined;
-  /** Of the answer: the store's revision after a write; for a read the revision of the node that answered. 0 without an answer. */
+  /**
+   * The response's revision: the store's after a write, or the serving node's for a read. 0 if there was no
+   * response.
+   */
   revision: number;
-  /** The ids under which it was sent, as "session/sequence". */
+  /** The write ids that the operation was sent with, as "session/sequence". */
   readonly writeIds: string[];
   readonly compares: readonly CompareStep[];
   readonly steps: readonly Step[];
   readonly elseSteps: readonly Step[];
-  /** Which branch was taken; true for anything that is no transaction. */
+  /** True if the success branch ran. Always true for operations other than transactions. */
   succeeded: boolean;
-  /** Of a nested transaction: `steps` are the writes of all its branches, and these, once it is answered, the ones that were carried out. */
+  /** The writes that a completed nested transaction executed. Its `steps` list the writes of all branches. */
   taken?: readonly Step[] | undefined;
   readonly nested?: NestedCall | undefined;
   results: readonly StepResult[];
-  /** Reads only. */
+  /** For reads, the consistency level. */
   readonly level: Level;
-  /** Reads only: the revision asked for; 0 for the newest. */
+  /** For reads, the requested revision, or 0 for the latest. */
   readonly atRevision: number;
-  /** Reads only: the largest revision that this client had seen when it asked. */
+  /** For reads, the highest revision that the client had seen at invocation. */
   readonly seenRevision: number;
 }
 
@@ -144,57 +160,69 @@ export interface EventSeen {
   readonly revision: number;
   readonly key: string;
   readonly type: 'put' | 'delete';
-  /** '' for a delete. */
+  /** Empty for a delete. */
   readonly value: string;
   readonly createRevision: number;
   readonly version: number;
-  /** The modRevision of what it replaced, where the watcher was shown that. */
+  /** The modRevision of the replaced entry, if the event included it. */
   readonly previousRevision?: number | undefined;
 }
 
-/** One batch as a watcher was given it: events of whole revisions, or none (progress up to `revision`). */
+/**
+ * A batch delivered to a watcher. It holds the events of whole revisions, or is empty and reports progress up
+ * to `revision`.
+ */
 export interface BatchSeen {
   readonly atMs: number;
   readonly revision: number;
   readonly events: EventSeen[];
-  /** How many events it had, where that is known apart from `events`: a consumer may leave in the middle of it. */
+  /** The batch's full event count, if known. It exceeds `events.length` if the consumer stopped partway. */
   readonly size?: number | undefined;
 }
 
 export interface WatcherRecord {
   readonly name: string;
-  /** First key, included. */
+  /** The inclusive start of the watched range. */
   readonly start: string;
-  /** First key that is not included; undefined: no end. */
+  /** The exclusive end of the watched range, or undefined if it is unbounded. */
   readonly end: string | undefined;
-  /** First revision wanted; 0: from now on. */
+  /** The first requested revision, or 0 for future changes only. */
   readonly fromRevision: number;
   readonly openedMs: number;
-  /** The largest revision that its client had seen then: a watch from now on owes nothing up to there. */
+  /**
+   * The highest revision that the client had seen when it opened the watch. A watch of future changes need
+   * not deliver events up to it.
+   */
   readonly seenRevision: number;
   readonly batches: BatchSeen[];
-  /** Events that it did not want. Such a watcher does not know all of what it went through. */
+  /**
+   * The event types that the watcher filtered out. A filtered watcher does not give full coverage of its
+   * revisions.
+   */
   readonly filters?: { readonly noPut: boolean; readonly noDelete: boolean } | undefined;
-  /** How it ended: undefined while it goes on. `cancelled` is the watcher's own wish, `silent` an end without an error that nobody asked for. */
+  /**
+   * How the watch ended, or undefined while it runs. `cancelled` means that the watcher stopped it. `silent`
+   * means that it ended unexpectedly without an error.
+   */
   ended:
     | {
         readonly atMs: number;
         readonly how: 'cancelled' | 'error' | 'silent';
         readonly code: string;
-        /** With COMPACTED: what the error says is compacted; 0 when it does not say. */
+        /** The compaction revision reported by a COMPACTED error, or 0 if none was reported. */
         readonly compactRevision: number;
       }
     | undefined;
 }
 
-/** What a checker found wrong. Plain data, fit for a report. */
+/** A checker's finding, as plain data for reports. */
 export interface Violation {
   readonly check: string;
   readonly message: string;
   readonly details: Readonly<Record<string, string | number | boolean>>;
 }
 
-/** Enough of them to see a pattern; a broken run could have thousands. */
+/** Enough violations to show a pattern. A broken run could produce thousands. */
 export const MAX_VIOLATIONS = 20;
 
 /** Collects violations up to MAX_VIOLATIONS. */
@@ -211,12 +239,15 @@ export class Violations {
   }
 }
 
-/** The steps that were (or, without an answer, would be) carried out. */
+/** Returns the steps that the operation executed, or would execute if it has no response. */
 export function takenSteps(operation: OperationRecord): readonly Step[] {
   return operation.taken ?? (operation.succeeded ? operation.steps : operation.elseSteps);
 }
 
-/** Whether an answered operation wrote something, and so has a revision of its own. REQUIRES: outcome ok. */
+/**
+ * Returns whether an operation modified any key and therefore created a revision.
+ * REQUIRES: the outcome is `ok`.
+ */
 export function wrote(operation: OperationRecord): boolean {
   for (const result of operation.results) {
     if (result.type === 'put') return true;
@@ -226,7 +257,7 @@ export function wrote(operation: OperationRecord): boolean {
   return false;
 }
 
-/** Whether it could write keys at all, and so takes a place in the order of revisions. */
+/** Returns whether this kind of operation can write keys and therefore takes part in the revision order. */
 export function isWrite(operation: OperationRecord): boolean {
   return !READS.has(operation.kind);
 }

@@ -1,28 +1,34 @@
 /**
- * What a transaction of etcd's kind does, written down from etcd's documentation as plainly as possible: the reference that answers of the store are held against.
+ * A minimal reference model of etcd transactions, written from etcd's documentation. The checkers compare the
+ * store's responses with it.
  *
- * It shares no code with the store (src/kv) and knows nothing of bytes, pages or indexes: the state is a sorted list of entries, a range is a filter over it, and writes
- * change a copy. Values are tokens (load/values.ts), which sort as the bytes that they stand for.
+ * It shares no code with the store (src/kv) and has no bytes, pages or indexes. The state is a sorted list of
+ * entries, a range is a filter over it, and writes modify a copy. Values are tokens (load/values.ts) that
+ * sort like the bytes they represent.
  *
- * The rules: all comparisons, nested ones too, see the store before the transaction. Over a range a comparison must hold for each key, over a range without keys for a missing one: which
- * has no value, so that no comparison of values holds, and is 0 in all else. Operations are carried out in order, and a range without a revision sees what was written before it. All
- * writes have one revision. A put must not meet another write of the same key that could be carried out together with it.
+ * Rules:
+ * - All comparisons, including nested ones, see the state before the transaction.
+ * - A range comparison must hold for every key. A range without keys behaves like a missing key, which fails
+ *   every value comparison and has 0 in all other fields.
+ * - Operations run in order. A range without a revision sees the transaction's earlier writes.
+ * - All writes share one revision.
+ * - A put must not overlap another write that could execute together with it.
  */
 
 export interface RangeAsked {
   readonly type: 'range';
   readonly key: string;
-  /** undefined: the one key. */
+  /** The exclusive end of the range, or undefined for a single key. */
   readonly end: string | undefined;
-  /** 0: the newest. */
+  /** The revision to read, or 0 for the latest. */
   readonly revision: number;
-  /** 0: none. */
+  /** The maximum number of entries, or 0 for no limit. */
   readonly limit: number;
   readonly sortTarget: 'key' | 'version' | 'createRevision' | 'modRevision' | 'value';
   readonly sortOrder: 'none' | 'ascend' | 'descend';
   readonly keysOnly: boolean;
   readonly countOnly: boolean;
-  /** Whether the count is of all keys of the range, whatever filters and limit leave of them. */
+  /** Whether the count includes all keys in the range, ignoring the filters and the limit. */
   readonly counted: boolean;
   readonly minModRevision: number;
   readonly maxModRevision: number;
@@ -34,7 +40,7 @@ export type TxnStepAsked =
       readonly type: 'put';
       readonly key: string;
       readonly value: string;
-      /** '0' for none. */
+      /** The lease id, or '0' for none. */
       readonly lease: string;
       readonly prevKv: boolean;
     }
@@ -51,7 +57,7 @@ export interface CompareAsked {
   readonly relation: '=' | '!=' | '>' | '<';
   readonly key: string;
   readonly end: string | undefined;
-  /** A token, a number, or a lease. */
+  /** A value token, a number or a lease id, depending on `target`. */
   readonly operand: string | number;
 }
 export interface TxnAsked {
@@ -62,7 +68,7 @@ export interface TxnAsked {
 
 export interface Entry {
   readonly key: string;
-  /** '' where only keys were asked for. */
+  /** Empty for a keys-only read. */
   readonly value: string;
   readonly createRevision: number;
   readonly modRevision: number;
@@ -84,7 +90,10 @@ export interface TxnAnswer {
   readonly results: readonly TxnStepAnswer[];
 }
 
-/** The live entries of [start, end), by ascending key, as of a revision; undefined: that is not known. */
+/**
+ * Returns the live entries in [start, end) at a revision, sorted by key, or undefined if that state is
+ * unknown.
+ */
 export type StateAt = (revision: number, start: string, end: string | undefined) => Entry[] | undefined;
 
 export interface Write {
@@ -95,16 +104,17 @@ export interface Write {
 }
 export interface Carried {
   readonly answer: TxnAnswer;
-  /** The last of each key. */
+  /** The last write to each key. */
   readonly writes: readonly Write[];
 }
 
-/** Something that it has to look at is not known. */
+/** Thrown when the transaction reads state that the history does not cover. */
 class Unknown extends Error {}
 
 /**
- * Carries out a transaction on the state as of `before`; what it writes gets revision before + 1. undefined: the state is not known well enough.
- * REQUIRES: `meets` says no; its ranges name no revision above `before`.
+ * Executes a transaction on the state at revision `before`. Its writes get revision `before` + 1. Returns
+ * undefined if the required state is unknown.
+ * REQUIRES: `meets` returns false, and no range reads a revision above `before`.
  */
 export function carryOut(txn: TxnAsked, before: number, stateAt: StateAt): Carried | undefined {
   try {
@@ -154,7 +164,7 @@ class Run {
     const entries = this.#at(this.#before, key, end);
     if (entries.length === 0) {
       if (target === 'value') return false;
-      // A lease is a number, too.
+      // Lease ids also compare numerically.
       return related(relation, Number(BigInt(0) - BigInt(operand)));
     }
     return entries.every((entry) => {
@@ -170,7 +180,7 @@ class Run {
     return entries;
   }
 
-  /** With what was written so far. */
+  /** Returns a range's entries, including this transaction's writes so far. */
   #now(start: string, end: string | undefined): Entry[] {
     const known = new Map(this.#at(this.#before, start, end).map((entry) => [entry.key, entry]));
     const modRevision = this.#before + 1;
@@ -187,7 +197,7 @@ class Run {
   }
 }
 
-/** What a range shows of the entries that it holds. */
+/** Applies a range request's filters, sort order and limit to the entries. */
 export function selected(
   asked: RangeAsked,
   entries: readonly Entry[],
@@ -201,7 +211,7 @@ export function selected(
     asked.maxCreateRevision,
   ];
   let shown = [...entries];
-  // Only where neither an order nor a filter is asked for does the limit come first, with one entry to spare.
+  // Without a sort order or filter, the limit applies first. One extra entry is kept to compute `more`.
   if (limit > 0 && sortOrder === 'none' && filters.every((bound) => bound === 0))
     shown = shown.slice(0, limit + 1);
   shown = shown.filter(
@@ -227,7 +237,10 @@ export function selected(
   return { entries: shown, more, count: counted ? entries.length : shown.length };
 }
 
-/** Whether a put of the transaction meets another write that could be carried out together with it: it must be refused. */
+/**
+ * Returns whether a put overlaps another write that could execute together with it. The store must reject
+ * such a transaction.
+ */
 export function meets({ success, failure }: TxnAsked): boolean {
   return listMeets(success) || listMeets(failure);
 }
@@ -257,7 +270,7 @@ function together(a: Span, b: Span): boolean {
   return (a.isPut || b.isPut) && a.start < b.end && b.start < a.end;
 }
 
-/** A colon follows a token in the value that it stands for. */
+/** Appends the colon that follows a token in the real value, so that both sort alike. */
 function sortable(token: string): string {
   return `${token}:`;
 }

@@ -1,13 +1,15 @@
 /**
- * After a compaction that was acknowledged, a read below it is refused with COMPACTED, and with nothing else; and nobody is told COMPACTED of what nobody compacted.
+ * Checks that reads below an acknowledged compaction fail with COMPACTED, and that reads of uncompacted
+ * revisions never do.
  *
- * Reads of a past revision are linearizable ones here: a node that answers a weaker one may not have compacted yet. What cuts a read short (a time-out, a node that is gone) is no answer.
- * Besides what clients ask for, nodes drop old history by themselves.
+ * Only linearizable reads are checked, because a node that serves a weaker read may not have compacted yet.
+ * Interrupted reads (a timeout, a lost node) are ignored. The check allows for automatic compaction by the
+ * nodes.
  */
 import type { EventHistory } from '../events/event_history.ts';
 import { type OperationRecord, type Violation, Violations } from '../events/observations.ts';
 
-/** What may keep any read from its answer. */
+/** Errors that can interrupt any read, regardless of compaction. */
 const CUT_SHORT: ReadonlySet<string> = new Set([
   'TIMEOUT',
   'UNAVAILABLE',
@@ -22,7 +24,9 @@ const CUT_SHORT: ReadonlySet<string> = new Set([
   'client gone',
 ]);
 
-/** `kept`: how many revisions nodes keep at least; undefined: they drop nothing unasked. */
+/**
+ * @param kept The minimum number of revisions that nodes retain, or undefined if automatic compaction is off.
+ */
 export function checkCompactions(
   operations: readonly OperationRecord[],
   history: EventHistory,
@@ -44,7 +48,7 @@ export function checkCompactions(
         details,
       );
     } else if (done !== undefined && errorCode !== 'COMPACTED' && !CUT_SHORT.has(errorCode ?? '')) {
-      // One that never settled has no code.
+      // A read that never settled has no error code.
       if (errorCode !== undefined)
         found.add(`read ${id} below a compaction was refused with ${errorCode}`, details);
     } else if (errorCode === 'COMPACTED' && atRevision >= dropped) {
@@ -55,7 +59,7 @@ export function checkCompactions(
   return found.list;
 }
 
-/** Whether its revision was certainly compacted when it had its answer: by itself, or before. */
+/** Returns whether the response proves that the revision is compacted, by this request or an earlier one. */
 function hasCompacted({ outcome, errorCode }: OperationRecord): boolean {
   return outcome === 'ok' || errorCode === 'COMPACTED';
 }

@@ -1,16 +1,22 @@
 /**
- * Locks and elections as those who contended saw them, against the history of the keys by which they stand in line.
+ * Checks what lock and election clients observed against the history of their queue keys.
  *
- * A contender's key is `LINE/LEASE`; who has the lowest create revision has the lock or the office, and that revision is its fencing token. What is said of them:
+ * A contender's key is `NAME/LEASE`. The key with the lowest create revision holds the lock or leadership,
+ * and that revision is its fencing token.
  *
- *   turn      who was told that it has it had nobody in front any more by then; the same of every leader that somebody was shown
- *   order     who asked after another one was told has the greater token; no two have the same; no write under a token comes after one under a greater token
- *   loss      whoever loses it is told at the latest a time to live after its key has gone, and while clocks are right, before another one is told that it has it
- *   leaders   shown in the order of their tokens, what one of them says in the order of its revisions, nothing twice; a look shows who was there between asking and answer
+ * Checks:
+ * - Turn: a holder or an observed leader has no predecessor in the queue when it is reported.
+ * - Order: tokens are unique, and a request made after another's acquisition gets a greater token. No write
+ *   follows a write with a greater token.
+ * - Loss: a holder is notified within one TTL of its key's deletion. With correct clocks, this happens before
+ *   the next acquisition.
+ * - Leaders: observers see leaders in token order and values in revision order, without duplicates. A query
+ *   returns a leader that existed during the call.
  *
- * That a write under a token is refused once the token is stale is the reference's affair (nested_check.ts): its comparison is of the key in line.
+ * nested_check.ts verifies that writes with a stale token fail their comparison on the queue key.
  *
- * Invariants: a moment of the store counts for or against somebody only where known_times.ts is sure of it; where the history does not tell, nothing is said.
+ * Invariant: the checker uses only the time bounds that `KnownTimes` guarantees, and reports nothing where
+ * the history is incomplete.
  */
 import type { EventHistory } from '../events/event_history.ts';
 import { KnownTimes } from '../events/known_times.ts';
@@ -21,9 +27,11 @@ import {
   type WatcherRecord,
 } from '../events/observations.ts';
 
-/** A lock, or an office, as its holder had it. Times are the recorder's. */
+/**
+ * One period of holding a lock or leadership, as its holder observed it. Times are on the recorder's clock.
+ */
 export interface HoldSeen {
-  /** Its name. */
+  /** The name of the lock or election. */
   readonly line: string;
   readonly client: string;
   readonly ttlMs: number;
@@ -31,7 +39,7 @@ export interface HoldSeen {
   readonly toldMs: number;
   readonly key: string;
   readonly fence: number;
-  /** When it was told of its loss, began to give it up, or was gone itself: what came first. */
+  /** When the holder was notified of the loss, began to release, or terminated, whichever came first. */
   endMs: number;
 }
 
@@ -43,7 +51,7 @@ export interface LeaderSeen {
   readonly toldMs: number;
 }
 
-/** One question who leads. */
+/** One query for the current leader, with its result. */
 export interface LeaderLook {
   readonly line: string;
   readonly askedMs: number;
@@ -51,7 +59,7 @@ export interface LeaderLook {
   readonly leader: LeaderSeen | undefined;
 }
 
-/** What one observer was shown, in order. */
+/** The leaders that one observer received, in order. */
 export interface LeadersSeen {
   readonly line: string;
   readonly client: string;
@@ -62,29 +70,29 @@ export interface ContentionRecord {
   readonly holds: readonly HoldSeen[];
   readonly looks: readonly LeaderLook[];
   readonly observers: readonly LeadersSeen[];
-  /** By value: the token under which it was to be written. */
+  /** Maps each value to the fencing token that guarded its write. */
   readonly fences: ReadonlyMap<string, number>;
 }
 
 export interface ContentionFindings {
   readonly violations: readonly Violation[];
-  /** Moments at which somebody was first in line that were held against the history. */
+  /** How many acquisitions and leader observations were checked against the history. */
   readonly judged: number;
 }
 
-/** Somebody's key in a line. */
+/** A contender's key in a lock queue. */
 interface Place {
   readonly key: string;
   readonly fence: number;
-  /** The revision at which it was not there any more, or from which on nobody knows. */
+  /** The revision that deleted the key, or the first revision at which its state is unknown. */
   readonly end: number;
-  /** Whether it was seen to go. */
+  /** True if the key's deletion was observed. */
   readonly gone: boolean;
 }
 
 const TOLERANCE_MS = 1;
 
-/** `right`: whether no clock of a node was ever wrong. */
+/** @param right True if all node clocks were always correct. */
 export function checkContention(
   operations: readonly OperationRecord[],
   watchers: readonly WatcherRecord[],
@@ -126,7 +134,7 @@ class ContentionCheck {
     return { violations: this.#found.list, judged: this.#judged };
   }
 
-  /** By the time that somebody is told of it, nobody may stand in front. */
+  /** Checks that no predecessor was still queued when the acquisition was reported. */
   #checkTurn(
     line: string,
     { key, fence, toldMs }: Pick<LeaderSeen, 'key' | 'fence' | 'toldMs'>,
@@ -184,7 +192,7 @@ class ContentionCheck {
     }
   }
 
-  /** Each was told of its loss before the next was told of its turn. */
+  /** Checks mutual exclusion: each hold ended before the next holder was notified. */
   #checkAlone(holds: readonly HoldSeen[]): void {
     let last: HoldSeen | undefined;
     for (const hold of [...holds].sort((a, b) => a.toldMs - b.toldMs)) {
@@ -241,7 +249,7 @@ class ContentionCheck {
     }
   }
 
-  /** A leader was first in line, and had said what is said of it. */
+  /** Checks that an observed leader was first in the queue and had published the reported value. */
   #checkLeader(line: string, leader: LeaderSeen, what: string): void {
     this.#checkTurn(line, leader, what);
     const { key, value, revision, fence } = leader;
@@ -259,7 +267,7 @@ class ContentionCheck {
     });
   }
 
-  /** Of what the tokens guard: once a greater one has written, no smaller one does. */
+  /** Checks that the fencing tokens of the writes to each key never decrease. */
   #checkWrites(): void {
     const { fences } = this.#record;
     for (const [key, versions] of this.#history.byKey) {
@@ -280,7 +288,10 @@ class ContentionCheck {
     }
   }
 
-  /** Whether a place was certainly still there at a time. REQUIRES: it was put before. */
+  /**
+   * Returns whether a queue entry definitely still existed at `atMs`.
+   * REQUIRES: the entry was created before `atMs`.
+   */
   #stands({ end }: Place, atMs: number): boolean {
     return this.#known.notBefore(end) > atMs;
   }
@@ -308,7 +319,7 @@ class ContentionCheck {
     return places;
   }
 
-  /** The last revision up to which all is known from `revision` on. */
+  /** Returns the end of the fully known range of revisions that starts at `revision`. */
   #knownUntil(revision: number): number {
     return (
       this.#history.coverage.find(({ from, to }) => from <= revision && revision <= to)?.to ?? revision - 1

@@ -1,15 +1,21 @@
 /**
- * Does what has a time to live end in time: never early, and at the latest after its time and two election timeouts?
+ * Checks that keys with a TTL and leases never expire early, and expire within their TTL plus two election
+ * timeouts.
  *
- * The check is of lives, whatever they are of: a key with a time to live now, leases (granted, kept alive, revoked) by the same rules. A life
- * begins with a grant and ends with the next renewal (which begins another life) or with its expiry. Time is the store's, which is carried from leader to leader on
- * monotonic clocks and leans towards wall clocks by SLEW at most: a wall clock that is set wrong must end nothing early. While all clocks are right the bounds are exact.
+ * Both are modelled as TTL periods. A period starts at a grant or renewal, and ends at the next renewal or at
+ * expiry. Store time passes between leaders on monotonic clocks and slews towards the wall clock by at most
+ * `SLEW`, so a wrong wall clock must not expire anything early. The bounds are exact while all clocks are
+ * correct.
  *
- *   early  at its end not even the fastest clock could have counted its time, from when the next leader last heard one whose clock is slow; judged under wrong clocks unless a
- *          node started meanwhile (who has heard no time may have to begin with its wall clock)
- *   late   seen alive by a linearizable read although its time had passed for `graceMs`, in which the cluster was undisturbed; under wrong clocks for its whole life
+ * Violations:
+ * - Early: the period ended before even the fastest clock could have counted its TTL, starting from when a
+ *   new leader last heard from a slow one. With wrong clocks, this is skipped if a node started meanwhile,
+ *   because that node may have initialized store time from its wall clock.
+ * - Late: a linearizable read saw it alive after it was overdue for `graceMs` without faults. With wrong
+ *   clocks, the whole period must be free of faults.
  *
- * `ttlLives` finds the lives of keys in a history; `checkStoreTime` needs no clocks: expiry times tell what the store's time was at a revision, and it never goes back.
+ * `ttlLives` extracts the keys' periods from a history. `checkStoreTime` needs no clocks: it derives store
+ * time from expiry times and checks that it is monotonic.
  */
 import { SLEW, WINDOW_MS } from '../../node/replication/store_clock.ts';
 import type { ClockBounds } from '../events/clock_bounds.ts';
@@ -24,21 +30,27 @@ import {
 } from '../events/observations.ts';
 
 export interface Life {
-  /** For messages: a key at a revision, a lease. */
+  /** Identifies the key version or lease in messages. */
   readonly name: string;
   readonly ttlMs: number;
-  /** True time before which it cannot have begun (the grant was asked for), and by which it had. */
+  /**
+   * The earliest and latest true time at which the period can have started. The earliest is the grant's
+   * invocation.
+   */
   readonly beganFromMs: number;
   readonly beganToMs: number;
-  /** The store's time at which it ends, where that was shown. */
+  /** The expiry in store time, if a read reported it. */
   readonly expiresAtMs: number | undefined;
-  /** True time by which somebody had seen that it had expired (not: renewed, revoked or deleted); undefined if nobody did. */
+  /**
+   * The true time by which a client had observed the expiry, or undefined if none did. Renewals, revocations
+   * and deletes do not count.
+   */
   readonly seenExpiredMs: number | undefined;
-  /** When the last linearizable read that showed it alive was asked for; undefined without one. */
+  /** The invocation time of the last linearizable read that saw it alive, or undefined if there was none. */
   readonly seenAliveMs: number | undefined;
 }
 
-/** A node that was started has heard the time after so long, if it can lead at all. */
+/** A node that is able to lead has learned the store time within this delay after starting. */
 const UNTOLD_MS = 1_000;
 
 export interface Disturbance {
@@ -48,17 +60,17 @@ export interface Disturbance {
 
 export interface LeaseCheckOptions {
   readonly clocks: ClockBounds;
-  /** Two election timeouts and the interval at which a leader looks for what is due. */
+  /** Two election timeouts plus the interval between the leader's expiry checks. */
   readonly graceMs: number;
-  /** When faults kept, or may have kept, the cluster from its work. */
+  /** The intervals in which faults may have prevented the cluster from making progress. */
   readonly disturbances: readonly Disturbance[];
   /** True times at which nodes were started. */
   readonly starts?: readonly number[];
-  /** How far apart two readings of one clock may lie for other reasons (rounding). */
+  /** The allowance for rounding between two readings of one clock. */
   readonly toleranceMs?: number;
 }
 
-/** All violations, at most MAX_VIOLATIONS. */
+/** Returns the early and late expiries, up to `MAX_VIOLATIONS`. */
 export function checkLives(lives: readonly Life[], options: LeaseCheckOptions): readonly Violation[] {
   const found = new Violations('lease');
   const early = options.clocks.right ? earlyByClocks : earlyByRates;
@@ -78,11 +90,11 @@ export function checkLives(lives: readonly Life[], options: LeaseCheckOptions): 
   return found.list;
 }
 
-/** By how much an end came too early; 0: it did not. */
+/** Returns how many milliseconds early the expiry was, or 0 if it was not early. */
 function earlyByClocks(life: Life, seenExpiredMs: number, options: LeaseCheckOptions): number {
   const { clocks, toleranceMs = 1 } = options;
   const { ttlMs, beganFromMs, beganToMs } = life;
-  // Behind the clocks (its leaders were stopped for a while), the store's time may catch up during a life.
+  // Store time lags after leaders were stopped, and may catch up during the TTL period.
   const caughtUpMs = (seenExpiredMs - beganFromMs) * SLEW;
   const dueMs =
     life.expiresAtMs ?? clocks.lowest(beganFromMs, Math.min(beganToMs, seenExpiredMs)) + ttlMs - caughtUpMs;
@@ -95,13 +107,14 @@ function earlyByRates(life: Life, seenExpiredMs: number, options: LeaseCheckOpti
   const { ttlMs, beganFromMs } = life;
   if (starts.some((atMs) => atMs >= beganFromMs - UNTOLD_MS && atMs <= seenExpiredMs)) return 0;
   const { fastest, slowest } = clocks.rates;
-  // A leader that took over counts from what it heard: a slow leader has lost as much since, and gave the life out by its own time.
+  // A new leader extrapolates from the last store time it heard, so it can be ahead of the slow leader that
+  // granted the TTL.
   const aheadMs = (1 - slowest / fastest) * (2 * WINDOW_MS + graceMs);
   const mostMs = (seenExpiredMs - beganFromMs) * fastest * (1 + SLEW) + aheadMs;
   return mostMs + toleranceMs < ttlMs ? ttlMs - mostMs : 0;
 }
 
-/** Whether a life was seen when it had to be over. */
+/** Returns whether the key or lease was seen alive after it should have expired. */
 function lateByClocks(life: Life, seenAliveMs: number, options: LeaseCheckOptions): boolean {
   const { clocks, graceMs, toleranceMs = 1 } = options;
   const dueMs = life.expiresAtMs ?? clocks.highest(life.beganToMs) + life.ttlMs;
@@ -121,7 +134,7 @@ function undisturbed(fromMs: number, toMs: number, { disturbances }: LeaseCheckO
   return !disturbances.some((one) => one.fromMs <= toMs && one.toMs >= fromMs);
 }
 
-/** The lives of keys with a time to live, as far as anybody saw them. */
+/** Extracts the observed TTL periods of keys from a history. */
 export function ttlLives(
   operations: readonly OperationRecord[],
   watchers: readonly WatcherRecord[],
@@ -152,7 +165,8 @@ export function ttlLives(
 }
 
 /**
- * The store's time never goes back, and an expiry is never before it: from the expiry times that reads showed. `grace` for nothing: this is exact.
+ * Uses the expiry times that reads reported to check that store time is monotonic and that no key expired
+ * early. This check is exact and needs no grace period.
  */
 export function checkStoreTime(history: EventHistory): readonly Violation[] {
   const found = new Violations('lease');
@@ -200,7 +214,7 @@ export function checkStoreTime(history: EventHistory): readonly Violation[] {
 }
 
 function mustBeExpiry(end: KeyVersion, version: KeyVersion, history: EventHistory): boolean {
-  // A delete of unknown outcome may have been the cause; only where none named the key is it certain.
+  // It is certainly an expiry only if no delete with an unknown outcome targeted the key.
   return (
     !history.writers.has(end.revision) &&
     history.covers(version.revision, end.revision) &&
@@ -208,14 +222,15 @@ function mustBeExpiry(end: KeyVersion, version: KeyVersion, history: EventHistor
   );
 }
 
-/** The step that gave a version its time to live, with its operation's times. */
+/** Returns a version's TTL and the times of the operation that set it. */
 function grantOf(
   version: KeyVersion,
   history: EventHistory,
 ): { ttlMs: number; invokedMs: number; settledMs: number } | undefined {
   const writer = history.writers.get(version.revision);
   if (writer !== undefined) return grantIn(writer, version);
-  // Of unknown outcome, then: a touch writes the value again and cannot be told from the put by its value, but a first version with it is the put's.
+  // The writer's outcome is unknown. A touch rewrites the same value, so only the first version with this
+  // value can be attributed to the put.
   if (version.value === undefined || history.maybeTouched(version.key)) return undefined;
   const putter = history.putters.get(version.value);
   if (putter === undefined || putter.outcome === 'ok') return undefined;
@@ -241,7 +256,7 @@ function grantIn(
   return undefined;
 }
 
-/** By "revision key": when the last linearizable read that showed it was asked for. */
+/** Maps "revision key" to the invocation time of the last linearizable read that returned that version. */
 function lastSeenAlive(operations: readonly OperationRecord[]): Map<string, number> {
   const alive = new Map<string, number>();
   for (const operation of operations) {

@@ -1,11 +1,14 @@
 /**
- * Leases as their clients saw them: granted, kept alive, revoked, run out, with their keys.
+ * Reconstructs each lease's grant, keep-alives, keys and revocation or expiry from client observations.
  *
- * Three things are said of them. Their lives, which lease_check.ts holds against the clocks (neither early nor late): every keep-alive that was answered begins a life anew, and so nothing
- * else may, a change of leaders least of all. Their keys: all that are attached when a lease ends go with it, at one revision. And their ends: nobody attaches a key to
- * a lease, or keeps one alive, that had ended before.
+ * Checks:
+ * - Timing (lease_check.ts): every acknowledged keep-alive restarts the TTL. Nothing else may, in particular
+ *   not a leader change.
+ * - Keys: when a lease ends, all its attached keys are deleted in one revision.
+ * - Finality: no put or keep-alive succeeds on a lease that has ended.
  *
- * Invariants: an end is a delete that nobody can have asked for, of a key whose last put named the lease; where a delete of unknown outcome may have been its cause, it is none.
+ * Invariant: a lease's end is inferred only from the deletion of an attached key that no client delete can
+ * explain, including deletes with an unknown outcome.
  */
 import type { EventHistory, KeyVersion } from '../events/event_history.ts';
 import { KnownTimes } from '../events/known_times.ts';
@@ -20,7 +23,7 @@ import {
 } from '../events/observations.ts';
 import type { Life } from './lease_check.ts';
 
-/** How far the idea that a node has of the store's time may be off: what it was told may have been on its way for long. */
+/** The allowed error in a node's estimate of store time, because clock updates may be delayed in transit. */
 const LOOK_TOLERANCE_MS = 500;
 
 interface Attached {
@@ -33,17 +36,17 @@ interface Lease {
   readonly id: string;
   readonly ttlMs: number;
   readonly grant: OperationRecord;
-  /** Keep-alives that were sent, whatever became of them. */
+  /** Keep-alives that took effect or may have. */
   readonly renewals: OperationRecord[];
   readonly revokes: OperationRecord[];
   readonly attached: Attached[];
   /** Acknowledged puts of keys with this lease. */
   readonly puts: OperationRecord[];
-  /** What was said to be left of its time. */
+  /** Successful queries for the remaining TTL. */
   readonly looks: OperationRecord[];
-  /** Answers that say that there is no such lease. */
+  /** Operations that reported that the lease does not exist. */
   readonly missed: OperationRecord[];
-  /** When the last linearizable reads that showed a key of it were asked for. */
+  /** The invocation times of linearizable reads that returned one of the lease's keys. */
   readonly seenMs: number[];
 }
 
@@ -51,7 +54,7 @@ export class LeaseHistory {
   readonly #leases = new Map<string, Lease>();
   readonly #history: EventHistory;
   readonly #known: KnownTimes;
-  /** Writes of unknown outcome that delete. */
+  /** Delete steps of operations with an unknown outcome. */
   readonly #deletes: Step[] = [];
 
   constructor(
@@ -82,7 +85,10 @@ export class LeaseHistory {
     return this.#leases.size;
   }
 
-  /** What the keys and the answers say about each lease. `right`: whether all clocks were. */
+  /**
+   * Checks each lease against its keys and responses.
+   * @param right True if all node clocks were always correct.
+   */
   violations(right: boolean): readonly Violation[] {
     const found = new Violations('lease');
     for (const lease of this.#leases.values()) {
@@ -92,7 +98,7 @@ export class LeaseHistory {
     return found.list;
   }
 
-  /** For lease_check.ts. */
+  /** Returns the leases' TTL periods for lease_check.ts. */
   lives(): readonly Life[] {
     const lives: Life[] = [];
     for (const lease of this.#leases.values()) {
@@ -134,7 +140,8 @@ export class LeaseHistory {
       if (kind === 'leaseLook' && !gone) return;
       if (gone || errorCode === 'LEASE_NOT_FOUND') lease.missed.push(operation);
       else if (kind === 'leaseRevoke') lease.revokes.push(operation);
-      // A keep-alive may be made twice: a node that goes down while it passes one on does not say whether it came through.
+      // UNAVAILABLE may still have renewed the lease. Keep-alives are idempotent, so a node that fails while
+      // forwarding one does not report whether it arrived.
       else if (outcome !== 'fail' || errorCode === 'UNAVAILABLE') lease.renewals.push(operation);
       return;
     }
@@ -144,7 +151,7 @@ export class LeaseHistory {
           this.#leases.get(taken.lease)?.puts.push(operation);
     } else if (errorCode === 'LEASE_NOT_FOUND') {
       const named = new Set(operation.steps.flatMap((one) => (one.type === 'put' ? [one.lease ?? ''] : [])));
-      // Of several leases it is not known which one was missed.
+      // If the operation names several leases, it is unknown which one was missing.
       named.delete('');
       if (named.size === 1) this.#leases.get([...named][0]!)?.missed.push(operation);
     }
@@ -165,7 +172,7 @@ export class LeaseHistory {
     }
   }
 
-  /** The revision at which a lease was ended, by its keys. */
+  /** Infers the revision at which a lease ended from the deletion of its keys. */
   #endRevision(lease: Lease): number | undefined {
     for (const { key, version, next } of lease.attached) {
       if (next === undefined || next.type !== 'delete' || this.#history.writers.has(next.revision)) continue;
@@ -176,7 +183,10 @@ export class LeaseHistory {
     return undefined;
   }
 
-  /** By when it was known that a lease had run out; undefined: it did not, or may have been revoked, or nobody noticed. */
+  /**
+   * Returns when a lease was first known to have expired. Returns undefined if no expiry was observed or the
+   * lease may have been revoked.
+   */
   #expiredMs(lease: Lease): number | undefined {
     const revision = this.#endRevision(lease);
     const times = lease.missed.map(({ settledMs }) => settledMs);
@@ -219,7 +229,7 @@ export class LeaseHistory {
     }
   }
 
-  /** When a lease had certainly ended; Infinity: it is not known to have. */
+  /** Returns the time by which a lease had certainly ended, or Infinity if no end is known. */
   #endedMs(lease: Lease, revision: number | undefined): number {
     const told = [...lease.missed, ...lease.revokes.filter(({ outcome }) => outcome === 'ok')];
     const times = told.map(({ settledMs }) => settledMs);
@@ -228,8 +238,8 @@ export class LeaseHistory {
 }
 
 /**
- * What is said to be left must lie between what is left if the lease's life began when the last answered keep-alive was asked for, and what is left if it began when that was answered. This
- * sees a time that begins anew, or is lost, at once, and not only when it should have ended.
+ * Checks a reported remaining TTL, given that the TTL restarted between the last acknowledged keep-alive's
+ * invocation and its response. This catches a reset or shortened TTL immediately, rather than at expiry.
  */
 function checkLook({ id, ttlMs, grant, renewals }: Lease, look: OperationRecord, found: Violations): void {
   const [result] = look.results;
@@ -245,7 +255,7 @@ function checkLook({ id, ttlMs, grant, renewals }: Lease, look: OperationRecord,
       beganFromMs = Math.max(beganFromMs, renewal.invokedMs);
   }
   const leastMs = ttlMs - (settledMs - beganFromMs) - LOOK_TOLERANCE_MS;
-  // One whose time is over has nothing left until it is ended.
+  // An overdue lease reports 0 until it is removed.
   const mostMs = Math.max(0, ttlMs - Math.max(0, invokedMs - beganToMs) + LOOK_TOLERANCE_MS);
   if (remainingMs >= leastMs && remainingMs <= mostMs) return;
   found.add(
@@ -254,7 +264,10 @@ function checkLook({ id, ttlMs, grant, renewals }: Lease, look: OperationRecord,
   );
 }
 
-/** The last life: it began no earlier than any keep-alive that was answered was asked for. */
+/**
+ * Returns an expired lease's final TTL period, which starts no earlier than the invocation of any
+ * acknowledged keep-alive.
+ */
 function lifeThatEnded({ id, ttlMs, grant, renewals }: Lease, seenExpiredMs: number): Life {
   let beganFromMs = grant.invokedMs;
   let beganToMs = grant.settledMs;
@@ -276,7 +289,10 @@ function lifeThatEnded({ id, ttlMs, grant, renewals }: Lease, seenExpiredMs: num
   };
 }
 
-/** For each time at which it was seen alive the life that it then had, which began no later than the last keep-alive asked for before was answered. */
+/**
+ * Returns a TTL period for each time the lease was seen alive. Each starts no later than the response to the
+ * preceding keep-alive.
+ */
 function livesSeen({ id, ttlMs, grant, renewals, puts, seenMs }: Lease): Life[] {
   const alive = [...seenMs];
   for (const operation of [...puts, ...renewals])
@@ -285,7 +301,7 @@ function livesSeen({ id, ttlMs, grant, renewals, puts, seenMs }: Lease): Life[] 
     let beganToMs = grant.settledMs;
     for (const { outcome, invokedMs, settledMs } of renewals) {
       if (invokedMs > seenAliveMs) continue;
-      // One that is asked for at that very moment, the answer shows alive, not renewed.
+      // This keep-alive is itself the observation. It proves that the lease was alive before it was renewed.
       if (invokedMs === seenAliveMs && outcome === 'ok') continue;
       beganToMs = Math.max(beganToMs, outcome === 'ok' ? settledMs : Number.POSITIVE_INFINITY);
     }

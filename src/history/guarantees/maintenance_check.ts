@@ -1,8 +1,10 @@
 /**
- * Alarms and quotas as callers met them: who is refused was refused by something that can have been there, and while an alarm certainly was, nobody wrote.
+ * Checks alarms and quotas from the clients' view. Every rejection needs an alarm or quota that may have been
+ * active, and no put, touch or grant may succeed while an alarm is certainly active.
  *
- * When a change took effect lies between its call and its answer; one of unknown outcome may take effect at any time after its call. That what was refused left nothing behind is session_check.ts's
- * affair, that limits are kept and counts are right that of the nodes' own figures (invariants/quota_rules.ts).
+ * A change takes effect between its invocation and its response, or at any later time if its outcome is
+ * unknown. session_check.ts verifies that rejected writes have no effect. invariants/quota_rules.ts verifies
+ * limits and usage counts on the nodes.
  */
 
 import {
@@ -17,13 +19,13 @@ import type { Disturbance } from './lease_check.ts';
 const EXPIRED_AFTER_MS = 2_000;
 
 export interface MaintenanceChange extends Change {
-  /** An alarm by its type, or a quota by its prefix. */
+  /** The target of the change: an alarm type or a quota prefix. */
   readonly about: { readonly alarm: 'nospace' | 'corrupt' } | { readonly prefix: string };
   readonly to: 'on' | 'off';
 }
 
 export interface MaintenanceRecord {
-  /** In the order of their calls; of one alarm the next is called when the one before has its answer. */
+  /** In invocation order. A change to an alarm starts only after the previous change to it has settled. */
   readonly changes: readonly MaintenanceChange[];
 }
 
@@ -60,7 +62,10 @@ export function checkMaintenance(
   return found.list;
 }
 
-/** While the alarm CORRUPT may have been raised nothing expires, and for a moment after. */
+/**
+ * Returns the intervals in which expiry may be suspended: while the CORRUPT alarm may be active, and shortly
+ * after.
+ */
 export function timesWithoutExpiry({ changes }: MaintenanceRecord): Disturbance[] {
   return alarmTimes(changes, 'corrupt').map(({ mayFromMs, mayToMs }) => ({
     fromMs: mayFromMs,
@@ -80,7 +85,7 @@ function alarmTimes(changes: readonly MaintenanceChange[], type: 'nospace' | 'co
   return own.flatMap(({ to, outcome, invokedMs, settledMs }, at): AlarmTime[] => {
     if (to === 'off' || outcome === 'fail') return [];
     const later = own.slice(at + 1).filter((change) => change.to === 'off' && change.outcome !== 'fail');
-    // A clearing that nobody has heard of may still come.
+    // An earlier clear with an unknown outcome may still take effect.
     const unsure = own.slice(0, at).some((change) => change.to === 'off' && change.outcome === 'info');
     const cleared = later.find((change) => change.outcome === 'ok' && outcome === 'ok');
     return [

@@ -1,8 +1,11 @@
 /**
- * Nested transactions, and ranges with all their options: every answer, and every write, against the reference (reference_txn.ts) at its place in the order of revisions.
+ * Checks the responses and writes of nested transactions and range reads against the reference model
+ * (reference_txn.ts), at their position in revision order.
  *
- * That order is a linearization if real time agrees with it, which revision_check.ts sees to; so what is checked here is that each transaction did at its place what it had to do, as a whole.
- * One of unknown outcome is held against it where its writes were seen. Where the history does not tell what lay in a range (event_history.ts), nothing is said: `judged` counts the others.
+ * revision_check.ts verifies that this order respects real time, which makes it a linearization. This module
+ * verifies that each transaction ran correctly and atomically at its position. A transaction with an unknown
+ * outcome is checked if its writes were observed. Transactions that read unknown state (event_history.ts) are
+ * skipped, and `judged` counts the rest.
  */
 import type { EventHistory, KeyVersion } from '../events/event_history.ts';
 import { isWrite, type OperationRecord, type Violation, Violations, wrote } from '../events/observations.ts';
@@ -18,9 +21,9 @@ import {
 
 export interface NestedFindings {
   readonly violations: readonly Violation[];
-  /** Answers and writes that were held against the reference. */
+  /** The number of operations checked against the reference model. */
   readonly judged: number;
-  /** Those whose place in the history is not known well enough. */
+  /** The number of operations skipped because the history around them is incomplete. */
   readonly undecided: number;
 }
 
@@ -86,7 +89,7 @@ class NestedCheck {
       });
   }
 
-  /** What was seen of a transaction that nobody was told of. */
+  /** Checks the observed writes of a transaction with an unknown outcome. */
   #checkUnknown(operation: OperationRecord): void {
     const values = new Set(operation.steps.flatMap((step) => (step.type === 'put' ? [step.value] : [])));
     for (const step of operation.steps) {
@@ -153,7 +156,7 @@ class NestedCheck {
   }
 }
 
-/** In words; undefined: there is none. */
+/** Describes the first difference between two responses, or returns undefined if they match. */
 function differenceOf(expected: TxnAnswer, answer: TxnAnswer, place: string): string | undefined {
   if (expected.succeeded !== answer.succeeded)
     return `${place}took its ${answer.succeeded ? 'then' : 'else'} branch, and must take the other`;

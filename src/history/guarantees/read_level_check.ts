@@ -1,17 +1,17 @@
 /**
- * Do weaker reads keep their weaker promises?
+ * Checks the guarantees of the weaker read levels:
+ * - A sequential read is never older than any response that its client has seen.
+ * - An eventual read returns only values that were written, as of one real revision.
+ * - A historical read returns the state at exactly its revision, on any node.
  *
- * sequential: never behind what its client has seen (by any answer), so a client's own reads never go back in time. eventual: shows only what was
- * really written, as of one revision that existed. A read at a past revision shows the history at exactly that revision, whichever node gives it. What reads show is
- * held against the history by revision_check.ts too; here it is named by the promise that was broken.
- *
- * Linear in operations.
+ * revision_check.ts also compares reads with the history, but this module names the broken guarantee. It runs
+ * in linear time apart from sorting.
  */
 import type { EventHistory } from '../events/event_history.ts';
 import { isWrite, LINES, type OperationRecord, type Violation, Violations } from '../events/observations.ts';
 import { StateJudge } from './state_check.ts';
 
-/** All violations, at most MAX_VIOLATIONS. */
+/** Returns the violations found, up to `MAX_VIOLATIONS`. */
 export function checkReadLevels(
   operations: readonly OperationRecord[],
   history: EventHistory,
@@ -28,7 +28,7 @@ export function checkReadLevels(
   return found.list;
 }
 
-/** What each client had been told of when it asked. */
+/** Checks each sequential read against the highest revision that its client had seen at invocation. */
 function checkSequential(operations: readonly OperationRecord[], found: Violations): void {
   const byClient = new Map<string, OperationRecord[]>();
   for (const operation of operations) {

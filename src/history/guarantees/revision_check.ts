@@ -1,13 +1,18 @@
 /**
- * Strict serializability by revision: the cheap check that judges a whole run.
+ * Checks strict serializability using the store's revisions, cheaply enough for a whole run.
  *
- * Every answer of the store names a revision, which claims a place in one order of everything. The claim is held against two things. First, the order must contain
- * real time: what was answered before another call was made has the lower revision (for two writes: strictly). Second, replaying all writes in that order must give
- * every answer: what reads and scans show (also those within transactions), which branch a transaction took, how many keys a delete removed.
- * That order is then a linearization, so no search is needed: n log n for sorting, all else linear. The search (linearizability.ts) judges the same runs without
- * believing the revisions.
+ * Each response's revision claims a position in a total order. Two conditions make that order a
+ * linearization:
+ * - It respects real time. An operation that completed before another began has no higher revision, and a
+ *   strictly lower one if both write.
+ * - Replaying the writes in order reproduces every response: reads and scans (also within transactions),
+ *   transaction branches and delete counts.
  *
- * Reads of every level are held against the history at their revision; only linearizable ones against real time (read_level_check.ts has the others).
+ * No search is needed, so the cost is O(n log n) for sorting and otherwise linear. linearizability.ts checks
+ * the same runs by search, without trusting revisions.
+ *
+ * Reads of all levels are compared with the history at their revision. Only linearizable reads are checked
+ * against real time (see read_level_check.ts for the others).
  */
 import type { EventHistory, KeyVersion } from '../events/event_history.ts';
 import {
@@ -22,7 +27,7 @@ import {
 } from '../events/observations.ts';
 import { checkVersionNumbers, StateJudge } from './state_check.ts';
 
-/** All violations, at most MAX_VIOLATIONS. */
+/** Returns the violations found, up to `MAX_VIOLATIONS`. */
 export function checkRevisions(
   operations: readonly OperationRecord[],
   watchers: readonly WatcherRecord[],
@@ -38,7 +43,7 @@ export function checkRevisions(
   return found.list;
 }
 
-/** A revision that somebody had been told of at a time. */
+/** A revision that an operation or watcher observed, and when. */
 interface Sighting {
   readonly atMs: number;
   readonly revision: number;
@@ -79,7 +84,7 @@ function checkRealTime(
   }
 }
 
-/** The answer of an operation against the state at its place. */
+/** Checks an operation's response against the state at its revision. */
 function checkAnswer(operation: OperationRecord, judge: StateJudge, found: Violations): void {
   const { id, client, kind, revision, atRevision } = operation;
   const writes = wrote(operation);
@@ -92,7 +97,7 @@ function checkAnswer(operation: OperationRecord, judge: StateJudge, found: Viola
       : atRevision;
   const details = { operation: id, client, kind, revision, level: operation.level };
   if (operation.nested !== undefined) {
-    // Its answer is judged by nested_check.ts.
+    // nested_check.ts checks the response.
     if (writes) checkAll(operation, judge.history, found);
     return;
   }
@@ -154,7 +159,10 @@ function checkBranch(
   }
 }
 
-/** Nothing else may have been written at an acknowledged write's revision. (Who does not tell of a part of it is found by watch_check.ts.) */
+/**
+ * Checks that an acknowledged write's revision contains no other writes. watch_check.ts detects partially
+ * delivered revisions.
+ */
 function checkAll(operation: OperationRecord, history: EventHistory, found: Violations): void {
   const { id, revision } = operation;
   const versions = history.byRevision.get(revision) ?? [];

@@ -1,12 +1,19 @@
 /**
- * Was every call of a user allowed, or refused, by rights that the user had at some moment between asking and the answer?
+ * Checks that each call was allowed or denied according to permissions that its user may have had during the
+ * call.
  *
- * One administrator changes rights, one change after the other; when each took effect lies between its call and its answer, and one of unknown outcome may take effect at any time after its call.
- * So for every right the values are known that it can have had within a time. A call that was answered needs a moment for each of its keys at which it may have been allowed; one that was refused, one
- * key and a moment at which it may not have been. An event that a watcher was given needs such a moment between the write (or the watch, if that came later) and the delivery. What has a
- * revision took place between what came before and after it in the order of revisions, which is mostly a narrower time than that between asking and the answer.
+ * One administrator changes permissions sequentially. A change takes effect between its invocation and its
+ * response, or at any later time if its outcome is unknown. This determines each permission's possible values
+ * in any interval.
  *
- * A user has roles, a role has grants on areas: keys up to the second slash (`a/0.3/`). An area is granted as a whole or not at all.
+ * Rules:
+ * - For a successful call, each key must have been possibly permitted at some time during the call.
+ * - For a denied call, at least one key must have been possibly forbidden.
+ * - A watch event must have been possibly permitted between its write (or the watch's start, if later) and
+ *   its delivery.
+ *
+ * Revision order usually narrows these intervals further. Users have roles, and roles have grants on whole
+ * areas. An area is a key prefix up to the second slash (`a/0.3/`).
  */
 import type { EventHistory } from '../events/event_history.ts';
 import { KnownTimes } from '../events/known_times.ts';
@@ -18,14 +25,17 @@ export type Permission = 'none' | 'read' | 'write' | 'readwrite';
 
 export interface RightsChange extends Change {
   readonly role: string;
-  /** What of the role is changed: its grant on an area, or who has it. */
+  /** The target of the change: the role's grant on an area, or a user's membership in the role. */
   readonly about: { readonly area: string } | { readonly user: string };
-  /** What it is afterwards; of a user: 'readwrite' for having the role, 'none' for not. */
+  /**
+   * The new permission. For a membership change, 'readwrite' means that the user has the role and 'none' that
+   * it does not.
+   */
   readonly to: Permission;
 }
 
 export interface RightsRecord {
-  /** Of clients with few rights: who they are. Others may do everything. */
+  /** Maps each restricted client to its user. Other clients have full permissions. */
   readonly userOf: ReadonlyMap<string, string>;
   readonly changes: readonly RightsChange[];
 }
@@ -88,7 +98,10 @@ interface All {
   readonly found: Violations;
 }
 
-/** Writes of unknown outcome that were seen: they were carried out before somebody knew. */
+/**
+ * Checks writes with an unknown outcome that were later observed. Each took effect before its first
+ * observation.
+ */
 function checkUnknown(
   operations: readonly OperationRecord[],
   { history, record, rights, known, found }: All,
@@ -143,9 +156,9 @@ function checkWatcher(watcher: WatcherRecord, { record, rights, known, found }: 
     });
 }
 
-/** The values that rights can have had. */
+/** Computes the values that each permission may have had during an interval. */
 class Rights {
-  /** By role and what is changed of it. */
+  /** The changes, keyed by role and target. */
   readonly #changes = new Map<string, RightsChange[]>();
   readonly #roles = new Set<string>();
 
@@ -203,7 +216,7 @@ function areaOf(key: string): string {
   return key.slice(0, key.indexOf('/', key.indexOf('/') + 1) + 1);
 }
 
-/** Of every branch: a transaction is allowed as a whole or not at all. */
+/** Returns the permissions that all branches require, because a transaction is authorized as a whole. */
 function needsOf({ nested, steps, elseSteps, compares }: OperationRecord): Need[] {
   if (nested !== undefined) return needsOfTxn(nested.asked);
   const needs = compares.map(({ key }): Need => ({ area: areaOf(key), to: 'read' }));

@@ -1,11 +1,15 @@
 /**
- * Was every write applied at most once, and exactly as its client was told?
+ * Checks that every write was applied at most once, and that its effect matches its response.
  *
- * Values are unique, so the history tells: an acknowledged write is there exactly once, at the revision of its answer; one that certainly failed is not there; one of
- * unknown outcome is there at most once, and whole. Writes that leave no value of their own behind (deletes, touches) are checked by count: a key cannot have been deleted more
- * often than somebody asked for, or its time to live allows. A (session, sequence) names one operation.
+ * Values are unique, so each put can be traced in the history:
+ * - An acknowledged write appears exactly once, at the revision in its response.
+ * - A write that definitely failed does not appear.
+ * - A write of unknown outcome appears at most once, and never partially.
  *
- * Linear in operations and versions.
+ * Deletes and touches write no unique value, so they are counted: a key cannot be deleted more often than
+ * requests and TTL expiry explain. Each (session, sequence) pair must identify one operation.
+ *
+ * Runs in time linear in operations and versions.
  */
 import type { EventHistory, KeyVersion } from '../events/event_history.ts';
 import {
@@ -19,7 +23,7 @@ import {
   Violations,
 } from '../events/observations.ts';
 
-/** All violations, at most MAX_VIOLATIONS. */
+/** Returns the violations found, up to `MAX_VIOLATIONS`. */
 export function checkSessions(
   operations: readonly OperationRecord[],
   history: EventHistory,
@@ -50,7 +54,7 @@ function checkIds(operations: readonly OperationRecord[], found: Violations): vo
   }
 }
 
-/** Deletes and touches of unknown outcome, by what they may have done. */
+/** Indexes deletes and touches of unknown outcome by the keys they may have changed. */
 class UnknownWrites {
   private readonly deletes = new Map<string, number>();
   private readonly touches = new Map<string, number>();
@@ -69,7 +73,7 @@ class UnknownWrites {
     }
   }
 
-  /** How many deletes of a key may have happened without an answer. */
+  /** Returns the maximum number of unacknowledged deletes that may have removed `key`. */
   mostDeletes(key: string): number {
     let count = this.deletesOf(key);
     for (const { start, end } of this.ranges) if (inRange(key, start, end)) count++;
@@ -96,7 +100,7 @@ function checkKey(
   let unexplainedDeletes = 0;
   let unexplainedTouches = 0;
   let previous: KeyVersion | undefined;
-  /** What the key holds, where an acknowledged touch does not tell. */
+  /** The key's last known value. An acknowledged touch does not record the value. */
   let value: string | undefined;
   for (const version of versions) {
     const { revision } = version;
@@ -111,7 +115,7 @@ function checkKey(
         });
       }
     } else if (version.type === 'delete') {
-      // Keys with a time to live are removed by the store itself; so may be one whose version before is not known.
+      // The store itself deletes keys with a TTL or lease. An unknown previous version may have had one.
       const mayExpire =
         previous === undefined ||
         previous.type === 'delete' ||
@@ -164,7 +168,7 @@ function accountsFor(writer: OperationRecord, version: KeyVersion): boolean {
   });
 }
 
-/** Notes at which revision the operation that puts a value took effect. */
+/** Records the revision at which the operation that put `value` took effect. */
 function notePlace(
   version: KeyVersion,
   value: string,
@@ -173,7 +177,7 @@ function notePlace(
   found: Violations,
 ): void {
   const { revision, key } = version;
-  // Where a touch of unknown outcome may have written it, and what was there before was not seen.
+  // Skip if a touch of unknown outcome may have written this version and the previous one was not observed.
   if (history.maybeTouched(key) && !history.covers(Math.max(2, revision - 1), revision)) return;
   if (key.startsWith(LINES)) return;
   const putter = history.putters.get(value);
@@ -182,7 +186,7 @@ function notePlace(
     return;
   }
   if (history.writers.get(revision) !== undefined && history.writers.get(revision) !== putter) {
-    // A touch that was acknowledged writes the value again.
+    // An acknowledged touch rewrites the same value.
     return;
   }
   if (!putsValue(putter.steps, key, value) && !putsValue(putter.elseSteps, key, value)) {
@@ -223,14 +227,14 @@ function checkPlaces(
   }
 }
 
-/** An operation of unknown outcome that is seen to have happened must have happened as a whole. */
+/** Checks that an operation of unknown outcome that took effect did so atomically. */
 function checkWhole(
   operation: OperationRecord,
   revision: number,
   history: EventHistory,
   found: Violations,
 ): void {
-  // Which branches of a nested one it had to take is found out elsewhere (nested_check.ts).
+  // nested_check.ts checks the branches of nested transactions.
   if (operation.nested !== undefined || !history.covers(revision, revision)) return;
   const versions = history.byRevision.get(revision) ?? [];
   const branch = versions.some((v) => v.value !== undefined && putsValue(operation.steps, v.key, v.value))

@@ -1,7 +1,9 @@
 /**
- * What a store must show at a revision, by its history: the judgement of single reads, compares and counts that revision_check.ts and read_level_check.ts share.
+ * Checks reads, compares and counts against the state that the history implies at a revision. Shared by
+ * revision_check.ts and read_level_check.ts.
  *
- * Where the history is not complete (event_history.ts), an absent key is given the benefit of the doubt only if something that nobody learnt of may have removed it.
+ * Where the history has gaps (event_history.ts), a missing key is accepted only if an unobserved delete or
+ * expiry may have removed it.
  */
 import type { EventHistory, KeyVersion } from '../events/event_history.ts';
 import {
@@ -13,7 +15,7 @@ import {
   type Violations,
 } from '../events/observations.ts';
 
-/** Judges reads against a history. Build once for a history; look-ups take logarithmic time. */
+/** Checks reads against a history. Build one per history; lookups take logarithmic time. */
 export class StateJudge {
   readonly history: EventHistory;
   private readonly sortedKeys: string[];
@@ -23,7 +25,7 @@ export class StateJudge {
     this.sortedKeys = [...history.byKey.keys()].sort();
   }
 
-  /** Checks what a read of one key at `revision` showed. */
+  /** Checks the result of reading one key at `revision`. */
   checkEntry(
     key: string,
     entry: EntrySeen | undefined,
@@ -48,7 +50,7 @@ export class StateJudge {
       );
       return;
     }
-    // The entry itself is part of the history, which is thus at or after it.
+    // The history includes this entry, so `version` is at least as new as the entry.
     if (version === undefined) return;
     if (version.revision > entry.modRevision) {
       found.add(
@@ -96,7 +98,7 @@ export class StateJudge {
     }
   }
 
-  /** Whether a key is there at a revision; undefined when the history does not tell. */
+  /** Returns whether a key exists at a revision, or undefined if the history cannot determine that. */
   isLive(key: string, revision: number): boolean | undefined {
     const version = this.history.versionAt(key, revision);
     const since = version === undefined ? 1 : version.revision + 1;
@@ -104,7 +106,7 @@ export class StateJudge {
     return this.history.covers(Math.max(2, since), revision) ? false : undefined;
   }
 
-  /** How many keys of a range are there; undefined when the history does not tell. */
+  /** Counts the keys in a range at a revision. Returns undefined if the history has gaps. */
   liveIn(start: string, end: string, revision: number): number | undefined {
     if (!this.history.covers(2, revision)) return undefined;
     let count = 0;
@@ -112,7 +114,7 @@ export class StateJudge {
     return count;
   }
 
-  /** Whether a compare holds at a revision; undefined when the history does not tell. */
+  /** Evaluates a compare at a revision. Returns undefined if the history cannot determine the result. */
   holds(compare: CompareStep, revision: number): boolean | undefined {
     const live = this.isLive(compare.key, revision);
     if (live === undefined) return undefined;
@@ -128,7 +130,7 @@ export class StateJudge {
     return version.value === undefined ? undefined : version.value === compare.value;
   }
 
-  /** Whether a version may have been removed by `revision` without anybody having seen it. */
+  /** Whether an unobserved delete or expiry may have removed `version` by `revision`. */
   private mayBeGone(version: KeyVersion, revision: number): boolean {
     if (this.history.covers(version.revision + 1, revision)) return false;
     if (version.expiresAtMs !== 0) return true;
@@ -150,7 +152,7 @@ export class StateJudge {
   }
 }
 
-/** Checks that each version of each key counts on from the one before: version numbers and createRevision. */
+/** Checks that each key version's `version` and `createRevision` follow from the previous version. */
 export function checkVersionNumbers(history: EventHistory, found: Violations): void {
   for (const [key, versions] of history.byKey) {
     for (let at = 0; at < versions.length; at++) {

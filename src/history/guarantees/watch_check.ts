@@ -1,13 +1,17 @@
 /**
- * Were watchers told everything, once, in order?
+ * Checks that watchers received every event exactly once and in order.
  *
- * Checked for each watcher against the history of all accounts (event_history.ts): no event of its range is missing between the revision it began at and the last
- * one that it was told of (gap-free, across reconnects and compaction); events come by ascending revision, none twice, none below where it began; all events of a revision
- * lie in one batch, and nothing at or below a batch's revision comes after it (so progress is never ahead of events); no event is of a write that had
- * not been asked for yet; an event is what was written; a watch ends by its own wish, or with COMPACTED where what it needed next is gone, or
- * because nobody could be reached before it had begun.
+ * Each watcher is compared with the merged history (event_history.ts):
+ * - No event in its range is missing between its start revision and the last revision it received, even
+ *   across reconnects and compaction.
+ * - Events arrive in revision order, without duplicates, and none precedes the start revision.
+ * - All events of a revision are in one batch. Nothing at or below a batch's revision follows that batch, so
+ *   progress never overtakes events.
+ * - Each event matches a write that was already invoked.
+ * - A watch ends only by cancellation, with COMPACTED if the next revision it needs is gone, or because no
+ *   node was reachable before it started.
  *
- * Linear in events, plus one pass over the history for each watcher.
+ * Runs in time linear in events, plus one pass over the history per watcher.
  */
 
 import { type EventHistory, firstCovered, type KeyVersion, lastCovered } from '../events/event_history.ts';
@@ -22,18 +26,20 @@ import {
 } from '../events/observations.ts';
 
 export interface WatchCheckOptions {
-  /** Watches that still go on must have been given all events up to this revision; 0: not asked. */
+  /** Watches that are still open must have received all events up to this revision. 0 disables the check. */
   readonly mustReach?: number;
-  /** Errors other than COMPACTED with which a watch may end: none while nobody closes the client under it. */
+  /**
+   * Error codes besides COMPACTED that may end a watch. Empty unless the client is closed during the watch.
+   */
   readonly allowedErrors?: readonly string[];
-  /** Watchers, by name, whose rights may be taken from them: whether they were is judged elsewhere. */
+  /** Returns true for watchers whose permissions may be revoked. A separate check verifies the denial. */
   readonly maybeRefused?: (name: string) => boolean;
 }
 
-/** Why a watch may not begin: nobody was reached within the time for it. One that has begun outlasts that. */
+/** Errors of a watch that reached no node before its timeout. An established watch must survive them. */
 const NOT_OPENED: ReadonlySet<string> = new Set(['TIMEOUT', 'UNAVAILABLE', 'NO_LEADER', 'OVERLOADED']);
 
-/** All violations, at most MAX_VIOLATIONS. */
+/** Returns the violations found, up to `MAX_VIOLATIONS`. */
 export function checkWatches(
   watchers: readonly WatcherRecord[],
   history: EventHistory,
@@ -85,7 +91,7 @@ function checkOrder(watcher: WatcherRecord, history: EventHistory, found: Violat
   }
 }
 
-/** An event must be of something that was asked for, and be all of its kind that others know of its revision. */
+/** Checks that an event comes from a write that a client invoked before the event arrived. */
 function checkTold(
   event: BatchSeen['events'][number],
   batch: BatchSeen,
@@ -111,7 +117,7 @@ function isUnwanted({ filters }: WatcherRecord, type: 'put' | 'delete'): boolean
   return filters !== undefined && (type === 'put' ? filters.noPut : filters.noDelete);
 }
 
-/** What an event says that it replaced is what was there; nothing need be said of what is compacted. */
+/** Checks an event's previous revision against the history. The event may omit it after compaction. */
 function checkPrevious(
   { key, revision, previousRevision }: BatchSeen['events'][number],
   name: string,

@@ -1,11 +1,12 @@
 /**
- * How long a search may go on: steps, which are the same on every machine, and time, when a clock is given. Memory follows from the bound on configurations.
+ * Limits on a search: steps, which do not depend on the machine, and time, if a clock is given. The limit on
+ * configurations bounds memory.
  */
 export interface Limits {
   readonly maxSteps: number;
-  /** How many configurations a search may hold at once; each takes 12 bytes and more. */
+  /** Maximum number of configurations in memory at once. Each takes at least 12 bytes. */
   readonly maxConfigurations: number;
-  /** Milliseconds on some clock, and when on it to stop. */
+  /** A clock in milliseconds. `endMs` is the deadline on that clock. */
   readonly now?: (() => number) | undefined;
   readonly endMs?: number | undefined;
 }
@@ -14,7 +15,7 @@ const STEPS_BETWEEN_LOOKS = 4096;
 
 export class Budget {
   steps = 0;
-  /** What ended the search; undefined while it may go on. */
+  /** The limit that ended the search, or undefined while the search may continue. */
   exhausted: 'steps' | 'time' | 'configurations' | undefined;
   readonly #limits: Limits;
   #nextLook = STEPS_BETWEEN_LOOKS;
@@ -23,7 +24,7 @@ export class Budget {
     this.#limits = limits;
   }
 
-  /** Counts steps; false when there are none left. */
+  /** Consumes `count` steps. Returns false once the budget is exhausted. */
   take(count = 1): boolean {
     this.steps += count;
     if (this.steps < this.#nextLook) return this.exhausted === undefined;
@@ -34,14 +35,17 @@ export class Budget {
     return this.exhausted === undefined;
   }
 
-  /** False when so many configurations are too many. */
+  /** Returns false if `configurations` exceeds the limit or the budget is already exhausted. */
   holds(configurations: number): boolean {
     if (configurations > this.#limits.maxConfigurations) this.exhausted ??= 'configurations';
     return this.exhausted === undefined;
   }
 }
 
-/** Why a search ended without a verdict, for a person. @param limits of the whole check */
+/**
+ * Returns a human-readable reason why a search ended without a verdict.
+ * @param limits the limits of the whole check
+ */
 export function reasonText(exhausted: Budget['exhausted'], limits: Limits): string {
   if (exhausted === 'time') return 'the time limit was reached';
   if (exhausted === 'configurations')

@@ -1,23 +1,27 @@
 /**
- * One partition of a history as arrays of small integers: what the searches run on.
+ * Compiles one partition of a history into the integer arrays that the searches run on.
  *
- * Invariants: values (or states of a model that is no register) are interned, equal ones have equal numbers, and 0 is the initial one. Operations that
- * can't matter are gone: those that failed, and reads whose answer is not known. `events` holds `operation << 1` for a beginning and
- * `operation << 1 | 1` for an end, in the order of time, beginnings first among equals. An operation without an end is optional: it may never take effect.
+ * Invariants:
+ * - Register values and the states of other models are interned: equal ones have equal ids. Id 0 is the
+ *   initial state.
+ * - Failed operations and reads with an unknown result are dropped, because they cannot affect the verdict.
+ * - `events` holds `operation << 1` for an invocation and `operation << 1 | 1` for a return. It is sorted by
+ *   time, with invocations first on ties.
+ * - An operation without a return is optional: it may never take effect.
  */
 import type { Operation } from './history.ts';
 import { canonical, type JsonValue } from './json_value.ts';
 import type { Model } from './models.ts';
 
-/** Possible when the state is `a`. */
+/** Requires the state to be `a`. */
 export const READ = 0;
-/** Possible when the state is not `a`. */
+/** Requires the state to differ from `a`. */
 export const DIFFERS = 1;
-/** Always possible; the state is `b` then. */
+/** Sets the state to `b` unconditionally. */
 export const WRITE = 2;
-/** Possible when the state is `a`; the state is `b` then. */
+/** Requires the state to be `a` and sets it to `b`. */
 export const CAS = 3;
-/** Stepped by the model; never changes the state. */
+/** Evaluated by the model's `step`. Never changes the state. */
 export const MODEL_READ = 4;
 export const MODEL_STEP = 5;
 
@@ -26,17 +30,20 @@ export interface Compiled {
   readonly kind: Uint8Array;
   readonly a: Int32Array;
   readonly b: Int32Array;
-  /** Equal for operations that are the same in all but their times. */
+  /** Equivalence class of each operation. Operations that differ only in timing share a class. */
   readonly classOf: Int32Array;
   readonly events: Int32Array;
-  /** The position in `events` of each operation's beginning and end; for an optional operation the end is `events.length`. */
+  /**
+   * Index in `events` of each operation's invocation and return. An optional operation returns at
+   * `events.length`.
+   */
   readonly invokedAt: Int32Array;
   readonly returnedAt: Int32Array;
-  /** How many values there are (registers). */
+  /** Number of distinct values. Register models only. */
   readonly values: number;
-  /** Of models that are no registers: the state after operation `op` in `state`, or -1. */
+  /** Non-register models only. Returns the state after applying `op` to `state`, or -1 if that is illegal. */
   readonly step: ((state: number, op: number) => number) | undefined;
-  /** The value or state behind a number. */
+  /** Returns the value or state with the given interned id. */
   valueOf(id: number): JsonValue;
 }
 
@@ -45,7 +52,7 @@ class Interned {
   readonly #ids = new Map<string, number>();
 
   id(value: JsonValue): number {
-    // Most values are short strings and numbers, for which this is their JSON text.
+    // Most values are short strings or numbers, whose canonical text is plain JSON.
     const text = canonical(value);
     let id = this.#ids.get(text);
     if (id === undefined) {
@@ -57,18 +64,18 @@ class Interned {
   }
 }
 
-/** Whether an operation may or may not have happened. */
+/** Whether an operation's outcome is unknown. */
 export function isUnknown(operation: Operation): boolean {
   return operation.outcome === 'info' || operation.returnedAt === Number.POSITIVE_INFINITY;
 }
 
-/** Whether nothing can depend on an operation: it did not happen, or it reads and nobody knows what. */
+/** Whether an operation cannot affect the verdict: it failed, or it is a read with an unknown result. */
 export function isIdle(model: Model, operation: Operation): boolean {
   if (operation.outcome === 'fail') return true;
   return isUnknown(operation) && model.isRead?.(operation) === true;
 }
 
-/** @param operations of one partition; `initial` is the state before them. */
+/** Compiles the operations of one partition, starting from the state `initial`. */
 export function compile(
   model: Model,
   operations: readonly Operation[],
@@ -95,7 +102,7 @@ function compileRegister(model: Model, all: readonly Operation[], initial: JsonV
     if (action.kind === 'cas') {
       a = interned.id(action.from);
       b = interned.id(action.to);
-      // Setting what is already there is reading it.
+      // A compare-and-set that leaves the value unchanged is equivalent to a read.
       kind = a === b ? READ : CAS;
     } else if (action.kind === 'write') {
       kind = WRITE;

@@ -1,9 +1,14 @@
 /**
- * A history: what clients asked of a store and what they were told, as events in the order in which they happened. docs/formats/history.md is the format.
+ * Types and parser for histories: client requests and responses as events in chronological order. See
+ * docs/formats/history.md for the format.
  *
- * Invariants: the order of events is the order of time (`time` is only checked not to go back, and shown); a process has at most one operation at a time; an
- * operation ends `ok` (it happened, once, between its two events), `fail` (it did not happen) or `info` (it may take effect at any time after it began, or
- * never). An operation without an end is `info`. After an `info` its process may begin another: the old operation stays open beside it.
+ * Invariants:
+ * - Event order defines time order. The `time` field is only displayed and checked for monotonicity.
+ * - A process runs at most one operation at a time.
+ * - An operation ends with `ok` (took effect once, between its two events), `fail` (had no effect) or `info`
+ *   (may take effect at any time after its invocation, or never).
+ * - An operation without a completion counts as `info`.
+ * - After an `info`, the process may invoke another operation. The earlier one stays open concurrently.
  */
 import { KvError, messageOf } from '../../errors.ts';
 import { canonical, isList, type JsonValue, valueProblem } from './json_value.ts';
@@ -14,34 +19,40 @@ export type EventType = 'invoke' | 'ok' | 'fail' | 'info';
 export interface HistoryEvent {
   readonly process: number | string;
   readonly type: EventType;
-  /** What is done: read, write, cas, get, put, delete, txn, or what a model of your own knows. May be left out at the end of an operation. */
+  /**
+   * The operation name: read, write, cas, get, put, delete, txn, or one from a custom model. Optional on a
+   * completion event.
+   */
   readonly f?: string | undefined;
   readonly key?: string | number | undefined;
   readonly value?: JsonValue | undefined;
-  /** In any unit; never goes back. */
+  /** Timestamp in any unit. Must not decrease. */
   readonly time?: number | undefined;
-  /** On `ok` of a transaction: the revision that the store gave. */
+  /** On a transaction's `ok` event: the revision that the store returned. */
   readonly revision?: number | undefined;
-  /** On `ok` of a compare-and-set: false when the store compared, and found another value. */
+  /** On a compare-and-set's `ok` event: false if the comparison failed. */
   readonly succeeded?: boolean | undefined;
 }
 
-/** An operation: its beginning and, where there is one, its end. */
+/** An invocation paired with its completion, if any. */
 export interface Operation {
   readonly process: number | string;
   readonly f: string;
   readonly key: string | number | undefined;
-  /** The value at the beginning; undefined when there was none. */
+  /** The value of the `invoke` event, if any. */
   readonly input: JsonValue | undefined;
-  /** The value of the `ok`; undefined when there was none. */
+  /** The value of the `ok` event, if any. */
   readonly output: JsonValue | undefined;
   readonly outcome: 'ok' | 'fail' | 'info';
-  /** When it began and ended, on one scale; Infinity: it may still be under way. Of equal moments, beginnings come first. */
+  /**
+   * Invocation and return time on a common scale. A return at Infinity means that the operation may still be
+   * pending. On ties, invocations come first.
+   */
   readonly invokedAt: number;
   readonly returnedAt: number;
   readonly revision?: number | undefined;
   readonly succeeded?: boolean | undefined;
-  /** Lines of the file, from 1, and their times, where known. */
+  /** Line numbers (1-based) and timestamps of the two events, if known. */
   readonly invokeLine?: number | undefined;
   readonly returnLine?: number | undefined;
   readonly invokeTime?: number | undefined;
@@ -55,7 +66,10 @@ export function historyError(line: number | undefined, problem: string): KvError
   });
 }
 
-/** The events of a history in JSON lines, blank lines left out; `lines[i]` is the line of `events[i]`. @throws KvError INVALID_ARGUMENT with details {line, problem} */
+/**
+ * Parses events from JSON Lines text, skipping blank lines. `lines[i]` is the line number of `events[i]`.
+ * @throws KvError INVALID_ARGUMENT with details {line, problem}
+ */
 export function parseEvents(text: string): { events: HistoryEvent[]; lines: number[] } {
   const events: HistoryEvent[] = [];
   const lines: number[] = [];
@@ -66,7 +80,7 @@ export function parseEvents(text: string): { events: HistoryEvent[]; lines: numb
     line++;
     const content = text.slice(start, end).trim();
     start = end + 1;
-    // trim() takes a byte order mark off too.
+    // trim() also strips a byte order mark.
     if (content === '') continue;
     events.push(parseEvent(content, line));
     lines.push(line);
@@ -98,7 +112,7 @@ function isJson(value: unknown): value is JsonValue {
   return valueProblem(value) === undefined;
 }
 
-/** An event out of fields of any type. `null` stands for absent everywhere but in `value`. */
+/** Validates untyped fields and builds an event. `null` means absent in every field except `value`. */
 function eventOf(fields: Readonly<Record<string, unknown>>, line: number | undefined): HistoryEvent {
   const { process: who, type, value } = fields;
   if (typeof who !== 'string' && typeof who !== 'number')
@@ -139,8 +153,9 @@ function shownField(value: unknown): string {
 type Open = { -readonly [Name in keyof Operation]: Operation[Name] };
 
 /**
- * The operations of a history, in the order in which they began. Events of the process `nemesis` are left out: notes about faults.
- * @param lines the line of each event, for messages; without it, events are counted from 1.
+ * Pairs events into operations, in invocation order. Skips events of the process `nemesis`, which describe
+ * injected faults.
+ * @param lines each event's line number, for error messages. By default, events are numbered from 1.
  * @throws KvError INVALID_ARGUMENT with details {line, problem}
  */
 export function operationsOf(events: readonly HistoryEvent[], lines?: readonly number[]): Operation[] {
@@ -219,7 +234,7 @@ function end(event: HistoryEvent, at: number, line: number, open: Map<number | s
   operation.outcome = event.type === 'invoke' ? 'info' : event.type;
   operation.returnLine = line;
   operation.returnTime = event.time;
-  // An `info` may take effect after it was written down: it stays open.
+  // An operation may still take effect after its `info` event, so it stays open.
   if (event.type === 'info') return;
   operation.returnedAt = at;
   operation.output = event.value;
@@ -227,13 +242,19 @@ function end(event: HistoryEvent, at: number, line: number, open: Map<number | s
   operation.succeeded = event.succeeded;
 }
 
-/** Reads a history in JSON lines. @throws KvError INVALID_ARGUMENT with details {line, problem} */
+/**
+ * Parses a history from JSON Lines text.
+ * @throws KvError INVALID_ARGUMENT with details {line, problem}
+ */
 export function parseHistory(text: string): Operation[] {
   const { events, lines } = parseEvents(text);
   return operationsOf(events, lines);
 }
 
-/** The value that a write, put or cas carries: that of its beginning. @throws KvError when there is none, or the end names another */
+/**
+ * Returns the value that a write, put or cas was invoked with.
+ * @throws KvError if the value is missing or the completion has a different one
+ */
 export function inputOf(operation: Operation): JsonValue {
   const { input, output, invokeLine, returnLine, f } = operation;
   if (input === undefined) throw historyError(invokeLine, `\`${f}\` needs a \`value\``);
@@ -245,7 +266,10 @@ export function inputOf(operation: Operation): JsonValue {
   return input;
 }
 
-/** The two values of a compare-and-set. @throws KvError when it is not [from, to] */
+/**
+ * Returns the expected and the new value of a compare-and-set.
+ * @throws KvError if the input is not [from, to]
+ */
 export function casInputOf(operation: Operation): readonly [JsonValue, JsonValue] {
   const input = inputOf(operation);
   if (!isList(input) || input.length !== 2)

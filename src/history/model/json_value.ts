@@ -1,8 +1,11 @@
 /**
- * JSON values and the one text that stands for each: two values are equal exactly when their canonical texts are.
+ * JSON values and their canonical text. Two values are equal exactly when their canonical texts are equal.
  *
- * Invariants: object keys are sorted, so their order does not matter; -0 is 0; a value that is nested deeper than MAX_DEPTH, or holds a whole number that
- * a double can't hold exactly (two different numbers in the file could become one), has a problem and no canonical text.
+ * Invariants:
+ * - Object keys are sorted, so their order does not matter.
+ * - Negative zero equals 0.
+ * - Values nested deeper than `MAX_DEPTH` are invalid and have no canonical text. The same goes for unsafe
+ *   integers, because two different ones could parse to the same double.
  */
 export type JsonValue =
   | null
@@ -14,7 +17,7 @@ export type JsonValue =
 
 export const MAX_DEPTH = 64;
 
-/** Why `value` can't be compared exactly, or undefined when it can. */
+/** Returns the reason why `value` cannot be compared exactly, or undefined if it can. */
 export function valueProblem(value: unknown, depth = 0): string | undefined {
   if (value === null || typeof value === 'string' || typeof value === 'boolean') return undefined;
   if (typeof value === 'number') {
@@ -32,7 +35,7 @@ export function valueProblem(value: unknown, depth = 0): string | undefined {
   return undefined;
 }
 
-/** The canonical text of a value that has no problem (valueProblem). */
+/** Returns the canonical text of a value that passes `valueProblem`. */
 export function canonical(value: JsonValue): string {
   if (value === null || typeof value !== 'object') return JSON.stringify(value === 0 ? 0 : value);
   if (isList(value)) return `[${value.map(canonical).join(',')}]`;
@@ -48,7 +51,7 @@ export function isObject(value: JsonValue): value is { readonly [name: string]: 
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
-/** A value as a person reads it: its canonical text, cut when it is long. */
+/** Formats a value for display: its canonical text, truncated to `maxLength`. */
 export function shownValue(value: JsonValue, maxLength = 40): string {
   const text = canonical(value);
   return text.length <= maxLength ? text : `${text.slice(0, maxLength - 3)}...`;

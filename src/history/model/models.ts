@@ -1,22 +1,24 @@
 /**
- * What the operations of a history mean: the table of models, open to models of your own.
+ * Models, which define the semantics of a history's operations. Callers may also supply a custom model.
  *
- * A model is a sequential machine: `init`, and `step`, which gives the state after an operation, or undefined when the operation can't have had its
- * answer in that state. An operation of unknown outcome (`outcome: 'info'`) is one that may be stepped or left out for good. Operations in different
- * partitions must not touch each other's state: each partition is checked by itself (linearizability is local: Herlihy and Wing, 1990; as a pre-pass it is
- * Horn and Kroening's P-compositionality, 2015).
+ * A model is a sequential state machine with `init` and `step`. `step` returns the state after an operation,
+ * or undefined if the recorded result is impossible in that state. The checker may apply or skip an operation
+ * of unknown outcome (`outcome: 'info'`).
  *
- * A model whose state is one value says so with `register`: the checker knows much about reads and writes that it does not know about other machines, and
- * is far quicker. `step` and `register` must say the same.
+ * Partitions are checked independently, so they must not share state. This is sound because linearizability
+ * is local (Herlihy and Wing, 1990; as a pre-pass, Horn and Kroening's P-compositionality, 2015).
+ *
+ * A model whose state is a single value should implement `register`, which enables much faster
+ * register-specific algorithms. `step` and `register` must agree.
  */
 import { KvError } from '../../errors.ts';
 import { casInputOf, historyError, inputOf, type Operation } from './history.ts';
 import { canonical, type JsonValue, shownValue } from './json_value.ts';
 
-/** An operation on a register that holds one value: null at first. */
+/** An operation on a single-value register, which is initially null. */
 export type RegisterAction =
   | { readonly kind: 'read'; readonly value: JsonValue }
-  /** A comparison that was made and did not hold. */
+  /** A compare-and-set whose comparison failed. */
   | { readonly kind: 'differs'; readonly value: JsonValue }
   | { readonly kind: 'write'; readonly value: JsonValue }
   | { readonly kind: 'cas'; readonly from: JsonValue; readonly to: JsonValue };
@@ -24,17 +26,23 @@ export type RegisterAction =
 export interface Model {
   readonly name: string;
   readonly init: JsonValue;
-  /** The state after an operation of outcome `ok` or `info`; undefined: impossible in this state. Pure; `operation.output` is undefined when not known. */
+  /**
+   * Returns the state after an `ok` or `info` operation, or undefined if the operation is impossible in
+   * `state`. Must be pure. `operation.output` is undefined if unknown.
+   */
   step(state: JsonValue, operation: Operation): JsonValue | undefined;
-  /** Which independent part of the state an operation is about. Without it, all are about one. */
+  /**
+   * Returns the name of the independent partition that an operation accesses. By default there is one
+   * partition.
+   */
   partition?(operation: Operation): string;
-  /** Whether the operation never changes the state (in which state ever it is possible). Makes the search quicker. */
+  /** Whether the operation is read-only in every state. Speeds up the search. */
   isRead?(operation: Operation): boolean;
-  /** The operation as one on a register, for models whose state is one value. */
+  /** Translates the operation into a register action. Only for models whose state is a single value. */
   register?(operation: Operation): RegisterAction;
-  /** Throws KvError (historyError) when an operation is not one of the model's. */
+  /** Throws a KvError (see `historyError`) if the model does not support the operation. */
   check?(operation: Operation): void;
-  /** What a person reads in the picture. */
+  /** Returns the operation's label for the violation diagram. */
   describe?(operation: Operation): string;
 }
 
@@ -67,7 +75,7 @@ function registerAction(operation: Operation): RegisterAction {
   return operation.succeeded === false ? { kind: 'differs', value: from } : { kind: 'cas', from, to };
 }
 
-/** The value of a register after an action, or undefined when the action is impossible. */
+/** Returns a register's value after an action, or undefined if the action is impossible. */
 export function stepRegister(state: JsonValue, action: RegisterAction): JsonValue | undefined {
   switch (action.kind) {
     case 'read':
@@ -121,14 +129,17 @@ function registerModel(name: string, allowed: readonly string[], needsKey: boole
   };
 }
 
-/** One value, or one for each key: read, write. */
+/** A single register, or one per key, with read and write. */
 export const REGISTER = registerModel('register', ['read', 'write'], false);
-/** One value, or one for each key: read, write, cas. */
+/** A single register, or one per key, with read, write and cas. */
 export const CAS_REGISTER = registerModel('cas-register', ['read', 'write', 'cas'], false);
-/** Keys with values: get, put, delete, cas; read and write mean get and put. A key that is not there is null. */
+/**
+ * A key-value map with get, put, delete and cas. Read and write are aliases of get and put. A missing key
+ * reads as null.
+ */
 export const KV = registerModel('kv', ['get', 'put', 'delete', 'cas', 'read', 'write'], true);
 
-/** The models that `--model` names; transactions (`txn`) have a checker of their own beside them. */
+/** The models selectable with `--model`, except `txn`, which has its own checker. */
 export const MODELS: Readonly<Record<string, Model>> = {
   register: REGISTER,
   'cas-register': CAS_REGISTER,
@@ -137,7 +148,7 @@ export const MODELS: Readonly<Record<string, Model>> = {
 export const TXN = 'txn';
 export const MODEL_NAMES: readonly string[] = [...Object.keys(MODELS), TXN];
 
-/** The narrowest model that has all operations of a history. */
+/** Returns the name of the narrowest model that supports all the operations. */
 export function detectModel(operations: readonly Operation[]): string {
   const names = new Set(operations.map(({ f }) => f));
   if (names.has(TXN)) return TXN;
@@ -145,7 +156,7 @@ export function detectModel(operations: readonly Operation[]): string {
   return names.has('cas') ? CAS_REGISTER.name : REGISTER.name;
 }
 
-/** @throws KvError INVALID_ARGUMENT for a name that is none */
+/** @throws KvError INVALID_ARGUMENT for an unknown model name */
 export function modelNamed(name: string): Model {
   const model = MODELS[name];
   if (model === undefined)

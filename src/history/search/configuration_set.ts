@@ -1,7 +1,9 @@
 /**
- * Configurations of the search, packed: records of `width` 32-bit integers behind each other, with a hash table over them.
+ * A hash set of search configurations, stored contiguously as records of `width` 32-bit integers.
  *
- * Invariants: no two records are equal; a record's number is its place, in the order of insertion; clear() keeps the memory and costs what was in the set.
+ * Invariants:
+ * - Records are unique and indexed in insertion order.
+ * - `clear()` keeps the allocated memory. Its cost does not depend on the capacity.
  */
 const EMPTY = -1;
 const FIRST_TABLE = 64;
@@ -9,10 +11,10 @@ const FIRST_TABLE = 64;
 export class ConfigurationSet {
   readonly width: number;
   count = 0;
-  /** Record `i` begins at `i * width`. Replaced when it grows. */
+  /** Record `i` starts at `i * width`. Reallocated when the set grows. */
   data: Int32Array;
   #table = new Int32Array(FIRST_TABLE).fill(EMPTY);
-  /** The part of the table in use, less one. */
+  /** The size of the active part of the table, minus one. */
   #mask = FIRST_TABLE - 1;
 
   constructor(width: number) {
@@ -26,7 +28,10 @@ export class ConfigurationSet {
     this.count = 0;
   }
 
-  /** Adds the record that begins at `from[offset]`. @returns its number, or -1 when it is there already */
+  /**
+   * Adds the record that starts at `from[offset]`.
+   * @returns its index, or -1 if it is already in the set
+   */
   add(from: Int32Array, offset: number): number {
     const { width } = this;
     let slot = hashOf(from, offset, width) & this.#mask;

@@ -1,28 +1,41 @@
 /**
- * What can be taken out of a history of a register together with a write, without making a linearizable history into one that is not.
+ * Finds the operations that must be removed together with a write, so that a linearizable register history
+ * stays linearizable.
  *
- * In a linearization each operation finds the value of one write, its source. A write can go when all that may have it as a source go with it: what is left
- * still finds what it found. An operation can't have the write as a source when it ended before the write began, when it needs another value, or
- * when some other write that certainly happened began after the write's end and ended before the operation began. Such sets may be joined at will, as long as all of
- * them were made from the same history.
+ * In a linearization, each operation observes the value of one write, its source. A write can be removed
+ * together with every operation that may have it as a source. The remaining operations then observe the same
+ * values.
+ *
+ * The write cannot be an operation's source if:
+ * - the operation returned before the write was invoked,
+ * - the operation requires a different value, or
+ * - another write definitely took effect and ran entirely between the two.
+ *
+ * Any union of these sets can also be removed, provided that all come from the same history.
  */
 import { isUnknown } from '../model/compiled.ts';
 import type { Operation } from '../model/history.ts';
 import { canonical } from '../model/json_value.ts';
 import type { RegisterAction } from '../model/models.ts';
 
-/** Sets larger than this would take long to find, and hardly ever can go. */
+/** Maximum size of a dependent set. Larger sets are slow to compute and rarely removable. */
 const MAX_TOGETHER = 200;
 
 interface Known {
   readonly operation: Operation;
-  /** The value it sets, or needs, or needs not to be there: canonical texts. */
+  /**
+   * Canonical text of the value that the operation writes (`sets`), requires (`needs`) or must not see
+   * (`shuns`).
+   */
   readonly sets: string | undefined;
   readonly needs: string | undefined;
   readonly shuns: string | undefined;
 }
 
-/** For each operation that sets a value: it, and all that must go with it; without those with which too many would have to go. Takes time with the square of the number of operations. */
+/**
+ * Returns one set per write: the write and all its dependents. Omits oversized sets. Runs in time quadratic
+ * in the number of operations.
+ */
 export function dependents(
   operations: readonly Operation[],
   register: (operation: Operation) => RegisterAction,
@@ -31,7 +44,7 @@ export function dependents(
   const certain = all
     .filter(({ sets, operation }) => sets !== undefined && !isUnknown(operation))
     .sort((x, y) => x.operation.invokedAt - y.operation.invokedAt);
-  /** The earliest end among the certain writes from this one on. */
+  /** `earliestEnd[i]` is the earliest return among the definite writes from index `i` on. */
   const earliestEnd: number[] = [];
   for (let i = certain.length - 1; i >= 0; i--)
     earliestEnd[i] = Math.min(
@@ -79,13 +92,13 @@ function endOf(operation: Operation): number {
   return isUnknown(operation) ? Number.POSITIVE_INFINITY : operation.returnedAt;
 }
 
-/** Undefined: too many go with it to be of use. */
+/** Returns a write and its transitive dependents, or undefined if there are too many. */
 function withAll(write: Known, seenBy: (write: Known) => readonly Known[]): Operation[] | undefined {
   const gone = new Set([write]);
   for (const one of gone) {
     if (gone.size > MAX_TOGETHER) return undefined;
     if (one.sets === undefined) continue;
-    // A set that grows while it is walked.
+    // The outer loop also visits the elements added here.
     for (const other of seenBy(one)) gone.add(other);
   }
   return [...gone].map(({ operation }) => operation);

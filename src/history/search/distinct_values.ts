@@ -1,28 +1,29 @@
 /**
- * Registers whose observed values were each written by one operation only: decided exactly, in O(n log n).
+ * Exact O(n log n) linearizability check for registers where each observed value has a single writer.
  *
- * Gibbons and Korach, "Testing shared memories" (1997), with compare-and-set chained in. When every observed value has one writer, what must stand together
- * is known: a write, the reads of its value, the compare-and-set that replaced it, the reads of that one's value, and so on. Call that a block. Nothing may
- * stand between the members of a block but its own members (a write between would hide the value for ever, as nobody writes it again), so a linearization is an order
- * of blocks, and inside each the chain.
- * - Inside: no operation of a later link may return before one of an earlier link begins.
- * - Between: A must precede B when some member of A returns before some member of B begins: first(A) < last(B), first being the earliest return and last
- *   the latest beginning. There is an order unless the relation has a cycle; if it has one, it has one of two blocks: take the block of a cycle with the
- *   largest `last`; all of the cycle precede it, and it precedes its successor.
+ * Follows Gibbons and Korach, "Testing shared memories" (1997), extended with compare-and-set chains. A block
+ * consists of a write, the reads of its value, the compare-and-set that replaced it, the reads of the new
+ * value, and so on. A block must be contiguous: an intervening write would overwrite a value that is never
+ * written again. A linearization is therefore an order of blocks, each in chain order.
+ * - Within a block, no operation may return before an operation of an earlier link is invoked.
+ * - Block A must precede block B if first(A) < last(B), where `first` is the earliest return and `last` the
+ *   latest invocation. An order exists unless this relation has a cycle. Any cycle implies a two-block cycle:
+ *   the block with the largest `last` follows all others in the cycle, yet precedes its successor.
  *
- * Unknown outcomes: one whose value was observed did happen; one whose value nobody observed can be left out of every linearization (what stands after it
- * up to the next write observes nothing). Not for histories with DIFFERS, for which the latter is not so.
+ * An operation of unknown outcome took effect if its value was observed. Otherwise it can be omitted, because
+ * nothing observes the register before the next write. That does not hold with `DIFFERS`, so this check does
+ * not apply to such histories.
  */
 import { CAS, type Compiled, DIFFERS, READ, WRITE } from '../model/compiled.ts';
 
 const NONE = -1;
-/** Observed, and written by more than one operation. */
+/** Marks a value with more than one writer. */
 const MANY = -2;
 
 interface Links {
-  /** Of each value: the operation that wrote it; INITIAL for the initial value. */
+  /** Maps each value to the operation that wrote it, or to `INITIAL` for the initial value. */
   readonly writer: Int32Array;
-  /** Of each value: the compare-and-set that replaced it. */
+  /** Maps each value to the compare-and-set that replaced it. */
   readonly replacedBy: Int32Array;
   readonly readsOf: Map<number, number[]>;
   readonly happened: Uint8Array;
@@ -70,7 +71,7 @@ function linksOf(compiled: Compiled): Links | DistinctVerdict {
       queue.push(from);
     }
     if (kind[op] === CAS) {
-      // Its one writer put the value there once: it can't be replaced twice.
+      // A value that was written once cannot be replaced twice.
       if (replacedBy[value] !== NONE) twice = true;
       replacedBy[value] = op;
     } else {
@@ -88,33 +89,36 @@ interface Blocks {
   readonly last: number[];
 }
 
-/** The blocks, or undefined when one can't be put in order by itself. */
+/** Builds the blocks. Returns undefined if a block has no valid internal order. */
 function blocksOf(compiled: Compiled, links: Links): Blocks | undefined {
   const { kind, b } = compiled;
   const { happened } = links;
   const blocks: Blocks = { first: [], last: [] };
   let placed = 0;
   for (let op = NONE; op < kind.length; op++) {
-    // NONE stands for whatever set the initial value.
+    // `NONE` represents the implicit write of the initial value.
     if (op !== NONE && (happened[op] === 0 || kind[op] !== WRITE)) continue;
     const members = addBlock(compiled, links, op, op === NONE ? 0 : b[op]!, blocks);
     if (members < 0) return undefined;
     placed += members;
   }
-  // What is in no block hangs on a ring of compare-and-sets, each of which needs the one before it.
+  // An operation outside all blocks depends on a cycle of compare-and-sets, which is impossible.
   let expected = 0;
   for (let op = 0; op < kind.length; op++) expected += happened[op]!;
   return placed === expected ? blocks : undefined;
 }
 
-/** Adds the block that begins with `root` (NONE: the initial value). @returns how many operations are in it, or -1 when it has no order */
+/**
+ * Adds the block that starts at the write `root`, or at the initial value if `root` is `NONE`.
+ * @returns the number of operations in the block, or -1 if it has no valid order
+ */
 function addBlock(compiled: Compiled, links: Links, root: number, rootValue: number, blocks: Blocks): number {
   const { b, invokedAt, returnedAt } = compiled;
   let first = root === NONE ? -1 : returnedAt[root]!;
-  /** The latest beginning among the links before this one. */
+  /** The latest invocation among the preceding links. */
   let last = root === NONE ? -1 : invokedAt[root]!;
   let members = root === NONE ? 0 : 1;
-  // The value of a root that nobody observed may have other writers: they are roots of their own.
+  // An unobserved root value may have other writers. Each of them starts its own block.
   for (let value = rootValue; ; ) {
     let latest = last;
     for (const read of links.readsOf.get(value) ?? []) {
@@ -139,11 +143,13 @@ function addBlock(compiled: Compiled, links: Links, root: number, rootValue: num
 
 /** Whether two blocks must each precede the other. */
 function conflict({ first, last }: Blocks): boolean {
-  // Forward: [first, last] is an interval in which the value must be there. Two of them may not overlap, ...
+  // A forward block's value must be in the register throughout [first, last], so forward intervals must not
+  // overlap.
   const forward = first.map((_, i) => i).filter((i) => first[i]! < last[i]!);
   forward.sort((x, y) => first[x]! - first[y]!);
   for (let i = 1; i < forward.length; i++) if (first[forward[i]!]! < last[forward[i - 1]!]!) return true;
-  // ... and no other block, which may be anywhere in [last, first], may lie inside of one.
+  // Any other block can take effect anywhere in [last, first]. That range must not lie inside a forward
+  // interval.
   for (let i = 0; i < first.length; i++) {
     if (first[i]! < last[i]!) continue;
     let low = 0;

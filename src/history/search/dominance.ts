@@ -1,29 +1,33 @@
 /**
- * Which configurations are worth nothing beside others of the same state.
+ * Prunes search configurations that are dominated by another one with the same state.
  *
- * Of each operation under way a configuration knows two bits, `used` (it took effect) and `good` (a read: it took effect; a plain write: it is covered). See frontier.ts
- * for what they mean and why one configuration can stand for another.
+ * A configuration has two bits per pending operation. `used` means that the operation took effect. `good`
+ * means that a read took effect or that a plain write is covered. frontier.ts explains these terms and why
+ * the pruning is sound.
  */
 import type { Budget } from '../model/budget.ts';
 import type { ConfigurationSet } from './configuration_set.ts';
 
-/** The operations under way, by what can be said of them; a bit for each. */
+/** Bit masks that classify the pending operations, with one bit per slot. */
 export interface SlotMasks {
   readonly words: number;
-  /** `good` is better. */
+  /** Reads. A set `good` bit dominates. */
   readonly reads: Int32Array;
-  /** Plain writes that have to happen: `good` is better than all else, the rest can't be compared. */
+  /** Mandatory plain writes. A set `good` bit dominates; the other cases are incomparable. */
   readonly writes: Int32Array;
-  /** May never happen: unused is better. */
+  /** Operations that may never take effect. A clear `used` bit dominates. */
   readonly optional: Int32Array;
-  /** Have to be equal. */
+  /** Operations whose `used` bits must match. */
   readonly exact: Int32Array;
 }
 
-/** How many others of its state a configuration is compared with at most: an upper bound on the work, never wrong. */
+/** Maximum number of comparisons per configuration. Bounds the work without affecting correctness. */
 const MAX_COMPARED = 256;
 
-/** Copies into `to` what no other configuration of `from` dominates. @returns false when that is everything (`to` is of no use then) */
+/**
+ * Copies the non-dominated configurations of `from` into `to`.
+ * @returns false if nothing was pruned, in which case `to` must be ignored
+ */
 export function dominated(
   from: ConfigurationSet,
   to: ConfigurationSet,
@@ -68,7 +72,10 @@ export function dominated(
   return true;
 }
 
-/** Whether every continuation of the configuration at `y` is one of that at `x`, whose state is the same. */
+/**
+ * Whether every continuation of the configuration at `y` is also valid from the one at `x`. Both must have
+ * the same state.
+ */
 function dominates(data: Int32Array, x: number, y: number, masks: SlotMasks): boolean {
   const { words, reads, writes, optional, exact } = masks;
   for (let i = 0; i < words; i++) {

@@ -1,21 +1,29 @@
 /**
- * The general search: Wing and Gong (1993) with Lowe's memory of configurations and just-in-time linearization (2017), going through the events once.
+ * General single-pass linearizability search: Wing and Gong (1993) with Lowe's memoization and just-in-time
+ * linearization (2017).
  *
- * A configuration is the state and, for each operation under way, whether it has taken effect. The frontier holds all configurations that explain the
- * events so far. When an operation ends, each configuration in which it has not taken effect is carried on through every sequence of operations under way that ends
- * with it; no operation takes effect before some end needs it. An empty frontier: there is no linearization, and this end is the first that can't be explained.
+ * A configuration is a state plus a record of which pending operations have taken effect. The frontier holds
+ * all configurations consistent with the events so far. When an operation returns, each configuration that
+ * has not applied it is extended by every sequence of pending operations that ends with it. No operation is
+ * applied until a return requires it. If the frontier becomes empty, that return is the first that cannot be
+ * linearized.
  *
- * What keeps the frontier small, and why each is right (H is any history, L a linearization of it):
- * 1. A read (never changes the state) that is under way and possible takes effect at once: moving it forward in L to here changes nothing.
- * 2. Of operations under way that are alike, only the one that ends first is tried: in L the two can change places.
- * 3. A plain write W under way while another plain write Z takes effect is *covered*: it may be taken to have stood just before Z, where nobody saw it. A covered
- *    write that ends simply goes, or takes effect then if its value will be observed. Covered is better than having taken effect or not: each continuation of
- *    those is one of it.
- * 4. A plain write, or any optional operation, is tried only where it lets a read take effect, lets a compare-and-set of its value follow, or is what the end asks for:
- *    else another write or nothing follows, so 3 (or leaving the optional one out) gives a better configuration.
- * 5. A configuration is dropped for one that is better or equal everywhere: reads done, writes covered, optional operations unused (dominates()).
- * 6. A value that no operation that ends later observes is as good as any other such: one state, DEAD; optional operations that only lead there go.
- * 3, 4 and 6 hold for registers only, and 6 not where a comparison that did not hold is in the history (DIFFERS observes every other value).
+ * These rules keep the frontier small (L is any linearization):
+ * 1. A pending read is applied as soon as it is legal. Moving it earlier in L changes no state.
+ * 2. Among equivalent pending operations, only the first to return is tried. They can swap places in L.
+ * 3. A plain write that is pending while another plain write Z takes effect is *covered*: it can be placed
+ *    just before Z, unobserved. When it returns, it is dropped, or applied if its value is observed later.
+ *    Covered dominates both applied and unapplied, because it allows all their continuations.
+ * 4. A plain write or optional operation is tried only if it enables a read or a compare-and-set, or is the
+ *    one returning. Otherwise only another write can follow, so rule 3, or skipping the optional operation,
+ *    dominates.
+ * 5. A configuration is dropped if another is at least as good in reads applied, writes covered and optional
+ *    operations unused (see `dominates`).
+ * 6. Values that no later-returning operation observes collapse into one state, `DEAD`. Optional operations
+ *    that lead only there are dropped.
+ *
+ * Rules 3, 4 and 6 apply only to registers. Rule 6 is disabled if the history has a failed comparison,
+ * because `DIFFERS` observes every other value.
  */
 import type { Budget } from '../model/budget.ts';
 import { CAS, type Compiled, DIFFERS, MODEL_READ, MODEL_STEP, READ, WRITE } from '../model/compiled.ts';
@@ -23,22 +31,25 @@ import { ConfigurationSet } from './configuration_set.ts';
 import { dominated, type SlotMasks } from './dominance.ts';
 import { lastObserved } from './observed.ts';
 
-/** A state that nothing can observe. */
+/** Represents any state that no later operation observes. */
 export const DEAD = -1;
 
 export interface FrontierResult {
   readonly verdict: 'linearizable' | 'not linearizable' | 'undecided';
-  /** Not linearizable: the position in `events` of the first end that can't be explained, and the states before it. */
+  /**
+   * If not linearizable: the index in `events` of the first return that cannot be linearized, and the
+   * possible states before it.
+   */
   readonly stuckAt?: number;
   readonly states?: readonly number[];
-  /** Undecided: where the search was. */
+  /** If undecided: the index in `events` that the search reached. */
   readonly reachedAt?: number;
   readonly mostConfigurations: number;
 }
 
 const isRead = (kind: number): boolean => kind === READ || kind === DIFFERS || kind === MODEL_READ;
 
-/** Searches one partition. Memory: two sets of configurations of `1 + 2 * ceil(most under way / 32)` integers. */
+/** Searches one partition. Each stored configuration takes `1 + 2 * ceil(max pending / 32)` integers. */
 export function searchFrontier(compiled: Compiled, budget: Budget): FrontierResult {
   return new Search(compiled, budget).run();
 }
@@ -48,14 +59,14 @@ class Search {
   readonly #budget: Budget;
   readonly #words: number;
   readonly #width: number;
-  /** The place of each operation under way in the masks. */
+  /** Bit index of each pending operation in the masks. */
   readonly #slotOf: Int32Array;
   readonly #freeSlots: number[] = [];
   readonly #masks: SlotMasks;
-  /** Operations under way: those that may change the state, and reads. */
+  /** Pending operations that may change the state. Pending reads are in `#reads`. */
   readonly #changes: number[] = [];
   readonly #reads: number[] = [];
-  /** When the last operation ends that observes a value; undefined where rule 6 does not hold. */
+  /** For each value, the position of the last return that observes it. Undefined if rule 6 does not apply. */
   readonly #lastObserved: Int32Array | undefined;
   readonly #retirements: { readonly at: number; readonly op: number }[];
   #frontier: ConfigurationSet;
@@ -107,7 +118,10 @@ class Search {
     return this.#c.returnedAt[op]! >= this.#c.events.length;
   }
 
-  /** When an optional operation can't matter any more; before its beginning: never did. */
+  /**
+   * Returns the position after which an optional operation is irrelevant. A position before its invocation
+   * means that it is never relevant.
+   */
   #uselessAfter(op: number): number {
     if (this.#lastObserved === undefined || !this.#isOptional(op)) return this.#c.events.length;
     return this.#lastObserved[this.#c.b[op]!]!;
@@ -119,7 +133,7 @@ class Search {
       const at = this.#uselessAfter(op);
       if (at < this.#c.events.length && at > this.#c.invokedAt[op]!) planned.push({ at, op });
     }
-    // The next one stands last.
+    // Sort in descending order, so that pop() returns the earliest.
     return planned.sort((x, y) => y.at - x.at);
   }
 
@@ -167,7 +181,7 @@ class Search {
     if (this.#isOptional(op)) optional[word]! |= bit;
     else if (kind[op] === WRITE) writes[word]! |= bit;
     else exact[word]! |= bit;
-    // Alike ones stand together, the one that ends first in front (rule 2).
+    // Keep equivalent operations adjacent and sorted by return time (rule 2).
     const place = this.#changes.findIndex((other) => classOf[other] === classOf[op]);
     let i = place < 0 ? this.#changes.length : place;
     while (i < this.#changes.length && classOf[this.#changes[i]!] === classOf[op]) {
@@ -193,7 +207,10 @@ class Search {
     return next < 0 ? undefined : next;
   }
 
-  /** Carries the frontier over the end of `op`. @returns false when nothing is left, or the budget is used up (the frontier is as before then) */
+  /**
+   * Advances the frontier past the return of `op`.
+   * @returns false if no configuration survives (the frontier is then unchanged) or the budget is exhausted
+   */
   #end(op: number, at: number): boolean {
     const slot = this.#slotOf[op]!;
     const word = slot >> 5;
@@ -214,7 +231,7 @@ class Search {
       if (used || (good && (read || !worthKeeping))) continue;
       this.#visited.add(data, start);
     }
-    // `visited` grows while it is walked: a search in breadth.
+    // Breadth-first search: `#visited` grows during the loop.
     for (let i = 0; i < this.#visited.count; i++) {
       if (!this.#expand(i, op, at)) return false;
     }
@@ -231,7 +248,10 @@ class Search {
     return this.#budget.exhausted === undefined;
   }
 
-  /** `op`, and the optional operations that can't matter from here on; their bits go from what arrives. */
+  /**
+   * Returns `op` and the optional operations that are now irrelevant. Masks their bits out of the next
+   * frontier.
+   */
   #leaving(op: number, at: number): number[] {
     const leaving = [op];
     for (let last = this.#retirements.at(-1); last !== undefined && last.at <= at; ) {
@@ -255,7 +275,7 @@ class Search {
     this.#freeSlots.push(slot);
   }
 
-  /** A configuration that explains the end goes into the next frontier. */
+  /** Adds a configuration that is consistent with the current return to the next frontier. */
   #arrive(data: Int32Array, start: number, at: number): void {
     const arriving = this.#arriving;
     const words = this.#words;
@@ -269,7 +289,10 @@ class Search {
     this.#next.add(arriving, 0);
   }
 
-  /** Lets each operation under way take effect in configuration `i` of `visited`. @returns false when the budget is used up */
+  /**
+   * Tries each pending operation on configuration `i` of `#visited`.
+   * @returns false if the budget is exhausted
+   */
   #expand(i: number, wanted: number, at: number): boolean {
     const { classOf, kind } = this.#c;
     const words = this.#words;
@@ -278,7 +301,7 @@ class Search {
     let triedClass = -1;
     for (let n = 0; n < changes.length; n++) {
       const op = changes[n]!;
-      // Rule 2: of those that are alike, the first that has not taken effect.
+      // Rule 2: try only the first unapplied operation of each equivalence class.
       if (classOf[op] === triedClass) continue;
       const { data } = this.#visited;
       const start = i * this.#width;
@@ -302,13 +325,13 @@ class Search {
     return this.#budget.holds(this.#visited.count + this.#next.count);
   }
 
-  /** Rule 3. */
+  /** Rule 3: marks all unapplied plain writes as covered. */
   #cover(scratch: Int32Array): void {
     const words = this.#words;
     for (let i = 0; i < words; i++) scratch[1 + words + i]! |= this.#masks.writes[i]! & ~scratch[1 + i]!;
   }
 
-  /** Rule 1, for the state just reached. */
+  /** Rule 1: applies every pending read that is legal in the new state. */
   #readAll(scratch: Int32Array, wanted: number): number {
     let done = NOTHING;
     const state = scratch[0]!;
@@ -324,7 +347,7 @@ class Search {
     return done;
   }
 
-  /** Rule 4: whether it makes sense that `op`, which no read needs, took effect here. */
+  /** Rule 4: whether `op` is worth applying here although it enables no read. */
   #leadsOn(op: number, state: number, scratch: Int32Array): boolean {
     const { kind, a } = this.#c;
     if (kind[op] === MODEL_STEP) return true;

@@ -1,10 +1,11 @@
-/** How long values matter: when the last operation ends that can observe each. */
+/** Computes how long each register value stays observable, so that the search can discard it afterwards. */
 import { CAS, type Compiled, DIFFERS, MODEL_READ, READ } from '../model/compiled.ts';
 
 /**
- * Of each value, the position in `events` at which the last operation ends that is possible only in it: -1 when there is none. An optional compare-and-set
- * observes its value for as long as anything observes what it sets. Undefined for histories in which this says nothing: those with a comparison that did not
- * hold, and models that are no registers.
+ * Returns, for each value, the index in `events` of the last return that requires it, or -1 if there is none.
+ * An optional compare-and-set observes its expected value for as long as its new value is observed.
+ *
+ * Returns undefined for non-register models and for histories with a failed comparison.
  */
 export function lastObserved(compiled: Compiled): Int32Array | undefined {
   const { kind, a, b, returnedAt, invokedAt, events, values } = compiled;

@@ -1,14 +1,16 @@
 /**
- * The shortest part of a history that still shows the violation.
+ * Shrinks a non-linearizable history to a small counterexample.
  *
- * Invariants: whatever is left is not linearizable, and proves that the whole history is not: only such operations go whose removal can never make a
- * linearizable history into one that is not. Those are
- * - all that happens after the first end that can't be explained (what had begun by then stays, its outcome unknown);
- * - operations that only read;
- * - on registers without a comparison that did not hold: all operations on a set of values that no compare-and-set ties to other values. Where such a value stood in a
- *   linearization, the value before it may stand as well: what is left never looks at it there;
- * - on registers: a write with all that may have seen its value (dependents.ts);
- * - on registers, where much is left: all that ended before some moment, when what is left is impossible whatever the value was then (window.ts).
+ * Invariant: the result is not linearizable, which proves that the full history is not. The shrinker removes
+ * only operations whose removal preserves linearizability:
+ * - Everything after the first return that cannot be linearized. Operations pending at that point stay, with
+ *   an unknown outcome.
+ * - Read-only operations.
+ * - For registers without failed comparisons: all operations on a set of values that no compare-and-set links
+ *   to other values. No remaining operation observes the register while it holds one of them.
+ * - For registers: a write together with all operations that may have observed it (dependents.ts).
+ * - For registers, if many operations remain: a prefix, provided that the rest is impossible from every start
+ *   value (window.ts).
  */
 import { Budget, type Limits } from '../model/budget.ts';
 import { compile, DIFFERS, isIdle, isUnknown } from '../model/compiled.ts';
@@ -22,21 +24,21 @@ import { operationsFrom, valuesBefore } from './window.ts';
 
 const SHRINK_STEPS = 20_000_000;
 const SHRINK_MS = 5_000;
-/** What one more look at an operation costs, beside the steps of a search. */
+/** Steps charged per operation for each recheck, in addition to the search steps. */
 const STEPS_PER_OPERATION = 16;
-/** Their number grows with the square. */
+/** Maximum number of operations passed to `dependents`, whose cost is quadratic. */
 const MAX_DEPENDENTS = 5_000;
-/** So many operations are easily seen at once. */
+/** A counterexample with this many operations is small enough to read. */
 const FEW = 8;
 
 export interface Shrunk {
-  /** In the order in which they began. */
+  /** Sorted by invocation time. */
   readonly operations: readonly Operation[];
-  /** The one whose end can't be explained. */
+  /** The operation whose return cannot be linearized. */
   readonly stuck: Operation;
-  /** The values that the register may have had before them all; what is left is impossible from each. */
+  /** Possible start values of the register. The operations are not linearizable from any of them. */
   readonly before: readonly JsonValue[];
-  /** False when the limits ended the search: it may be shorter still. */
+  /** False if a limit stopped the shrinking, so a smaller counterexample may exist. */
   readonly shortest: boolean;
 }
 
@@ -54,7 +56,10 @@ class Shrinker {
     this.#limits = { ...limits, maxSteps: SHRINK_STEPS, endMs };
   }
 
-  /** Where a history is first inexplicable: the end of which operation; undefined when it is not, or that could not be decided. */
+  /**
+   * Returns the first operation whose return cannot be linearized, or undefined if the history is
+   * linearizable or undecided.
+   */
   stuck(operations: readonly Operation[]): Operation | undefined {
     const compiled = compile(this.#model, operations);
     const budget = new Budget({ ...this.#limits, maxSteps: Math.max(1, SHRINK_STEPS - this.#steps) });
@@ -68,7 +73,7 @@ class Shrinker {
     return compiled.operations[compiled.events[result.stuckAt]! >> 1];
   }
 
-  /** Counts steps; true when there are none left. */
+  /** Consumes `steps`. Returns true once the step or time budget is exhausted. */
   #isLate(steps: number): boolean {
     this.#steps += steps;
     const { now, endMs } = this.#limits;
@@ -92,7 +97,9 @@ class Shrinker {
     return verdict === 'not linearizable';
   }
 
-  /** By halving: a beginning of a history that is linearizable is linearizable. */
+  /**
+   * Finds the first failing return by binary search. Every prefix of a linearizable history is linearizable.
+   */
   #firstEnd(operations: readonly Operation[]): Operation | undefined {
     const ended = operations.filter((operation) => !isUnknown(operation));
     ended.sort((x, y) => x.returnedAt - y.returnedAt);
@@ -106,7 +113,7 @@ class Shrinker {
     return ended[low];
   }
 
-  /** Takes away what can be spared of `units`, in ever smaller pieces (Zeller's delta debugging). */
+  /** Removes as many of `units` as possible, in progressively smaller chunks (Zeller's delta debugging). */
   spare(
     operations: readonly Operation[],
     stuck: Operation,
@@ -114,7 +121,7 @@ class Shrinker {
     isClear: (left: readonly Operation[]) => boolean = () => true,
   ): readonly Operation[] {
     let left = operations;
-    // Without the one that is stuck all is explained: this is the first end that is not.
+    // Never remove `stuck`: it is the first failing return, so the rest is linearizable without it.
     let rest = units.filter((unit) => !unit.includes(stuck));
     for (let size = Math.ceil(rest.length / 2); size >= 1 && rest.length > 0; ) {
       const kept: (readonly Operation[])[] = [];
@@ -132,7 +139,7 @@ class Shrinker {
     return left;
   }
 
-  /** Takes away all that ended before some moment: the last that will do, by halving. */
+  /** Drops the longest prefix that the violation does not need, found by binary search. */
   window(operations: readonly Operation[]): readonly Operation[] {
     const { register } = this.#model;
     if (register === undefined) return operations;
@@ -159,7 +166,10 @@ class Shrinker {
       .map((operation) => [operation]);
   }
 
-  /** The operations of each set of values that compare-and-sets tie together; undefined where they can't be spared. */
+  /**
+   * Groups operations by sets of values linked through compare-and-sets. Returns undefined if removing such a
+   * group would be unsound.
+   */
   valueSets(operations: readonly Operation[]): Operation[][] | undefined {
     const { register } = this.#model;
     if (register === undefined || compile(this.#model, operations).kind.includes(DIFFERS)) return undefined;
@@ -187,7 +197,10 @@ class Shrinker {
   }
 }
 
-/** The part of a history up to a moment: what ends later has an unknown outcome; if it turned out to be a read it is left out, as reads can be. */
+/**
+ * Returns the prefix of a history up to `moment`. Writes still pending then get an unknown outcome, and
+ * pending reads are dropped.
+ */
 function until(operations: readonly Operation[], moment: number, model: Model): Operation[] {
   const part: Operation[] = [];
   for (const operation of operations) {
@@ -206,8 +219,8 @@ function until(operations: readonly Operation[], moment: number, model: Model): 
 }
 
 /**
- * Whether what is left can be understood: of each value that an operation needs, and that somebody wrote, one write is left. (That the write can't be the one whose value
- * was found is for the rest to show.)
+ * Returns a predicate that keeps a counterexample readable: each observed value that was originally written
+ * must retain at least one write. The other operations then show why that write cannot be the source.
  */
 function clearness(
   operations: readonly Operation[],

@@ -1,4 +1,7 @@
-/** A violation as people need it: the few operations that show it, how far an order of them comes, and why it comes no further. */
+/**
+ * Explains a violation: a small counterexample, its longest valid linearization, and why that cannot be
+ * extended.
+ */
 import { Budget, type Limits } from '../model/budget.ts';
 import { compile, isUnknown } from '../model/compiled.ts';
 import type { Operation } from '../model/history.ts';
@@ -11,19 +14,19 @@ export interface Violation {
   readonly key: string | number | undefined;
   /** How many operations the key (or partition) has in the whole history. */
   readonly operationsInAll: number;
-  /** The shortest part that was found, in the order in which its operations began. */
+  /** The smallest counterexample found, in invocation order. */
   readonly operations: readonly Operation[];
-  /** The operation whose end can't be explained. */
+  /** The operation whose return cannot be linearized. */
   readonly stuck: Operation;
-  /** An order that explains everything before that end: the operations in the order in which they took effect. */
+  /** A valid linearization of everything before the return of `stuck`. */
   readonly order: readonly Operation[];
-  /** The states that are possible just before that end, in all such orders; undefined when they are not known. */
+  /** All states possible just before `stuck` returns, or undefined if unknown. */
   readonly states: readonly JsonValue[] | undefined;
-  /** From which values (or states) the operations were looked at: the initial one, or whatever could matter when earlier operations were left out. */
+  /** The start states checked: the initial state, or every relevant value if a prefix was dropped. */
   readonly before: readonly JsonValue[];
-  /** One sentence: what is wrong. */
+  /** A one-sentence description of the violation. */
   readonly reason: string;
-  /** False when the limits kept it from being shortened further. */
+  /** False if a limit stopped the shrinking early. */
   readonly shortest: boolean;
 }
 
@@ -47,21 +50,21 @@ export function explainViolation(part: readonly Operation[], model: Model, limit
   };
 }
 
-/** The states that the search held when it found nothing that explains the last end. */
+/** Returns the states in the frontier when the search failed on the last return. */
 function statesBefore(
   operations: readonly Operation[],
   model: Model,
   before: readonly JsonValue[],
   limits: Limits,
 ): JsonValue[] | undefined {
-  // Without what makes the search forget values that no longer matter: they are what a person asks for.
+  // Disable the register optimizations: they discard unobserved values, which the report must show.
   const { register: _, ...plain } = model;
   const states = new Map<string, JsonValue>();
   for (const value of before) {
     const compiled = compile(plain, operations, value);
     const result = searchFrontier(compiled, new Budget({ ...limits, maxSteps: EXPLAIN_STEPS }));
     if (result.states === undefined) return undefined;
-    // From a value that fails earlier no state comes that far.
+    // Skip start values from which the search fails before the last event.
     const last = compiled.events.length - 1;
     if (before.length > 1 && result.stuckAt !== last) continue;
     for (const id of result.states) states.set(canonical(compiled.valueOf(id)), compiled.valueOf(id));
@@ -70,8 +73,9 @@ function statesBefore(
 }
 
 /**
- * An order of the operations that explains all ends but that of `stuck`, using as few operations of unknown outcome as it can: Wing and Gong's search with
- * Lowe's memory, on the few operations that are left. Undefined when it would take long.
+ * Finds a linearization of all completed operations except `stuck`, avoiding operations of unknown outcome
+ * where possible. Runs Wing and Gong's search with Lowe's memoization on the shrunk history. Returns
+ * undefined at the step limit.
  */
 function furthestOrder(
   operations: readonly Operation[],

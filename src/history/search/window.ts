@@ -1,19 +1,22 @@
 /**
- * The end of a history of a register, without what went before it.
+ * Extracts a suffix (window) of a register history.
  *
- * If a history is linearizable then so is its part from a moment on, from some value that the register may have held at that moment, with the operations that
- * were under way then made optional: each took effect before (and is left out), or does so later. So a part that is not linearizable from any value proves that the history is not.
- * Values that no operation of the part needs are alike: one that nobody uses stands for all of them.
+ * Every suffix of a linearizable history is linearizable from some start value, if the operations pending at
+ * the cut are made optional. Each of those took effect either before the cut or after it. So a suffix that
+ * fails from every start value proves that the full history is not linearizable.
+ *
+ * Start values that no operation in the suffix requires are equivalent, so one placeholder represents them
+ * all.
  */
 import { isUnknown } from '../model/compiled.ts';
 import type { Operation } from '../model/history.ts';
 import { canonical, type JsonValue } from '../model/json_value.ts';
 import type { Model, RegisterAction } from '../model/models.ts';
 
-/** What nobody writes or reads: the value before the window where it does not matter. */
+/** Placeholder start value that no operation reads or writes. */
 export const ANY_OTHER: JsonValue = { 'any other value': [] };
 
-/** The operations from a moment on. */
+/** Returns the suffix that starts at `moment`. Writes pending at that time become optional. */
 export function operationsFrom(
   operations: readonly Operation[],
   moment: number,
@@ -34,7 +37,7 @@ export function operationsFrom(
   return part;
 }
 
-/** The values from which a part has to be looked at: those that it needs, and one more. */
+/** Returns the start values to check a suffix from: every value that it observes, plus `ANY_OTHER`. */
 export function valuesBefore(
   part: readonly Operation[],
   register: (operation: Operation) => RegisterAction,

@@ -1,10 +1,16 @@
 /**
- * Transactions that read lists and append to them, each element at most once to a key: decided exactly, after Kingsbury and Alvaro, "Elle" (2020).
+ * Exact checker for list-append transactions whose elements are unique per key. Follows Kingsbury and Alvaro,
+ * "Elle" (2020).
  *
- * A read shows the whole order of the appends before it. All reads of a key must be beginnings of the longest one; then it is known, for each element that
- * someone saw, which element came before it (ww), who saw it (wr), and who did not see it yet (rw). What no read shows came after all that any read shows. With the order
- * of time, the transactions are strictly serializable exactly when these edges have no ring: any order that keeps the edges gives every read what it read.
- * A transaction of unknown outcome happened when someone saw an element of it; else it is left out, which changes no read.
+ * A read reveals the order of all earlier appends, so every read of a key must be a prefix of the longest
+ * one. For each observed element, this yields its predecessor (ww), the readers that saw it (wr) and those
+ * that did not (rw). Unobserved appends follow all observed ones.
+ *
+ * The history is strictly serializable exactly when these edges and the real-time edges form no cycle,
+ * because any topological order reproduces every read.
+ *
+ * A transaction of unknown outcome counts as committed if one of its elements was observed. Otherwise it is
+ * omitted, which affects no read.
  */
 
 import type { Operation } from '../model/history.ts';
@@ -17,14 +23,14 @@ import { addRealtime, addRevisions } from './txn_order.ts';
 
 interface Append {
   readonly txn: Txn;
-  /** Its place among the appends of its transaction to the key, and how many there are. */
+  /** Index among the transaction's appends to this key. `of` is their total. */
   readonly place: number;
   of: number;
 }
 
 interface Read {
   readonly txn: Txn;
-  /** The canonical texts of the elements that were there before the transaction. */
+  /** Canonical texts of the elements read, excluding the transaction's own appends. */
   readonly elements: readonly string[];
 }
 
@@ -35,7 +41,10 @@ interface KeyHistory {
 
 const MAX_ANOMALIES = 20;
 
-/** What is wrong with the transactions (nothing: they are strictly serializable), or undefined when an element is appended twice to a key, so that this can't tell. */
+/**
+ * Returns the anomalies, or an empty list if the transactions are strictly serializable. Returns undefined if
+ * an element is appended to a key twice, because this checker then does not apply.
+ */
 export function checkListAppend(txns: readonly Txn[]): TxnAnomaly[] | undefined {
   const keys = new Map<string, KeyHistory>();
   const anomalies: TxnAnomaly[] = [];
@@ -72,7 +81,7 @@ function historyOf(keys: Map<string, KeyHistory>, key: string): KeyHistory {
   return history;
 }
 
-/** False: an element is there twice. */
+/** Indexes a transaction's appends. Returns false on a duplicate element. */
 function collectAppends(txn: Txn, keys: Map<string, KeyHistory>): boolean {
   const own = new Map<string, Append[]>();
   for (const { kind, key, value } of txn.micros) {
@@ -111,7 +120,7 @@ function collectReads(txn: Txn, keys: Map<string, KeyHistory>, anomalies: TxnAno
       continue;
     }
     if (value !== undefined && value !== null && !isList(value)) {
-      // A key that nobody appends to, or its reads would have been refused.
+      // No transaction appends to this key. Otherwise the parser would have rejected this non-list read.
       wrong(micro, 'which nobody wrote', 'unwritten-value');
       continue;
     }
@@ -129,7 +138,7 @@ function collectReads(txn: Txn, keys: Map<string, KeyHistory>, anomalies: TxnAno
   }
 }
 
-/** The order of the elements of a key, as the longest read shows it. */
+/** Returns the order of a key's elements according to its longest read. */
 function orderOf(key: string, { appends, reads }: KeyHistory, anomalies: TxnAnomaly[]): readonly string[] {
   let longest: Read | undefined;
   for (const read of reads)
@@ -185,7 +194,7 @@ function problemOf(
   return undefined;
 }
 
-/** The transactions that certainly happened. */
+/** Returns the transactions that definitely committed. */
 function happenedOf(
   txns: readonly Txn[],
   keys: ReadonlyMap<string, KeyHistory>,
@@ -210,7 +219,7 @@ function addEdges(
   const writers = order.map((element) => nodes.get(appends.get(element)!.txn)!);
   for (let i = 1; i < writers.length; i++)
     graph.add(writers[i - 1]!, writers[i]!, 'ww', `${key}: ${order[i]} stands after its ${order[i - 1]}`);
-  // What nobody saw comes after everything that somebody saw.
+  // Unobserved appends follow all observed ones.
   const end = graph.join();
   const last = writers[writers.length - 1];
   if (last !== undefined) graph.add(last, end, 'ww', `${key}: nobody saw the next one's append`);

@@ -1,8 +1,12 @@
 /**
- * Transactions that read and write registers: what must have been in which order, as far as it is certain; the rest is searched (txn_check.ts).
+ * Infers the definite ordering constraints between read/write register transactions. txn_check.ts searches
+ * the cases that remain undecided.
  *
- * Where the value that a transaction read was written by one other only, that one precedes it (wr), and so does whoever read the same value an operation that replaced it (rw).
- * Whoever read a key that was never set, and that nobody sets to null, precedes all that set it. These are certain, so a ring of them is a violation; without a ring nothing is proved.
+ * - The only writer of a value precedes the readers of that value (wr).
+ * - Those readers precede any transaction that replaced the value (rw).
+ * - If no transaction writes null to a key, a reader of the unset key precedes all its writers.
+ *
+ * A cycle of these edges is a violation. The absence of a cycle proves nothing.
  */
 
 import { canonical, type JsonValue } from '../model/json_value.ts';
@@ -16,16 +20,16 @@ const UNSET = 'null';
 const MAX_ANOMALIES = 20;
 
 interface Version {
-  /** Those that may have written it last, not failed ones. */
+  /** Non-failed transactions whose final write to the key is this value. */
   readonly writers: Set<Txn>;
-  /** A transaction that wrote it and then something else, or failed. */
+  /** A transaction that wrote this value but then overwrote it or failed. */
   hidden: Txn | undefined;
   readonly readers: Set<Txn>;
 }
 
 type Versions = Map<string, Map<string, Version>>;
 
-/** What is certainly wrong. Nothing: not decided. */
+/** Returns the definite anomalies. An empty result means undecided. */
 export function certainAnomalies(txns: readonly Txn[]): TxnAnomaly[] {
   const versions: Versions = new Map();
   const anomalies: TxnAnomaly[] = [];
@@ -59,7 +63,7 @@ function text(value: JsonValue | undefined): string {
   return canonical(value ?? null);
 }
 
-/** What a transaction leaves in each key that it writes. */
+/** Returns the final value that a transaction writes to each key. */
 function lastWrites({ micros }: Txn): Map<string, string> {
   const last = new Map<string, string>();
   for (const { kind, key, value } of micros) if (kind === 'w') last.set(key, text(value));
@@ -111,7 +115,7 @@ function collectReads(txn: Txn, versions: Versions, anomalies: TxnAnomaly[]): vo
   }
 }
 
-/** The one transaction that must have written what was read. */
+/** Returns the unique writer of a version, or undefined if there is none. */
 function writerOf(version: Version, value: string): Txn | undefined {
   return version.writers.size === 1 && value !== UNSET ? [...version.writers][0] : undefined;
 }
@@ -149,7 +153,7 @@ function addEdges(
   }
 }
 
-/** All that set a key come after those that saw it unset. */
+/** Orders all writers of a key after the transactions that read it as unset. */
 function addSetters(
   graph: TxnGraph,
   nodes: ReadonlyMap<Txn, number>,

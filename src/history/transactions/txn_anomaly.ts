@@ -1,13 +1,16 @@
-/** What can be wrong with transactions, and what shows it. */
+/** An isolation anomaly and the transactions that demonstrate it. */
 import type { Operation } from '../model/history.ts';
 
 export interface TxnAnomaly {
-  /** G0, G1a, G1b, G1c, G-single, G2 (with `-realtime` where the order of time closes the ring), internal, incompatible-order, duplicate-element, unwritten-value, or order. */
+  /**
+   * G0, G1a, G1b, G1c, G-single, G2, internal, incompatible-order, duplicate-element, unwritten-value or
+   * order. The suffix `-realtime` means that a real-time edge closes the cycle.
+   */
   readonly name: string;
-  /** For a person: what happened, with lines. */
+  /** Human-readable description, with line numbers. */
   readonly text: string;
-  /** The transactions concerned; of a ring, in its order. */
+  /** The transactions involved, in cycle order if the anomaly is a cycle. */
   readonly operations: readonly Operation[];
-  /** Of a ring: why each comes before the next (the last one: before the first). */
+  /** For a cycle: why each transaction precedes the next, and the last precedes the first. */
   readonly because?: readonly string[] | undefined;
 }

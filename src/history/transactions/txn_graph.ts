@@ -1,9 +1,12 @@
 /**
- * The order that transactions must have had, as a graph, and its rings.
+ * Dependency graph of transactions, with cycle detection.
  *
- * Nodes 0 to n-1 are transactions; further ones only join edges (all that ended by some moment; all that read the last version of a key), so that orders
- * that hold between all pairs take few edges. Two transactions in one strongly connected component contradict each other (Adya 1999; Kingsbury and Alvaro, "Elle", 2020).
- * An edge out of a transaction says why; those out of other nodes carry it on.
+ * Nodes 0 to n-1 are transactions. The others are junction nodes, which express an all-pairs ordering with
+ * few edges. Examples are "all that returned by some time" and "all readers of a key's last version". An edge
+ * from a transaction carries the reason for the dependency; an edge from a junction only continues it.
+ *
+ * Two transactions in one strongly connected component are a violation (Adya 1999; Kingsbury and Alvaro,
+ * "Elle", 2020).
  */
 export type EdgeKind = 'ww' | 'wr' | 'rw' | 'realtime' | 'revision' | 'on';
 
@@ -14,7 +17,7 @@ interface Edge {
 }
 
 export interface Ring {
-  /** Transactions; each precedes the next, and the last the first. */
+  /** The transactions in cycle order. */
   readonly nodes: readonly number[];
   readonly kinds: readonly EdgeKind[];
   readonly because: readonly string[];
@@ -31,18 +34,21 @@ export class TxnGraph {
     for (let i = 0; i < transactions; i++) this.#edges.push([]);
   }
 
-  /** A node that only joins edges. */
+  /** Adds a junction node and returns its index. */
   join(): number {
     this.#edges.push([]);
     return this.#edges.length - 1;
   }
 
-  /** `from` precedes `to`. An edge from a transaction to itself says nothing and is left out. */
+  /** Records that `from` precedes `to`. Ignores self-edges. */
   add(from: number, to: number, kind: EdgeKind, text: string): void {
     if (from !== to) this.#edges[from]!.push({ to, kind, text });
   }
 
-  /** A short ring of at least two transactions, made of data alone where there is one; undefined: the transactions have an order. */
+  /**
+   * Returns a short cycle of at least two transactions, or undefined if there is none. Prefers cycles with
+   * only data dependencies.
+   */
   ring(): Ring | undefined {
     const all = this.#components(() => true);
     if (all.length === 0) return undefined;
@@ -103,9 +109,9 @@ export class TxnGraph {
     return best;
   }
 
-  /** The ring through `start` with the fewest edges that passes through another transaction. */
+  /** Returns the shortest cycle through `start` and at least one other transaction. */
   #ringFrom(start: number, inside: ReadonlySet<number>, use: (edge: Edge) => boolean): Ring | undefined {
-    // Nodes twice: before and after the path has met another transaction.
+    // Each node has two search states: before and after the path has visited another transaction.
     const count = this.#edges.length;
     const cameFrom = new Map<number, { readonly from: number; readonly edge: Edge }>();
     let queue = [start];
@@ -156,7 +162,7 @@ function smallest(components: readonly number[][]): number[] {
   return components.reduce((best, one) => (one.length < best.length ? one : best));
 }
 
-/** What Adya and Elle call a ring of such edges. */
+/** Returns the Adya/Elle anomaly name for a cycle with these edge kinds. */
 export function ringName(kinds: readonly EdgeKind[]): string {
   const reads = kinds.filter((kind) => kind === 'rw').length;
   const base =

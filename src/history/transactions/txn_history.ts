@@ -1,7 +1,9 @@
 /**
- * Transactions of a history: lists of reads (`["r", key, value]`), writes (`["w", key, value]`) and appends (`["append", key, value]`), all at one moment.
+ * Parses the transactions of a history. Each is an atomic list of reads (`["r", key, value]`), writes (`["w",
+ * key, value]`) and appends (`["append", key, value]`).
  *
- * A key that anyone appends to holds a list, empty or null at first; any other holds a value, null at first. What a transaction reads contains what it wrote before.
+ * A key that any transaction appends to is a list, initially empty or null. Any other key is a register,
+ * initially null. A transaction sees its own earlier writes.
  */
 import { historyError, type Operation } from '../model/history.ts';
 import { canonical, isList, isObject, type JsonValue } from '../model/json_value.ts';
@@ -11,7 +13,7 @@ export interface Micro {
   readonly kind: 'r' | 'w' | 'append';
   /** The canonical text of the key. */
   readonly key: string;
-  /** Of a read: undefined when not known. */
+  /** Undefined for a read with an unknown result. */
   readonly value: JsonValue | undefined;
 }
 
@@ -86,7 +88,7 @@ function assertSame(begun: readonly Micro[], ended: readonly Micro[], operation:
     );
 }
 
-/** Transactions as steps of one machine, whose state is all keys that are not null. */
+/** Returns a model in which each transaction is one step. Its state holds all non-null keys. */
 export function txnModel(txns: readonly Txn[]): Model {
   const byOperation = new Map(txns.map((txn) => [txn.operation, txn]));
   const txnFor = (operation: Operation): Txn => byOperation.get(operation) ?? txnOf(operation);
@@ -102,7 +104,7 @@ export function txnModel(txns: readonly Txn[]): Model {
   };
 }
 
-/** A read or write as a person reads it. */
+/** Formats a read, write or append for display. */
 export function microText(micro: JsonValue): string {
   if (!isList(micro)) return canonical(micro);
   const [kind, key, value = null] = micro;
@@ -125,7 +127,7 @@ function stepTxn(
   return after;
 }
 
-/** An empty list and no list are the same. */
+/** Compares a read result with the stored value. An empty list matches a missing key. */
 function sameRead(held: JsonValue, read: JsonValue): boolean {
   return canonical(held) === canonical(read) || (held === null && isList(read) && read.length === 0);
 }

@@ -1,9 +1,9 @@
-/** Orders between transactions that do not come from what they read and wrote: that of time, and that of the revisions which the store gave. */
+/** Adds the graph edges that are not data dependencies: real-time order and revision order. */
 import type { TxnAnomaly } from './txn_anomaly.ts';
 import type { TxnGraph } from './txn_graph.ts';
 import type { Txn } from './txn_history.ts';
 
-/** What ended before another began precedes it. */
+/** Orders each transaction after all those that returned before it was invoked. */
 export function addRealtime(graph: TxnGraph, txns: readonly Txn[]): void {
   const moments: { at: number; isEnd: boolean; node: number }[] = [];
   txns.forEach(({ operation }, node) => {
@@ -24,7 +24,10 @@ export function addRealtime(graph: TxnGraph, txns: readonly Txn[]): void {
   }
 }
 
-/** A transaction of a lower revision precedes one of a higher; of one revision, the one that wrote comes first. @returns what is wrong with the revisions themselves */
+/**
+ * Orders transactions by revision. Within a revision, the writer precedes the readers.
+ * @returns an anomaly for each revision with more than one writer
+ */
 export function addRevisions(graph: TxnGraph, txns: readonly Txn[]): TxnAnomaly[] {
   const anomalies: TxnAnomaly[] = [];
   const byRevision = new Map<number, number[]>();

@@ -1,9 +1,12 @@
 /**
- * The users, roles and rights of a store, as the replicated state machine keeps them.
+ * The replicated table of users, roles and permissions.
  *
- * Invariants: everything follows from the changes alone, in log order, so it is the same on every node; a change that is refused changes nothing; a change
- * that is not refused and not idle raises `revision`, and whoever checked a right at an earlier revision has to check again; counts and bytes are bounded;
- * nothing of what is kept is a view of the command it came with.
+ * Invariants:
+ * - The state depends only on the changes applied in log order, so it is equal on all nodes.
+ * - A rejected change has no effect.
+ * - Every accepted change except a no-op increments `revision`, which invalidates earlier permission checks.
+ * - Item counts and total size are bounded.
+ * - Stored data is copied and never aliases a command's buffer.
  */
 import { compareKeys } from '../../record.ts';
 import {
@@ -22,9 +25,9 @@ import type { Refusal } from '../model/refusal.ts';
 import { RangeSet } from './auth_ranges.ts';
 import { SessionOwners } from './session_owners.ts';
 
-/** What a user may do, put together from all of the user's roles. */
+/** A user's effective permissions, merged from all of the user's roles. */
 export interface Rights {
-  /** Everything is allowed. */
+  /** True if the user has the root role, which allows everything. */
   readonly root: boolean;
   readonly read: RangeSet;
   readonly write: RangeSet;
@@ -35,7 +38,7 @@ type Of<Type extends AuthChange['type']> = Extract<AuthChange, { type: Type }>;
 const FIRST_AUTH_REVISION = 1;
 const NOTHING = new Uint8Array(0);
 const NO_RIGHTS: Rights = { root: false, read: new RangeSet([]), write: new RangeSet([]) };
-/** Changed something; did not need to; or why not. */
+/** The result of a change: applied, a no-op (`idle`), or rejected. */
 type Outcome = 'changed' | 'idle' | Refusal;
 
 export class AuthTable {
@@ -45,7 +48,7 @@ export class AuthTable {
 
   private readonly users = new Map<string, UserState>();
   private readonly roles = new Map<string, RoleState>();
-  /** By user, made when first asked for; forgotten with every change. */
+  /** Cache of effective permissions by user. Filled on demand and cleared on every change. */
   private readonly rights = new Map<string, Rights>();
   private isEnabled = false;
   private currentRevision = FIRST_AUTH_REVISION;
@@ -57,14 +60,17 @@ export class AuthTable {
     this.sessionOwners = new SessionOwners(sessionOpen);
   }
 
-  /** Whether rights are enforced. */
+  /** Whether permissions are enforced. */
   get enabled(): boolean {
     return this.isEnabled;
   }
   get revision(): number {
     return this.currentRevision;
   }
-  /** What tokens are signed with. REQUIRES: enabled. */
+  /**
+   * The secret for signing tokens.
+   * REQUIRES: auth is enabled.
+   */
   get secret(): Uint8Array {
     return this.signingSecret;
   }
@@ -82,7 +88,7 @@ export class AuthTable {
     return [...this.roles.keys()].sort(byText);
   }
 
-  /** Of a user who does not exist: none. */
+  /** Returns a user's effective permissions. An unknown user has none. */
   rightsOf(name: string): Rights {
     const known = this.rights.get(name);
     if (known !== undefined) return known;
@@ -98,7 +104,7 @@ export class AuthTable {
     return rights;
   }
 
-  /** Carries out a change. Gives why not, when it was refused. */
+  /** Applies a change. Returns a refusal if it is rejected, otherwise undefined. */
   apply(change: AuthChange, limits: AuthLimits): Refusal | undefined {
     const outcome = this.carryOut(change, limits);
     if (outcome === 'idle') return undefined;
@@ -109,7 +115,7 @@ export class AuthTable {
     return undefined;
   }
 
-  /** undefined: as it was before the first change. */
+  /** Returns a snapshot of the table, or undefined if the table is still in its initial state. */
   capture(): AuthState | undefined {
     const sessions = this.sessionOwners.capture();
     if (this.currentRevision === FIRST_AUTH_REVISION && sessions.length === 0) return undefined;
@@ -259,7 +265,7 @@ export class AuthTable {
     this.sizeBytes -= roleBytes(role);
     for (const user of this.users.values()) {
       if (!user.roles.includes(name)) continue;
-      // Less than before: no bound can stand against it.
+      // The record only shrinks, so this cannot exceed a limit.
       this.setUser({ ...user, roles: user.roles.filter((other) => other !== name) }, limits);
     }
     return 'changed';
@@ -319,7 +325,7 @@ const tooMany = (most: number, of: string): Refusal =>
   refusal('REQUEST_TOO_LARGE', `a store has at most ${most} ${of}`);
 
 function refuseName(name: string): Refusal | undefined {
-  // A character takes three bytes at most for each of its code units.
+  // Fast path: a UTF-16 code unit takes at most three bytes in UTF-8.
   if (name.length * 3 <= MAX_NAME_BYTES || utf8Bytes(name) <= MAX_NAME_BYTES) return undefined;
   return refusal('INVALID_ARGUMENT', `a name may have ${MAX_NAME_BYTES} bytes`);
 }
@@ -365,7 +371,7 @@ function roleBytes(role: RoleState): number {
   return size;
 }
 
-/** What numbers and lengths of one item are counted as. */
+/** Fixed overhead counted per item for its numeric and length fields. */
 const RECORD_BYTES = 16;
 
 function utf8Bytes(text: string): number {

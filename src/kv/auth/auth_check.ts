@@ -1,11 +1,16 @@
 /**
- * Whether a user may have a command carried out: one look at everything that the command reads and writes, whichever branch it would take.
+ * Authorizes a user's command by checking everything that it may read or write, in every branch.
  *
- * Read: keys that are compared, ranges, and what a write gives back of the version before. Write: keys that are put, touched or deleted; and where a key is
- * attached to a lease, or a lease is ended, every key of that lease, since its end removes them all. Users, roles and the store as a whole: the role root;
- * what an action allows reaches apply as the cluster's own command (node/calls/auth/administration.ts).
+ * - Compares, ranges and `prevKv` need read permission.
+ * - Puts, touches and deletes need write permission.
+ * - Attaching a key to a lease or revoking a lease needs write permission on all its keys, because ending the
+ *   lease deletes them.
+ * - Commands on users, roles or the whole store need the root role. A command authorized by an admin action
+ *   is applied as an internal command instead (node/calls/auth/administration.ts).
  *
- * Invariants: what is not known to be harmless needs the role root; the answer depends on the replicated state alone.
+ * Invariants:
+ * - Any command that is not explicitly allowed needs the root role.
+ * - The result depends only on replicated state.
  */
 
 import type { Compare, Operation, PlainCommand, TxnBody, WriteId } from '../model/command.ts';
@@ -13,20 +18,26 @@ import type { Refusal } from '../model/refusal.ts';
 import type { AuthTable, Rights } from './auth.ts';
 import type { KeysOrRange } from './auth_ranges.ts';
 
-/** The keys that are attached to a lease; none when it does not exist. */
+/** Returns the keys attached to a lease. An unknown lease has none. */
 export type LeaseKeys = (lease: bigint) => Iterable<Uint8Array>;
 
 const DENIED: Refusal = { code: 'PERMISSION_DENIED', message: 'permission denied' };
 const OTHERS_SESSION: Refusal = { code: 'SESSION_EXPIRED', message: 'the session is not one of this user' };
 
-/** Why a user may not read a key or a range; undefined when allowed. REQUIRES: rights are enforced. */
+/**
+ * Returns a refusal if `rights` do not allow reading the key or range, otherwise undefined.
+ * REQUIRES: auth is enabled.
+ */
 export function refuseRead(rights: Rights, keys: KeysOrRange): Refusal | undefined {
   if (rights.root) return undefined;
   if (keys.end === undefined) return rights.read.coversKey(keys.key) ? undefined : DENIED;
   return rights.read.coversRange(keys.key, keys.end) ? undefined : DENIED;
 }
 
-/** Why a user may not have the command carried out; undefined when allowed. REQUIRES: rights are enforced. */
+/**
+ * Returns a refusal if the user may not run the command, otherwise undefined.
+ * REQUIRES: auth is enabled.
+ */
 export function refuseCommand(
   auth: AuthTable,
   user: string,
@@ -39,7 +50,7 @@ export function refuseCommand(
   return auth.sessionOwners.refuses(user, sessionOf(command)) ? OTHERS_SESSION : undefined;
 }
 
-/** 0: none. */
+/** Returns the command's session ID, or 0 if it has none. */
 function sessionOf(command: PlainCommand): number {
   if ('id' in command) return (command.id satisfies WriteId).session;
   return command.type === 'closeSession' ? command.session : 0;
@@ -114,7 +125,7 @@ class CommandCheck {
     }
   }
 
-  /** Whoever ends a lease, or lets its life depend on another key, has a say over all of its keys. */
+  /** Revoking a lease or attaching a key to it requires write permission on all of its keys. */
   private lease(lease: bigint): Refusal | undefined {
     for (const key of this.leaseKeys(lease)) {
       if (!this.rights.write.coversKey(key)) return DENIED;

@@ -1,8 +1,10 @@
 /**
- * Which keys a set of grants covers: a union of ranges, asked whether a request lies in it whole.
+ * The union of granted key ranges, used to test whether a request is fully covered.
  *
- * Invariants: ranges are kept merged (ascending, apart from each other, none empty), so a request that only several grants together cover is found in one of
- * them; a request that covers no key at all is in no set.
+ * Invariants:
+ * - Ranges are merged, sorted, disjoint and non-empty. A request that spans adjacent grants therefore lies in
+ *   a single range.
+ * - An empty request range is never covered.
  */
 import { compareKeys, keyAfter } from '../../record.ts';
 
@@ -13,7 +15,7 @@ interface Covered {
 
 export interface KeysOrRange {
   readonly key: Uint8Array;
-  /** [key, end) when present, else the one key. */
+  /** If set, selects the range [key, end). Otherwise selects only `key`. */
   readonly end: Uint8Array | undefined;
 }
 
@@ -46,7 +48,7 @@ export class RangeSet {
     return found !== undefined && compareKeys(end, found.end) <= 0;
   }
 
-  /** The last range that begins at or before a key. */
+  /** Returns the last range that starts at or before `key`. */
   private lastFrom(key: Uint8Array): Covered | undefined {
     let low = 0;
     let high = this.merged.length;

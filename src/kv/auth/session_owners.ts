@@ -1,10 +1,13 @@
 /**
- * Whose a client's session is, where rights are enforced: what is kept of its results is for its owner alone.
+ * Tracks which user owns each client session while auth is enabled.
  *
- * A session's results are given to whoever repeats its sequence numbers, and its numbers can be guessed. So a session is used by the user who opened it and
- * by nobody else; one that was opened when rights were not enforced belongs to nobody and is of no use from then on (its client opens another).
+ * A session returns cached results to any client that repeats a sequence number, and those numbers are
+ * guessable. Only the user who opened a session may therefore use it. A session opened while auth was
+ * disabled has no owner and becomes unusable, so its client opens a new one.
  *
- * Invariants: the same on every node; no more owners are kept than twice the open sessions and a few.
+ * Invariants:
+ * - Ownership is equal on all nodes.
+ * - The map is pruned to stay within about twice the number of open sessions.
  */
 
 const PRUNE_ABOVE = 64;
@@ -25,17 +28,21 @@ export class SessionOwners {
     this.pruneAt = 2 * this.owners.size + PRUNE_ABOVE;
   }
 
-  /** Of a session that is not open any more, which its table refuses by itself, nobody is refused here. */
+  /**
+   * Whether the session is open and not owned by `user`. The session table itself rejects closed sessions.
+   */
   refuses(user: string, session: number): boolean {
     return this.open(session) && this.owners.get(session) !== user;
   }
 
-  /** The user is gone: another one of the same name is somebody else. */
+  /**
+   * Drops a deleted user's ownerships, so that a new user with the same name does not inherit the sessions.
+   */
   forget(user: string): void {
     for (const [session, owner] of this.owners) if (owner === user) this.owners.delete(session);
   }
 
-  /** Those of the open sessions, by session. */
+  /** Returns the owners of the open sessions, sorted by session ID. */
   capture(): { session: number; user: string }[] {
     const held: { session: number; user: string }[] = [];
     for (const [session, user] of this.owners) if (this.open(session)) held.push({ session, user });

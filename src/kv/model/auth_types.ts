@@ -1,15 +1,19 @@
 /**
- * Users, roles and rights as they are replicated: the words that the state machine, the codecs and the service share.
+ * Types for replicated users, roles and permissions, shared by the state machine, the codecs and the service.
  *
- * The model is etcd's: a user has roles, a role has grants, a grant gives a right on a key or a range of keys; nothing is allowed that no grant gives.
- * The role `root` gives everything. Names are Unicode text; keys are stored keys (keyspace.ts).
+ * The model follows etcd: a user has roles, a role has grants, and a grant permits access to a key or range.
+ * Access without a grant is denied. The `root` role allows everything. Names are Unicode text. Keys are
+ * stored keys (keyspace.ts).
  */
 
-/** The user who must exist, with the role of the same name, before rights can be enforced; and the role that gives every right. */
+/**
+ * Name of the superuser and of the role with all permissions. That user must have that role before auth can
+ * be enabled.
+ */
 export const ROOT = 'root';
 
 export const MAX_NAME_BYTES = 256;
-/** A password's hash with the parameters that it was made with (security/passwords.ts). */
+/** Maximum size of a password hash, including its parameters (security/passwords.ts). */
 export const MAX_HASH_BYTES = 256;
 export const SECRET_BYTES = 32;
 
@@ -18,43 +22,46 @@ export type PermissionKind = 'read' | 'write' | 'readwrite';
 export interface Grant {
   readonly kind: PermissionKind;
   readonly key: Uint8Array;
-  /** [key, end) when present. */
+  /** If set, the grant covers the range [key, end). */
   readonly end: Uint8Array | undefined;
 }
 
 export interface UserState {
   readonly name: string;
-  /** undefined: the user cannot authenticate with a password. */
+  /** Undefined if the user cannot authenticate with a password. */
   readonly passwordHash: Uint8Array | undefined;
-  /** Never the same for two users, nor for one user before and after another password: what was issued for an earlier one ends with it. */
+  /** Unique across users and replaced on each password change, which invalidates tokens issued earlier. */
   readonly generation: number;
-  /** In order. */
+  /** Sorted by name. */
   readonly roles: readonly string[];
 }
 
 export interface RoleState {
   readonly name: string;
-  /** Ordered by key, then end; no two of the same key and end. */
+  /** Sorted and unique by (key, end). */
   readonly grants: readonly Grant[];
 }
 
-/** All that is replicated about users and rights. */
+/** The complete replicated auth state. */
 export interface AuthState {
   readonly enabled: boolean;
-  /** One more with every change; 1 before the first. */
+  /** Starts at 1 and increments with every change. */
   readonly revision: number;
   readonly lastGeneration: number;
-  /** What tokens are signed with; empty until rights are enforced for the first time. */
+  /** The secret for signing tokens. Empty until auth is first enabled. */
   readonly secret: Uint8Array;
-  /** By name. */
+  /** Sorted by name. */
   readonly users: readonly UserState[];
-  /** By name. */
+  /** Sorted by name. */
   readonly roles: readonly RoleState[];
-  /** Who opened the open sessions of clients; by session. */
+  /** The owner of each open client session, sorted by session ID. */
   readonly sessions: readonly { readonly session: number; readonly user: string }[];
 }
 
-/** What an administrator may change. Hashes and secrets are made before it is proposed: passwords never reach the log. */
+/**
+ * An administrative change to the auth state. Hashes and secrets are generated before the proposal, so
+ * passwords never reach the log.
+ */
 export type AuthChange =
   | { readonly type: 'enable'; readonly secret: Uint8Array }
   | { readonly type: 'disable' }
@@ -82,6 +89,6 @@ export interface AuthLimits {
   readonly maxRoles: number;
   readonly maxRolesPerUser: number;
   readonly maxGrantsPerRole: number;
-  /** Bytes of all names, hashes and keys together. */
+  /** Maximum total size of all names, hashes and keys. */
   readonly maxAuthBytes: number;
 }

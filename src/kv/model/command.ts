@@ -1,9 +1,13 @@
 /**
- * What the replicated log asks the state machine to do, and what comes of it.
+ * State machine commands and their results.
  *
- * Invariants: a command is deterministic (same state, same command and same ApplyContext give the same result on every node); keys are
- * stored keys (keyspace.ts). The byte form is wire/commands/command_codec.ts; it carries a version, so that leases, locks, users and roles can
- * be added without a change to the log's format.
+ * Invariants:
+ * - Commands are deterministic: the same state, command and `ApplyContext` produce the same result on every
+ *   node.
+ * - Keys are stored keys (keyspace.ts).
+ *
+ * The encoding (wire/commands/command_codec.ts) is versioned, so new commands need no change to the log
+ * format.
  */
 import type { ErrorCode } from '../../errors.ts';
 import type { StoredRecord } from '../../record.ts';
@@ -11,12 +15,14 @@ import type { AuthChange } from './auth_types.ts';
 import type { StateMachineLimits } from './limits.ts';
 import type { MaintenanceCommand, MaintenanceResult } from './maintenance_command.ts';
 
-/** Identifies a write for exactly-once retries (Raft thesis 6.3). Session 0: no such protection. */
+/** Identifies a write for exactly-once retries (Raft thesis 6.3). Session 0 disables deduplication. */
 export interface WriteId {
   readonly session: number;
-  /** From 1, one more with every new write of the session; a retry repeats it. */
+  /** Starts at 1 and increments with each new write of the session. A retry reuses it. */
   readonly sequence: number;
-  /** Every write below this sequence has been answered to the client: their results may be forgotten. */
+  /**
+   * The client has the responses to all writes below this sequence, so their cached results can be dropped.
+   */
   readonly acknowledgedBelow: number;
 }
 
@@ -24,40 +30,43 @@ export interface PutOp {
   readonly type: 'put';
   readonly key: Uint8Array;
   readonly value: Uint8Array;
-  /** The key expires this long after the entry's time; 0 for never. */
+  /** TTL, counted from the log entry's timestamp. 0 means no expiry. */
   readonly ttlMs: number;
   readonly lease: bigint;
   readonly prevKv: boolean;
-  /** The key keeps its value (`value` is empty then); a missing key refuses the command: KEY_NOT_FOUND. */
+  /** Keeps the key's current value; `value` is then empty. Fails with KEY_NOT_FOUND if the key is missing. */
   readonly ignoreValue: boolean;
-  /** The key keeps its lease (`lease` is 0n then); a missing key refuses the command: KEY_NOT_FOUND. */
+  /** Keeps the key's current lease; `lease` is then 0n. Fails with KEY_NOT_FOUND if the key is missing. */
   readonly ignoreLease: boolean;
 }
 export interface DeleteOp {
   readonly type: 'delete';
   readonly key: Uint8Array;
-  /** Deletes [key, end) when present. */
+  /** If set, deletes the range [key, end). */
   readonly end: Uint8Array | undefined;
   readonly prevKv: boolean;
 }
 export type SortTarget = 'key' | 'version' | 'createRevision' | 'modRevision' | 'value';
 /**
- * 'none' with a target other than the key means what it means in etcd: the limit counts the first keys of the range (where no filter is given), which are then sorted
- * upwards.
+ * As in etcd, 'none' with a non-key sort target sorts in ascending order. Without filters, the limit is then
+ * applied in key order before sorting.
  */
 export type SortOrder = 'none' | 'ascend' | 'descend';
-/** What a range shows of the keys that it holds. Equal ones of a sort lie in the order of their keys. */
+/** Filter, sort and limit options of a range read. Sort ties are broken by key. */
 export interface RangeSelection {
-  /** 0 for no limit. Counts what the filters let through, after sorting. */
+  /** Maximum number of records, applied after filtering and sorting. 0 means no limit. */
   readonly limit: number;
   readonly sortTarget: SortTarget;
   readonly sortOrder: SortOrder;
   readonly keysOnly: boolean;
-  /** No records, only their count. */
+  /** Returns only the count, without records. */
   readonly countOnly: boolean;
-  /** The result counts every key of the range, whatever limit and filters say. Otherwise it counts the records that it shows. */
+  /**
+   * If true, `count` covers every key in the range, ignoring limit and filters. Otherwise it counts the
+   * returned records.
+   */
   readonly counted: boolean;
-  /** Shown are keys whose revisions lie within these bounds; 0 for no bound. */
+  /** Returns only keys whose revisions are within these bounds. 0 means unbounded. */
   readonly minModRevision: number;
   readonly maxModRevision: number;
   readonly minCreateRevision: number;
@@ -67,19 +76,22 @@ export interface RangeOp extends RangeSelection {
   readonly type: 'range';
   readonly key: Uint8Array;
   readonly end: Uint8Array | undefined;
-  /** 0: the newest, with what earlier operations of this transaction wrote. */
+  /** The revision to read at. 0 reads the latest state, including this transaction's earlier writes. */
   readonly revision: number;
 }
-/** Sets a key's time to live anew without changing its value (a new modRevision and version all the same). */
+/** Resets a key's TTL without changing its value. The key still gets a new modRevision and version. */
 export interface TouchOp {
   readonly type: 'touch';
   readonly key: Uint8Array;
   /** 0 removes the expiry. */
   readonly ttlMs: number;
 }
-/** What a transaction says, the whole one as well as one within another. */
+/** The compares and branches of a top-level or nested transaction. */
 export interface TxnBody {
-  /** All must hold for `success` to be carried out; of a nested transaction too they see the store as it was before the whole. */
+  /**
+   * `success` runs only if all of these hold. Even nested compares see the state from before the top-level
+   * transaction.
+   */
   readonly compares: readonly Compare[];
   readonly success: readonly Operation[];
   readonly failure: readonly Operation[];
@@ -95,13 +107,15 @@ export interface Compare {
   readonly target: CompareTarget;
   readonly result: CompareResult;
   readonly key: Uint8Array;
-  /** When present, the comparison must hold for each key in [key, end); where there is none, as for a missing key. */
+  /**
+   * If set, the comparison must hold for every key in [key, end). An empty range compares like a missing key.
+   */
   readonly end: Uint8Array | undefined;
-  /** The value for target 'value', else empty; a missing key makes every value comparison false. */
+  /** Operand for the target 'value', otherwise empty. Every value comparison with a missing key is false. */
   readonly value: Uint8Array;
-  /** For the target 'lease', else 0n. A missing key has lease 0n. */
+  /** Operand for the target 'lease', otherwise 0n. A missing key has lease 0n. */
   readonly lease: bigint;
-  /** For the other targets, else 0; those of a missing key are 0. */
+  /** Operand for the version and revision targets, otherwise 0. A missing key compares as 0. */
   readonly number: number;
 }
 
@@ -122,35 +136,38 @@ export interface CloseSessionCommand {
   readonly type: 'closeSession';
   readonly session: number;
 }
-/** Deletes those of the given keys whose expiry has passed at the entry's time. Proposed by the leader. */
+/** Deletes the listed keys that have expired by the entry's timestamp. Proposed by the leader. */
 export interface ExpireCommand {
   readonly type: 'expire';
   readonly keys: readonly Uint8Array[];
 }
-/** What was superseded at or below the revision may go, and is not read any more. */
+/** Compacts history. Versions superseded at or below `revision` become unreadable and may be deleted. */
 export interface CompactCommand {
   readonly type: 'compact';
   readonly revision: number;
 }
-/** Changes users, roles or rights. */
+/** Changes users, roles or permissions. */
 export interface AuthChangeCommand {
   readonly type: 'authChange';
   readonly change: AuthChange;
 }
-/** A command with who asks for it. Made by nodes, never by clients. */
+/** Wraps a command with the identity of its caller. Created only by nodes, never by clients. */
 export interface AsUserCommand {
   readonly type: 'asUser';
-  /** Empty: the cluster itself. */
+  /** Empty for commands that the cluster itself issues. */
   readonly user: string;
-  /** Of the user when asking: who has another password or name by the time the command is applied, did not ask. 0 for the cluster itself. */
+  /**
+   * The user's generation at request time, or 0 for the cluster itself. Apply rejects the command if the user
+   * or password has changed since.
+   */
   readonly generation: number;
   readonly command: PlainCommand;
 }
-/** A lease with a time to live. A retry as WriteId says. */
+/** Grants a lease. Retries are deduplicated by `WriteId`. */
 export interface LeaseGrantCommand {
   readonly type: 'leaseGrant';
   readonly id: WriteId;
-  /** 0n: the store chooses. Signed, of 64 bits, as everywhere. */
+  /** Signed 64-bit lease ID. 0n lets the store generate one. */
   readonly lease: bigint;
   readonly ttlMs: number;
 }
@@ -160,12 +177,15 @@ export interface LeaseRevokeCommand {
   readonly id: WriteId;
   readonly lease: bigint;
 }
-/** Gives leases their whole time anew; those that are gone are passed over. Proposed by the leader, for many keep-alives at a time. */
+/**
+ * Resets leases to their full TTL, skipping unknown ones. The leader batches many keep-alives into one
+ * command.
+ */
 export interface LeaseRenewCommand {
   readonly type: 'leaseRenew';
   readonly leases: readonly bigint[];
 }
-/** Ends those of the leases whose time has passed at the entry's time. Proposed by the leader. */
+/** Ends the listed leases that have expired by the entry's timestamp. Proposed by the leader. */
 export interface LeaseExpireCommand {
   readonly type: 'leaseExpire';
   readonly leases: readonly bigint[];
@@ -198,27 +218,27 @@ export interface DeleteResult {
 export interface TouchResult {
   readonly type: 'touch';
   readonly revision: number;
-  /** False: there was no such key, nothing was written. */
+  /** False if the key did not exist, in which case nothing was written. */
   readonly found: boolean;
 }
 export interface RangeResult {
   readonly type: 'range';
-  /** The newest when it was read. */
+  /** The store's revision at the time of the read. */
   readonly revision: number;
   readonly records: readonly StoredRecord[];
-  /** Records beyond the limit. */
+  /** Whether more records exist beyond the limit. */
   readonly more: boolean;
   /** See RangeSelection.counted. */
   readonly count: number;
 }
 export interface TxnResult {
   readonly type: 'txn';
-  /** Of a nested transaction too: the one after the whole. */
+  /** The revision after the top-level transaction, even in a nested result. */
   readonly revision: number;
   readonly succeeded: boolean;
   /**
-   * One for each operation of the branch that was taken. As in etcd, the revision of each is the store's when its turn was over: until something is
-   * written it is the one before the transaction.
+   * One result per operation of the executed branch. As in etcd, each carries the store's revision after that
+   * operation. Results before the first write therefore have the pre-transaction revision.
    */
   readonly results: readonly OperationResult[];
 }
@@ -228,26 +248,26 @@ export interface SessionResult {
   readonly revision: number;
   readonly session: number;
 }
-/** A lease was granted. */
+/** Result of a lease grant. */
 export interface LeaseResult {
   readonly type: 'lease';
   readonly revision: number;
   readonly lease: bigint;
   readonly ttlMs: number;
 }
-/** A command that was refused in apply, on every node alike. Nothing of it took effect. */
+/** Result of a command that every node rejects during apply. The command has no effect. */
 export interface FailedResult {
   readonly type: 'failed';
   readonly revision: number;
   readonly code: ErrorCode;
   readonly message: string;
 }
-/** Expire, compact, closeSession and what is done to leases. */
+/** Result without a payload, such as that of expire, compact, closeSession and most lease commands. */
 export interface DoneResult {
   readonly type: 'done';
   readonly revision: number;
 }
-/** Records in a result are copies: they outlive the turn. */
+/** Records in a result are copies, so they stay valid after the current event loop turn. */
 export type CommandResult =
   | PutResult
   | DeleteResult
@@ -260,21 +280,24 @@ export type CommandResult =
   | DoneResult
   | MaintenanceResult;
 
-/** What the log entry around a command says. */
+/** Metadata of the log entry that contains a command. */
 export interface ApplyContext {
   readonly index: number;
   readonly term: number;
-  /** The proposing leader's wall clock; apply never lets the store's time go back. */
+  /** The proposing leader's wall-clock time. Apply never moves store time backwards. */
   readonly timeMs: number;
-  /** The proposing leader's limits. undefined: the entry names none, as those of earlier builds. */
+  /** The proposing leader's limits. Undefined in entries written by older builds. */
   readonly limits?: StateMachineLimits | undefined;
 }
 
 /** One change to a user key, as watchers see it. */
 export interface KvEvent {
   readonly type: 'put' | 'delete';
-  /** For a delete: the tombstone (empty value, createRevision 0). Copies: outlive the turn. */
+  /**
+   * The new version. For a delete, this is the tombstone (empty value, createRevision 0). It is a copy and
+   * safe to retain.
+   */
   readonly record: StoredRecord;
-  /** The version that was replaced, where somebody asked for it. */
+  /** The replaced version, if a watcher requested it. */
   readonly previous: StoredRecord | undefined;
 }

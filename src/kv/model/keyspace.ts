@@ -1,21 +1,21 @@
 /**
- * How user keys and the store's own bookkeeping share one ordered key space.
+ * Layout of the ordered keyspace that user keys share with the store's internal indexes.
  *
- * A stored key is one space byte followed by the key. Clients may name keys of the user space only; on the wire and in commands a key already carries its
- * space byte, so that the bytes the client wrote are the bytes that are stored.
+ * A stored key is a one-byte keyspace prefix followed by the key. Clients can access only the user keyspace.
+ * Keys on the wire and in commands already include the prefix, so they are stored exactly as sent.
  *
- *     0x00  the store's own: 0x00 't' expiresAtMs:u64be storedKey -> (empty)   the order in which keys expire
- *                            0x00 'l' lease:u64be storedKey -> (empty)         the keys of a lease
+ *     0x00  system keys: 0x00 't' expiresAtMs:u64be storedKey -> (empty)   expiry index
+ *                        0x00 'l' lease:u64be storedKey -> (empty)         lease index
  *     0x01  user keys
  */
 export const SPACE_SYSTEM = 0;
 export const SPACE_USER = 1;
 
-/** The first stored key after every user key. */
+/** Exclusive upper bound of the user keyspace. */
 export const USER_SPACE_END: Uint8Array = Uint8Array.of(SPACE_USER + 1);
 export const USER_SPACE_START: Uint8Array = Uint8Array.of(SPACE_USER);
 
-/** The stored form of a user key. */
+/** Converts a user key to a stored key by adding the keyspace prefix. */
 export function storedKey(key: Uint8Array): Uint8Array {
   const stored = new Uint8Array(key.length + 1);
   stored[0] = SPACE_USER;
@@ -23,12 +23,15 @@ export function storedKey(key: Uint8Array): Uint8Array {
   return stored;
 }
 
-/** The user's form of a stored key: a view without the space byte. */
+/** Returns a view of a stored key without its keyspace prefix. */
 export function userKey(stored: Uint8Array): Uint8Array {
   return stored.subarray(1);
 }
 
-/** The first key after every key with this prefix: the prefix with its last byte that is not 0xff raised by one. `undefined`: there is none. */
+/**
+ * Returns the exclusive upper bound of all keys with this prefix, by incrementing the last byte that is not
+ * 0xff. Returns undefined if there is no such byte.
+ */
 export function prefixEnd(prefix: Uint8Array): Uint8Array | undefined {
   for (let last = prefix.length - 1; last >= 0; last--) {
     if (prefix[last] === 0xff) continue;

@@ -1,10 +1,13 @@
 /**
- * The index of keys by the lease that they are attached to: rows of the system space.
+ * The lease index: rows in the system keyspace that map each lease to its attached keys.
  *
  *     0x00 'l' lease:u64be storedKey -> (empty)
  *
- * Invariant: a live row exists exactly for every live key with a lease; it is written with the revision and subRevision of the write that attached the key and gets
- * a tombstone with the write that detaches or removes it (key_writer.ts). Ids are signed numbers of 64 bits; a row holds their two's complement.
+ * Lease IDs are signed 64-bit integers, stored in two's complement.
+ *
+ * Invariant: a key has a live row exactly when it is live and has a lease. The row carries the revision and
+ * subRevision of the attaching write. A write that detaches or deletes the key tombstones the row
+ * (key_writer.ts).
  */
 
 import type { KeyRange } from '../../record.ts';
@@ -22,7 +25,7 @@ function header(lease: bigint): Uint8Array {
   return row;
 }
 
-/** The row of a stored key that is attached to a lease. */
+/** Builds the key of the lease index row for a stored key. */
 export function leaseRowKey(lease: bigint, key: Uint8Array): Uint8Array {
   const row = new Uint8Array(HEADER_BYTES + key.length);
   row.set(header(lease));
@@ -30,11 +33,11 @@ export function leaseRowKey(lease: bigint, key: Uint8Array): Uint8Array {
   return row;
 }
 
-/** The rows of all keys of a lease. */
+/** Returns the range of a lease's index rows. */
 export function leaseRows(lease: bigint): KeyRange {
   const start = header(lease);
   const end = start.slice();
-  // The next id; after the largest one, the tag after this one: no carry leaves the tag, whose byte is below 255.
+  // Increment the ID. The largest ID carries into the tag byte, which is below 255 and cannot overflow.
   for (let at = HEADER_BYTES - 1; at > 0; at--) {
     end[at] = (end[at] as number) + 1;
     if (end[at] !== 0) break;
@@ -42,13 +45,16 @@ export function leaseRows(lease: bigint): KeyRange {
   return { start, end };
 }
 
-/** The stored key that a row names; undefined for a key that is no such row. A view of the row. */
+/** Returns a view of the stored key in a lease index row, or undefined if `row` is not one. */
 export function keyOfLeaseRow(row: Uint8Array): Uint8Array | undefined {
   if (row.length <= HEADER_BYTES || row[0] !== SPACE_SYSTEM || row[1] !== ROW_TAG) return undefined;
   return row.subarray(HEADER_BYTES);
 }
 
-/** What ending these leases reads: their rows, and the keys that the rows name. */
+/**
+ * Returns the data to prefetch before ending these leases: their index rows and the keys that those
+ * reference.
+ */
 export function namingRows(leases: readonly bigint[]): NamingRows[] {
   return leases.map((id) => ({ ...leaseRows(id), keyOf: keyOfLeaseRow }));
 }

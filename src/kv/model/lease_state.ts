@@ -1,11 +1,13 @@
 /**
- * The leases in the form in which the state holds them: rows of bytes that are kept up to date with every change, so that capturing the state copies memory and
- * encodes nothing, however many leases there are.
+ * The encoded lease table. Every change updates its rows in place, so capturing the state is a plain memory
+ * copy even with many leases.
  *
  *     row := lease:u64 ttlMs:u64 expiresAtMs:u64 keys:u32          little-endian; 28 bytes
  *
- * Invariants: rows lie in the order of granting; the row of a lease that is gone has id 0, which no lease has, until `compact` closes the gap; what `capture` gives has no
- * such row and shares no memory with what later changes write.
+ * Invariants:
+ * - Rows are in grant order.
+ * - A removed lease's row has the invalid ID 0 until `compact` drops it.
+ * - `capture` returns an independent copy without removed rows.
  */
 
 export const LEASE_ROW_BYTES = 28;
@@ -15,9 +17,9 @@ const KEYS_AT = 24;
 const TWO_32 = 0x1_0000_0000;
 const FIRST_ROWS = 16;
 
-/** Byte form around the rows: wire/commands/lease_codec.ts. */
+/** Snapshot of the lease table, serialized by wire/commands/lease_codec.ts. */
 export interface LeasesState {
-  /** How many ids were chosen here. */
+  /** Number of lease IDs generated so far. */
   readonly given: number;
   readonly rows: Uint8Array;
 }
@@ -31,7 +33,10 @@ export interface LeaseRow {
   readonly keys: number;
 }
 
-/** One row of a state. REQUIRES: it is there. */
+/**
+ * Decodes the row at index `at`.
+ * REQUIRES: the index is in bounds.
+ */
 export function leaseRowAt(rows: Uint8Array, at: number): LeaseRow {
   const view = new DataView(rows.buffer, rows.byteOffset + at * LEASE_ROW_BYTES, LEASE_ROW_BYTES);
   return {
@@ -42,7 +47,10 @@ export function leaseRowAt(rows: Uint8Array, at: number): LeaseRow {
   };
 }
 
-/** The rows of a state. REQUIRES: numbers are safe integers, `keys` fits 32 bits. */
+/**
+ * Encodes leases as rows.
+ * REQUIRES: all numbers are safe integers, and `keys` fits in 32 bits.
+ */
 export function leaseRowsOf(leases: readonly LeaseRow[]): Uint8Array {
   const rows = new EncodedLeases();
   for (const { id, ttlMs, expiresAtMs, keys } of leases) rows.add(id, ttlMs, expiresAtMs, keys);
@@ -55,12 +63,14 @@ export class EncodedLeases {
   private used = 0;
   private gone = 0;
 
-  /** Rows of leases that are gone. */
+  /** Number of removed rows that are not yet compacted. */
   get gaps(): number {
     return this.gone;
   }
 
-  /** Gives the row's place. It may be lease 0, which counts as no gap until it is removed. */
+  /**
+   * Appends a row and returns its index. A row added with ID 0 does not count as a gap until it is removed.
+   */
   add(id: bigint, ttlMs: number, expiresAtMs: number, keys: number): number {
     const place = this.used++;
     const at = place * LEASE_ROW_BYTES;
@@ -86,7 +96,7 @@ export class EncodedLeases {
     this.gone++;
   }
 
-  /** A copy of the rows that are not gone. */
+  /** Returns a copy of the live rows. */
   capture(): Uint8Array {
     if (this.gone === 0) return this.bytes.slice(0, this.used * LEASE_ROW_BYTES);
     const rows = new Uint8Array((this.used - this.gone) * LEASE_ROW_BYTES);
@@ -102,7 +112,7 @@ export class EncodedLeases {
     return rows;
   }
 
-  /** Closes the gaps: the rows that are left have the places 0, 1, ... in the order in which they lay. */
+  /** Drops removed rows. The others keep their order and are renumbered from 0. */
   compact(): void {
     const rows = this.capture();
     this.used = rows.length / LEASE_ROW_BYTES;

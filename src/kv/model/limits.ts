@@ -1,46 +1,54 @@
 /**
- * What bounds a command when it is applied. None of it may follow from a node's settings: every node, at every start, must come to the same result.
+ * Limits enforced during apply. They must not depend on local settings, because every node and every replay
+ * must produce the same result.
  *
- * Sizes and counts that a command shows by itself are checked against the settings where a call comes in; apply knows the constants below, which no setting exceeds.
- * What only the state can tell (how many keys a range holds, how many leases there are) is bounded by StateMachineLimits: the proposing leader writes its
- * settings into the log entry (wire/commands/entry_limits.ts), and every node applies the entry by those.
+ * Sizes and counts visible in the command itself are checked against the settings when the request arrives.
+ * Apply checks only the constants below, which no setting can exceed.
+ *
+ * Limits that depend on the state, such as keys per range or the number of leases, are in
+ * `StateMachineLimits`. The proposing leader writes its settings into the log entry
+ * (wire/commands/entry_limits.ts), and every node applies the entry with them.
  */
 import type { AuthLimits } from './auth_types.ts';
 
 export interface SessionLimits {
   readonly maxSessions: number;
-  /** A session that wrote nothing for so long makes room for another. */
+  /** A session with no writes for this long can be evicted for a new one. */
   readonly sessionIdleMs: number;
 }
 
-/** The settings that decide what a command does to the state. */
+/** The settings that affect the outcome of a command. */
 export interface StateMachineLimits extends SessionLimits, AuthLimits {
-  /** Bounds the bytes of records in one result. */
+  /** Maximum total size of the records in one result. */
   readonly maxCommandBytes: number;
   readonly maxDeleteRangeKeys: number;
   readonly maxLeases: number;
-  /** Keys that may be attached to one lease. */
+  /** Maximum number of keys attached to one lease. */
   readonly maxLeaseKeys: number;
-  /** A lease that asks for less lives for this long. */
+  /** Shorter requested lease TTLs are raised to this value. */
   readonly minLeaseTtlMs: number;
 }
 
 export const MAX_KEY_BYTES = 64 * 1024;
 export const MAX_VALUE_BYTES = 8 * 1024 * 1024;
-/** Operations (or comparisons, if they are more) of a transaction, those of nested ones included. */
+/** Maximum number of operations or compares in a transaction, including nested ones. */
 export const MAX_TXN_OPERATIONS = 100_000;
-/** The deepest nesting of transactions: bounds how deep decoding goes, too. */
+/** Maximum nesting depth of transactions. Also bounds recursion in the decoder. */
 export const MAX_TXN_DEPTH = 32;
-/** The widest window of unacknowledged writes of a session: bounds what it allocates. */
+/** Maximum number of unacknowledged writes per session. Bounds the session's memory. */
 export const MAX_SESSION_RESULTS = 100_000;
 
 /**
- * What the commands of one entry of the log may write beyond what they carry: tombstones of ranges, values that are written again. An entry lies in one memtable, whose
- * memory ends 1 GiB beyond its size: what an entry carries and this stay well below. Part of the state's definition.
+ * Maximum bytes that one log entry may write beyond its payload, such as range tombstones and rewritten
+ * values. An entry must fit in one memtable, which has 1 GiB of headroom; payload plus this limit stays well
+ * below that. Affects the replicated state, so it must be equal on all nodes.
  */
 export const MAX_WRITE_AMPLIFICATION_BYTES = 256 * 1024 * 1024;
 
-/** How large sessions, leases, users and roles could grow by default before entries named their limits. Never to be changed: such entries are replayed by it. */
+/**
+ * Default limits on sessions, leases, users and roles from before log entries carried limits. Never change
+ * these: replaying old entries depends on them.
+ */
 const OLD_TABLES = {
   maxSessions: 10_000,
   sessionIdleMs: 24 * 3_600_000,
@@ -53,8 +61,11 @@ const OLD_TABLES = {
 } satisfies Partial<StateMachineLimits>;
 
 /**
- * The limits of log entries that name none. Earlier builds wrote those, and each node applied them by its own settings. So do we: a transaction that was refused must stay
- * refused. But lower settings may be new, and later entries rest on the sessions, leases and users that earlier ones made: of those there may be as many as by default.
+ * Returns the limits for entries from older builds, which carry none.
+ *
+ * Those builds used each node's own settings, and so does replay, because a rejected transaction must stay
+ * rejected. However, the settings may have been lowered since, and later entries depend on the sessions,
+ * leases and users created earlier. Those limits are therefore at least the old defaults.
  */
 export function limitsOfOldEntries(settings: StateMachineLimits): StateMachineLimits {
   const atLeast = (name: keyof typeof OLD_TABLES): number => Math.max(settings[name], OLD_TABLES[name]);

@@ -1,29 +1,33 @@
 /**
- * Commands that look after the store rather than its keys: alarms, quotas (quota_command.ts), and what comes of them. Compaction is in command.ts.
+ * Maintenance commands and their results: alarms and quotas (quota_command.ts). Compaction is in command.ts.
+ * The encoding is in wire/commands/maintenance_codec.ts.
  *
- * Invariant: as for every command, what they do follows from the state and the command alone. Byte form: wire/commands/maintenance_codec.ts.
+ * Invariant: like all commands, their effect depends only on the state and the command.
  */
 import type { QuotaCommand, QuotaCountedCommand } from './quota_command.ts';
 
-/** nospace: what would make the store larger is refused. corrupt: nothing may change keys any more. */
+/** `nospace` rejects commands that could grow the store. `corrupt` rejects all changes to keys. */
 export type AlarmType = 'nospace' | 'corrupt';
 
 export interface Alarm {
   readonly type: AlarmType;
-  /** Whom it concerns; 0: nobody in particular. */
+  /** ID of the affected member, or 0 if the alarm is not specific to one. */
   readonly member: number;
-  /** A node raised it on its own account, and takes it back by itself when the cause is gone. Otherwise it stays until somebody clears it. */
+  /**
+   * True if a node raised the alarm automatically and will clear it once the cause is gone. Other alarms must
+   * be cleared manually.
+   */
   readonly byNode: boolean;
 }
 
-/** Raising an alarm that there is, and clearing one that there is not, changes nothing. */
+/** Raises or clears an alarm. Both actions are idempotent. */
 export interface AlarmCommand {
   readonly type: 'alarm';
   readonly action: 'raise' | 'clear';
   readonly alarm: Alarm;
 }
 
-/** The alarms that a command concerned: the one raised (or there before), the one cleared; none when there was nothing to clear. */
+/** Holds the alarm that was raised, already active or cleared. Empty if there was nothing to clear. */
 export interface AlarmsResult {
   readonly type: 'alarms';
   readonly revision: number;

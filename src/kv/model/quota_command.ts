@@ -1,23 +1,23 @@
-/** Commands about quotas (quotas.ts). Byte form: wire/commands/quota_codec.ts. */
+/** Quota commands (see quotas.ts), encoded by wire/commands/quota_codec.ts. */
 
-/** 0: no limit. A quota without any limit counts what there is. */
+/** In each field, 0 means no limit. A quota without limits only tracks usage. */
 export interface QuotaLimits {
-  /** Of keys and values. */
+  /** Maximum total size of keys and values. */
   readonly maxBytes: number;
   readonly maxKeys: number;
-  /** At each node. Not looked at in apply. */
+  /** Enforced by each node separately, not during apply. */
   readonly maxRequestsPerSecond: number;
 }
 
 export interface QuotaCommand {
   readonly type: 'quota';
-  /** A stored key: with its space byte. Only that: all keys of users. */
+  /** A stored key, including the keyspace byte. That byte by itself matches all user keys. */
   readonly prefix: Uint8Array;
-  /** undefined: the quota is removed; NOT_FOUND where there is none. */
+  /** Undefined removes the quota, or fails with NOT_FOUND if it does not exist. */
   readonly limits: QuotaLimits | undefined;
 }
 
-/** What lay under a prefix at a revision. Proposed by the leader for a quota that was set. */
+/** Reports the usage under a prefix at a revision. The leader proposes it after counting for a new quota. */
 export interface QuotaCountedCommand {
   readonly type: 'quotaCounted';
   readonly prefix: Uint8Array;

@@ -1,4 +1,4 @@
-/** Why a command is not carried out: the same on every node. */
+/** The reason why a command is rejected. It is the same on every node. */
 import type { ErrorCode } from '../../errors.ts';
 
 export interface Refusal {

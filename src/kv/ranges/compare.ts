@@ -1,6 +1,8 @@
 /**
- * The conditions of a transaction, as etcd v3 defines them: a value comparison with a missing key is false, whatever the relation; every
- * other target of a missing key counts as 0. Over a range a comparison must hold for every key; a range that holds none is compared as a missing key.
+ * Evaluates transaction compares with etcd v3 semantics.
+ *
+ * For a missing key, every value comparison is false and every other target is 0. A range comparison must
+ * hold for every key. An empty range compares like a missing key.
  */
 
 import { compareKeys, liveRecord, type StoredRecord } from '../../record.ts';
@@ -8,14 +10,14 @@ import type { KvEngine } from '../../storage/engine/engine_port.ts';
 import type { Compare, CompareResult } from '../model/command.ts';
 import { walkRange } from './walk.ts';
 
-/** How many keys may still be looked at. */
+/** Remaining number of keys that a transaction may scan. */
 export interface LooksLeft {
   keys: number;
 }
 
 /**
- * Whether a condition holds for the store as it is. undefined: the range holds more keys than may be looked at.
- * REQUIRES: the compared keys are loaded; `revision` is the newest.
+ * Evaluates a compare against the current state. Returns undefined if its range exceeds the scan budget.
+ * REQUIRES: the compared keys are loaded, and `revision` is the latest.
  */
 export function compareHolds(
   compare: Compare,
@@ -42,13 +44,13 @@ export function compareHolds(
   return seen === 0 ? recordHolds(compare, undefined) : holds;
 }
 
-/** The same for a key's live record (undefined: there is none). */
+/** Evaluates a compare against one live record. `record` is undefined for a missing key. */
 export function recordHolds(compare: Compare, record: StoredRecord | undefined): boolean {
   if (compare.target === 'value') {
     return record !== undefined && relationHolds(compare.result, compareKeys(record.value, compare.value));
   }
   if (compare.target === 'lease') {
-    // Storage keeps leases as signed numbers of 64 bits, and so does etcd compare them.
+    // Compare lease IDs as signed 64-bit integers, matching storage and etcd.
     const lease = BigInt.asIntN(64, record?.lease ?? 0n);
     const wanted = BigInt.asIntN(64, compare.lease);
     return relationHolds(compare.result, lease === wanted ? 0 : lease < wanted ? -1 : 1);

@@ -1,9 +1,13 @@
 /**
- * Picks out of a range's records those that a selection shows: filters, sorts, cuts and counts as etcd v3 does.
+ * Filters, sorts, limits and counts the records of a range with etcd v3 semantics.
  *
- * Records come in the order of their keys (those of `feedsReverse` downwards), so the natural orders stop early; any other sort keeps no more than it needs for its limit.
- * Invariants: what is shown is the beginning of what an unbounded collector would show; records are copies; kept are at most about twice `maxBytes`, and
- * twice the limit.
+ * Records arrive in key order (descending if `feedsReverse`), so a sort by key can stop early. Other sorts
+ * buffer only the candidates for the limit.
+ *
+ * Invariants:
+ * - The result is a prefix of the unbounded result.
+ * - Returned records are copies.
+ * - The buffer holds at most about twice `maxBytes` and twice the limit.
  */
 import { compareKeys, copyRecord, copyWithoutValue, type StoredRecord } from '../../record.ts';
 import type { RangeSelection, SortTarget } from '../model/command.ts';
@@ -12,35 +16,35 @@ import { hasFilter, needsNoValues } from './range_selection.ts';
 
 export interface Collected {
   readonly records: readonly StoredRecord[];
-  /** Keys that the filters let through lie beyond the last record. */
+  /** Whether more matching keys follow the last record. */
   readonly more: boolean;
   readonly count: number;
 }
 
 type Order = (a: StoredRecord, b: StoredRecord) => number;
 
-/** Fewer than this are not worth cutting. */
+/** Buffers with fewer records are not worth trimming. */
 const FEW_KEPT = 64;
 
 export class RangeCollector {
   private readonly selection: RangeSelection;
   private readonly maxBytes: number;
   private readonly filtered: boolean;
-  /** Sorts what is kept; undefined: it comes in order. */
+  /** Comparator for the buffered records, or undefined if they arrive in order. */
   private readonly order: Order | undefined;
-  /** Records taken before the others are only counted; Infinity while a sort has to see them all. */
+  /** Number of records to accept before only counting the rest. Infinity if the sort must see all of them. */
   private readonly maxTaken: number;
   private readonly limit: number;
   private kept: StoredRecord[] = [];
   private keptBytes = 0;
   private seen = 0;
-  /** Let through by the filters, kept or not. */
+  /** Number of records that passed the filters, whether buffered or not. */
   private passed = 0;
-  /** Sorting: nothing that does not come before this one is shown. */
+  /** Cutoff while sorting: only records that sort before this one can be in the result. */
   private bound: StoredRecord | undefined;
   private full = false;
 
-  /** `maxBytes`: what the records shown may weigh (recordBytes). */
+  /** @param maxBytes maximum total size of the returned records, measured by `recordBytes` */
   constructor(selection: RangeSelection, maxBytes: number) {
     this.selection = selection;
     this.maxBytes = maxBytes;
@@ -48,37 +52,37 @@ export class RangeCollector {
     const { limit, sortTarget, sortOrder } = selection;
     this.limit = limit === 0 ? Number.POSITIVE_INFINITY : limit;
     this.order = sortTarget === 'key' ? undefined : orderBy(sortTarget, sortOrder === 'descend');
-    // etcd: such a sort comes after the limit, of which one record more was read.
+    // In this case etcd reads `limit + 1` records first and sorts only those.
     const sortsFirst = sortTarget !== 'key' && sortOrder === 'none' && !this.filtered;
     this.maxTaken = this.order !== undefined && !sortsFirst ? Number.POSITIVE_INFINITY : this.limit + 1;
   }
 
-  /** Whether no further record changes the result. */
+  /** True once further records cannot change the result. */
   get done(): boolean {
     return this.countsOnly && !this.selection.counted && !this.selection.countOnly;
   }
 
-  /** Whether further records are only counted: nothing of them but their number matters. */
+  /** True once further records affect only the count. */
   get countsOnly(): boolean {
     return this.selection.countOnly || this.full || this.passed >= this.maxTaken;
   }
 
-  /** Whether the bytes do not suffice for a selection without a limit, which must not be cut. */
+  /** Whether a selection without a limit exceeds `maxBytes`. Such a result must not be truncated. */
   get overflows(): boolean {
     return this.selection.limit === 0 && (this.full || this.keptBytes > this.maxBytes);
   }
 
-  /** What is kept weighs so much; after `finish`, what is shown. */
+  /** Size of the buffered records. After `finish`, the size of the result. */
   get bytes(): number {
     return this.keptBytes;
   }
 
-  /** Keys that are not looked at one by one. */
+  /** Adds keys to the count without examining their records. */
   countFurther(keys: number): void {
     this.seen += keys;
   }
 
-  /** The next record; it need not outlive the call. */
+  /** Adds the next record, which only has to stay valid during the call. */
   add(record: StoredRecord): void {
     this.seen++;
     if (this.countsOnly || (this.filtered && !passes(this.selection, record))) return;
@@ -119,7 +123,7 @@ export class RangeCollector {
     if (tooMany || this.keptBytes > 2 * this.maxBytes) this.cut(order);
   }
 
-  /** Sorts what is kept and drops from its end what will not be shown. */
+  /** Sorts the buffer and drops the records beyond the count or byte limit. */
   private cut(order: Order): void {
     this.kept.sort(order);
     let bytes = 0;
@@ -148,7 +152,7 @@ function passes(selection: RangeSelection, { modRevision, createRevision }: Stor
   );
 }
 
-/** Ties in the order of the keys, whichever way is sorted. */
+/** Returns a comparator. Ties are broken by ascending key in both sort directions. */
 function orderBy(target: Exclude<SortTarget, 'key'>, descending: boolean): Order {
   const sign = descending ? -1 : 1;
   if (target === 'value') {

@@ -1,21 +1,19 @@
-/**
- * What a selection of a range asks for.
- */
+/** Predicates that determine how to scan a range for a `RangeSelection`. */
 import type { RangeSelection } from '../model/command.ts';
 
-/** Whether the records must come from the last key to the first. */
+/** Whether the range must be scanned in descending key order. */
 export function feedsReverse(selection: RangeSelection): boolean {
   return selection.sortTarget === 'key' && selection.sortOrder === 'descend';
 }
 
-/** Whether every key of the range has to be looked at, whatever the limit. */
+/** Whether the whole range must be scanned, regardless of the limit. */
 export function looksAtAll(selection: RangeSelection): boolean {
   const { sortTarget, sortOrder, limit, counted, countOnly } = selection;
   if (limit === 0 || counted || countOnly) return true;
   return (sortTarget !== 'key' && sortOrder !== 'none') || hasFilter(selection);
 }
 
-/** Whether nothing is asked of the records' values. */
+/** Whether the scan can skip values. */
 export function needsNoValues({ sortTarget, keysOnly, countOnly }: RangeSelection): boolean {
   return countOnly || (keysOnly && sortTarget !== 'value');
 }

@@ -1,5 +1,6 @@
 /**
- * Ranges within a transaction: what they look at, what they show, and what the puts of the same transaction may add to that.
+ * Range reads inside a transaction, and estimates of how much the transaction's own puts add to their
+ * results.
  */
 
 import { compareKeys, keyAfter, liveRecord } from '../../record.ts';
@@ -11,9 +12,9 @@ import { feedsReverse, looksAtAll, needsNoValues } from './range_selection.ts';
 import { walkRange } from './walk.ts';
 
 /**
- * Looks at the records of a range, at its own revision or at `newest` where it names none; at one more than `maxKeys` at most. Gives how many those were: fewer than there
- * are where `collector`, which is shown them, cannot take what a range without a limit must show.
- * REQUIRES: the range is loaded; `newest` is the newest revision.
+ * Feeds up to `maxKeys + 1` records of a range to `collector` and returns how many were scanned. Reads at the
+ * operation's revision, or at `newest` if that is 0. Stops early if the collector overflows.
+ * REQUIRES: the range is loaded, and `newest` is the latest revision.
  */
 export function lookAtRange(
   operation: RangeOp,
@@ -40,7 +41,10 @@ export function lookAtRange(
   });
 }
 
-/** What the range shows: cut off (`more`) where `maxBytes` are used up. REQUIRES: no more keys than may be looked at. */
+/**
+ * Reads a range. A result that exceeds `maxBytes` is truncated and has `more` set.
+ * REQUIRES: the range is within the scan limit.
+ */
 export function readRange(
   operation: RangeOp,
   engine: KvEngine,
@@ -52,13 +56,13 @@ export function readRange(
   return { type: 'range', revision: newest, ...collector.finish() };
 }
 
-/** The plan has seen that it is not too many. */
+/** Effectively unlimited, because the transaction plan has already checked the key count. */
 const ALL_KEYS = 0x7fff_fffe;
 
-/** What the puts of a transaction weigh in the results of its ranges, by the order of their keys. */
+/** Computes how many bytes a transaction's puts add to its range results, using prefix sums in key order. */
 export class PutWeights {
   private readonly puts: readonly PutOp[];
-  /** Of the puts before each position. */
+  /** Prefix sums: element `i` is the total size of the first `i` puts. */
   private readonly keyBytes: readonly number[];
   private readonly valueBytes: readonly number[];
 
@@ -85,7 +89,7 @@ export class PutWeights {
     return bytes + (this.valueBytes[to] as number) - (this.valueBytes[from] as number);
   }
 
-  /** How many puts lie before the key. */
+  /** Returns the number of puts whose key sorts before `key`. */
   private position(key: Uint8Array): number {
     let low = 0;
     let high = this.puts.length;

@@ -1,27 +1,26 @@
-/**
- * Looks at the live keys of a range one after the other, page by page: however many there are and whatever their values weigh, no more than a page is held.
- */
+/** Iterates over the live keys of a range, holding only one page in memory at a time. */
 
 import { type KeyRange, keyAfter, type StoredRecord } from '../../record.ts';
 import type { KvEngine } from '../../storage/engine/engine_port.ts';
 
 const PAGE_BYTES = 1024 * 1024;
 const PAGE_KEYS = 1024;
-/** Most walks that end early end soon. */
+/** The first page is small, because most scans that stop early stop near the start. */
 const FIRST_PAGE_KEYS = 256;
 
 export interface Walk extends KeyRange {
   readonly revision: number;
   readonly reverse: boolean;
-  /** Keys looked at, at most. */
+  /** Maximum number of keys to visit. */
   readonly most: number;
-  /** Asked before each page: whether the records need come with their values. */
+  /** Called before each page to decide whether to load values. */
   readonly withValues: () => boolean;
 }
 
 /**
- * Shows each key's record, a view valid for the call, until `look` says false. Gives how many were shown.
- * REQUIRES: the range is loaded; nothing is written meanwhile.
+ * Calls `look` for each record until it returns false, and returns the number of records visited. Each record
+ * is a view, valid only during the callback.
+ * REQUIRES: the range is loaded, and no write happens during the scan.
  */
 export function walkRange(engine: KvEngine, walk: Walk, look: (record: StoredRecord) => boolean): number {
   const { revision, reverse, most, withValues } = walk;

@@ -1,7 +1,7 @@
 /**
- * Events that wait for a slow watcher, revision by revision.
+ * Queues events for a slow watcher, grouped by revision.
  *
- * Invariant: a revision is taken out whole; revisions leave in the order in which they came.
+ * Invariant: revisions are dequeued in FIFO order and never split.
  */
 import type { KvEvent } from '../model/command.ts';
 import { recordBytes } from '../model/records.ts';
@@ -12,7 +12,7 @@ interface QueuedRevision {
   readonly bytes: number;
 }
 export interface QueuedBatch {
-  /** The last revision in it. */
+  /** The last revision in the batch. */
   readonly revision: number;
   readonly events: readonly KvEvent[];
 }
@@ -22,18 +22,21 @@ export class EventQueue {
   private head = 0;
   private held = 0;
 
-  /** Bytes of the events in it. */
+  /** Total size of the queued events. */
   get bytes(): number {
     return this.held;
   }
 
-  /** REQUIRES: `revision` above all in it; `bytes` is eventBytes(events). */
+  /** REQUIRES: `revision` is above all queued revisions, and `bytes` is `eventBytes(events)`. */
   push(revision: number, events: readonly KvEvent[], bytes: number): void {
     this.revisions.push({ revision, events, bytes });
     this.held += bytes;
   }
 
-  /** The oldest revisions, joined until they reach `maxBytes`; undefined when there are none. */
+  /**
+   * Dequeues the oldest revisions into one batch until it reaches `maxBytes`. Returns undefined if the queue
+   * is empty.
+   */
   take(maxBytes: number): QueuedBatch | undefined {
     const first = this.revisions[this.head];
     if (first === undefined) return undefined;
@@ -61,7 +64,7 @@ export class EventQueue {
   }
 }
 
-/** What events weigh against a queue's bound. */
+/** Returns the size of events as counted against queue limits. */
 export function eventBytes(events: readonly KvEvent[]): number {
   let bytes = 0;
   for (const { record, previous } of events) {

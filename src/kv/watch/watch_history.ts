@@ -1,11 +1,14 @@
 /**
- * Turns stored versions back into the events that made them, for watchers that lag.
+ * Reconstructs watch events from stored versions for lagging watchers.
  *
- * Versions come ordered by key, events are wanted ordered by revision: the collector reads the whole range once and keeps the smallest revisions that fit its
- * budget, so that memory stays bounded however long the history is. The caller delivers those and starts over behind them.
+ * The engine returns versions in key order, but watchers need revision order. The collector scans the whole
+ * range once and keeps the lowest revisions that fit its budget, which bounds memory. The caller delivers
+ * those and rescans from the next revision.
  *
- * Invariants: every event of the range with from <= revision <= `completeUpTo` is in the answer, none above it; a revision is in it whole or not at
- * all; at least one revision is (a single one may exceed the budget).
+ * Invariants:
+ * - The result holds exactly the range's events from `fromRevision` through `completeUpTo`.
+ * - A revision is never split.
+ * - The first revision is always included, even if it exceeds the budget.
  */
 import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../../record.ts';
 import type { KvEvent } from '../model/command.ts';
@@ -14,16 +17,16 @@ import { recordBytes } from '../model/records.ts';
 
 export interface WatchHistoryOptions {
   readonly fromRevision: number;
-  /** The last revision to look at; usually the store's at the time of the first page. */
+  /** The last revision to collect, usually the store's revision when the scan starts. */
   readonly toRevision: number;
-  /** Bytes of events kept; up to twice that while reading. */
+  /** Size budget for the result. The buffer may reach twice this during the scan. */
   readonly maxBytes: number;
   readonly prevKv: boolean;
 }
 export interface WatchHistory {
-  /** By (revision, subRevision). Copies. */
+  /** Copies, sorted by (revision, subRevision). */
   readonly events: readonly KvEvent[];
-  /** Events of later revisions are still to be read. */
+  /** The last revision covered. Later revisions need another scan. */
   readonly completeUpTo: number;
 }
 
@@ -34,17 +37,18 @@ interface CollectedEvent {
 }
 
 /**
- * Use: feed every page of `engine.versions({start, end, minRevision: collector.minRevision, maxRevision: collector.maxRevision, ...})`, then `finish`.
- * Both bounds may be asked for anew before each page: `maxRevision` goes down as the budget fills.
+ * Usage: pass every page of `engine.versions` to `feed`, then call `finish`. Query the engine with the
+ * collector's `minRevision` and `maxRevision`. They can be reread for each page, because `maxRevision`
+ * decreases as the budget fills.
  */
 export class WatchHistoryCollector {
   private readonly options: WatchHistoryOptions;
   private events: CollectedEvent[] = [];
   private bytes = 0;
   private trimAtBytes: number;
-  /** No event above it is kept any more. */
+  /** Events above this revision are discarded. */
   private limit: number;
-  /** The event that the next record may be the previous version of. */
+  /** The last collected event. The next record may be its previous version. */
   private open: CollectedEvent | undefined;
 
   constructor(options: WatchHistoryOptions) {
@@ -53,22 +57,28 @@ export class WatchHistoryCollector {
     this.trimAtBytes = 2 * options.maxBytes;
   }
 
-  /** The smallest revision to ask the engine for. Previous versions may be older than any event. */
+  /**
+   * The lowest revision to request from the engine. 0 with `prevKv`, because previous versions can be older
+   * than any event.
+   */
   get minRevision(): number {
     return this.options.prevKv ? 0 : this.options.fromRevision;
   }
 
-  /** The largest revision that is still of use. */
+  /** The highest revision to request from the engine. */
   get maxRevision(): number {
     return this.limit;
   }
 
-  /** Takes the next records of the range, in record order (key ascending, modRevision descending). Views are fine: what is kept is copied. */
+  /**
+   * Consumes the next records, sorted by ascending key and descending modRevision. They may be views, because
+   * the collector copies those it keeps.
+   */
   feed(records: readonly StoredRecord[]): void {
     for (const record of records) this.take(record);
   }
 
-  /** The events found, within the budget. Call once, after the last page. */
+  /** Returns the collected events that fit the budget. Call once, after the last page. */
   finish(): WatchHistory {
     this.trim();
     return { events: this.events, completeUpTo: this.limit };
@@ -94,7 +104,7 @@ export class WatchHistoryCollector {
     if (this.bytes > this.trimAtBytes) this.trim();
   }
 
-  /** Sorts what is kept and lets go of the largest revisions beyond the budget. */
+  /** Sorts the events and drops the highest revisions that exceed the budget. */
   private trim(): void {
     const events = this.events.sort(
       (a, b) => a.record.modRevision - b.record.modRevision || a.record.subRevision - b.record.subRevision,
@@ -109,7 +119,7 @@ export class WatchHistoryCollector {
       kept = end;
       keptBytes += size;
     }
-    // A single revision beyond the budget must not make every further record sort everything again.
+    // Raise the threshold, so that one oversized revision does not trigger a sort for every further record.
     this.trimAtBytes = 2 * Math.max(this.options.maxBytes, keptBytes);
     const firstDropped = events[kept];
     if (firstDropped === undefined) return;

@@ -1,13 +1,16 @@
 /**
- * Who watches what, and what each of them gets.
+ * Registers watchers and dispatches events to them.
  *
- * A watcher is *synced* when it has been given (or has queued) everything below the next revision to be published; it then lives from `publish`. Otherwise it
- * lags: somebody reads the history that it misses (watch_history.ts) and hands it to `catchUp`, until it has reached the store's revision and is
- * synced again in the same call. Nothing is published in between, since all of this is synchronous.
+ * A watcher is *synced* if all events before the next published revision are delivered or queued. It then
+ * receives events from `publish`. Otherwise it is *lagging*: the caller reads the missed history
+ * (watch_history.ts) and passes it to `catchUp`. The call that reaches the store's revision marks the watcher
+ * synced synchronously, so no publish can intervene.
  *
- * Invariants (known ways to fail: lost, doubled, reordered or torn events): a watcher's batches carry whole revisions, ascending, each at most once, none of
- * its range left out from its first revision on; it ends with an error rather than with a gap; bytes queued for slow watchers are bounded, per watcher and in
- * all; progress is never ahead of events.
+ * Invariants:
+ * - Batches hold whole revisions in ascending order, without duplicates or gaps from the start revision on.
+ * - A watcher ends with an error instead of skipping events.
+ * - Queued bytes are bounded per watcher and in total.
+ * - Progress notifications never overtake events.
  */
 import { KvError } from '../../errors.ts';
 import { compareKeys } from '../../record.ts';
@@ -17,17 +20,17 @@ import { EventQueue, eventBytes } from './event_queue.ts';
 import { type Watched, WatcherIndex } from './watcher_index.ts';
 
 export interface WatcherOptions {
-  /** Stored key. */
+  /** The first watched key, in stored form. */
   readonly start: Uint8Array;
-  /** The first stored key not watched; undefined: only `start`. */
+  /** Exclusive end of the range, in stored form. Undefined watches only `start`. */
   readonly end: Uint8Array | undefined;
-  /** The first revision wanted; may lie in the future; 0: from now on. */
+  /** The first revision to deliver, which may be in the future. 0 starts at the next revision. */
   readonly fromRevision: number;
   /** Whether events carry the version that was replaced. */
   readonly prevKv: boolean;
-  /** Events that are left out. */
+  /** Event types to exclude. */
   readonly filters?: WatchFilters | undefined;
-  /** Bytes of events kept while the sink is full; beyond them the watcher lags. */
+  /** Maximum bytes queued while the sink is full. Beyond that, the watcher becomes lagging. */
   readonly maxQueueBytes: number;
   readonly sink: WatcherSink;
 }
@@ -37,14 +40,17 @@ export interface WatchFilters {
 }
 export interface WatcherSink {
   /**
-   * Takes the events of whole revisions; everything up to `revision` has now been given (no events: progress). False: full, nothing more until
-   * `resume` (this batch was taken). Must not throw.
+   * Accepts the events of whole revisions, complete up to `revision`. An empty list is a progress
+   * notification. Returning false accepts this batch but pauses delivery until `resume`. Must not throw.
    */
   deliver(revision: number, events: readonly KvEvent[]): boolean;
-  /** The watch is over: COMPACTED (details.compactRevision), or what `endAll` or `fail` was called with. */
+  /**
+   * Called when the watch ends, with COMPACTED (see `details.compactRevision`) or the error passed to
+   * `endAll` or `fail`.
+   */
   end(error: KvError): void;
 }
-/** A watcher that waits for history from `fromRevision` on. */
+/** A watcher that needs history starting at `fromRevision`. */
 export interface LaggingWatcher {
   readonly id: number;
   readonly start: Uint8Array;
@@ -55,30 +61,30 @@ export interface LaggingWatcher {
 export type CatchUpState = 'synced' | 'lagging' | 'paused' | 'ended';
 
 export interface WatchHubOptions {
-  /** The state machine, or what stands for it. `revision` must be up to date when `publish` is called with it. */
+  /** The state machine or a stand-in. Its `revision` must be updated before `publish` is called. */
   readonly store: { readonly revision: number; readonly oldestWatchable: number };
-  /** Bytes queued over all watchers; beyond them watchers lag as if their own bound were reached. */
+  /** Maximum bytes queued across all watchers. A watcher that would exceed it becomes lagging. */
   readonly maxTotalQueueBytes: number;
-  /** Called when it changes whether anybody watches, or whether anybody wants previous versions. */
+  /** Called when the first watcher is added or the last is removed, and likewise for `prevKv` watchers. */
   readonly onInterest?: (watching: boolean, previousWanted: boolean) => void;
-  /** Called when a watcher has come to wait for history. */
+  /** Called when a watcher starts waiting for history. */
   readonly onLagging?: () => void;
 }
 
 interface Watcher extends Watched {
   readonly prevKv: boolean;
-  /** The type of event that is left out; 'both'; undefined: none. */
+  /** The event type to filter out, 'both', or undefined for no filter. */
   readonly leftOut: KvEvent['type'] | 'both' | undefined;
   readonly maxQueueBytes: number;
   readonly sink: WatcherSink;
-  /** Everything of its range below this revision was delivered or is queued. */
+  /** All events in the range below this revision are delivered or queued. */
   nextRevision: number;
   synced: boolean;
-  /** The sink is full. */
+  /** True while the sink is full. */
   paused: boolean;
   ended: boolean;
   readonly queue: EventQueue;
-  /** Its events of the revision being published. */
+  /** This watcher's events in the revision being published. */
   matched: KvEvent[];
 }
 
@@ -86,12 +92,12 @@ export class WatchHub {
   private readonly options: WatchHubOptions;
   private readonly index = new WatcherIndex<Watcher>();
   private readonly watchers = new Map<number, Watcher>();
-  /** Not synced and not paused: these wait for `catchUp`. */
+  /** Lagging watchers that are not paused. They wait for `catchUp`. */
   private readonly waiting = new Set<Watcher>();
   private previousWanted = 0;
   private queuedBytes = 0;
   private lastId = 0;
-  /** What `collect` works on while a revision is published. */
+  /** Scratch state for `collect` during `publish`. */
   private touched: Watcher[] = [];
   private publishing = 0;
   private event: KvEvent | undefined;
@@ -109,7 +115,7 @@ export class WatchHub {
   get size(): number {
     return this.watchers.size;
   }
-  /** Watchers that wait for history. */
+  /** Number of watchers waiting for history. */
   get waitingCount(): number {
     return this.waiting.size;
   }
@@ -119,8 +125,8 @@ export class WatchHub {
   }
 
   /**
-   * Adds a watcher and gives its id. Nothing is delivered before this returns.
-   * @throws KvError COMPACTED when events from `fromRevision` on are gone, INVALID_ARGUMENT for an empty range.
+   * Adds a watcher and returns its ID. No events are delivered during this call.
+   * @throws KvError COMPACTED if `fromRevision` is compacted, INVALID_ARGUMENT for an empty range
    */
   register(options: WatcherOptions): number {
     const { revision, oldestWatchable } = this.options.store;
@@ -158,24 +164,27 @@ export class WatchHub {
     return watcher.id;
   }
 
-  /** Takes a watcher out without a word to its sink. Fine when it is gone already. */
+  /** Removes a watcher without notifying its sink. Ignores unknown IDs. */
   cancel(id: number): void {
     const watcher = this.watchers.get(id);
     if (watcher !== undefined) this.drop(watcher);
   }
 
-  /** The first revision that a watcher has neither been given nor queued; undefined when it is gone. */
+  /** Returns the first revision not yet delivered or queued for a watcher, or undefined for an unknown ID. */
   nextRevision(id: number): number | undefined {
     const watcher = this.watchers.get(id);
     return watcher?.synced ? this.syncedFrom(watcher) : watcher?.nextRevision;
   }
 
-  /** Whether anybody watches a key (for StateMachine.watches). */
+  /** Whether any watcher covers `key`. Backs `KeyWriter.watches`. */
   watches(key: Uint8Array): boolean {
     return this.index.has(key);
   }
 
-  /** Gives the events of one revision to all who watch their keys. REQUIRES: called once per revision with events, ascending. */
+  /**
+   * Dispatches one revision's events to the matching watchers.
+   * REQUIRES: called once for each revision that has events, in ascending order.
+   */
   publish(revision: number, events: readonly KvEvent[]): void {
     this.publishing = revision;
     for (const event of events) {
@@ -194,7 +203,7 @@ export class WatchHub {
     }
   }
 
-  /** The sink has room again: gives it what is queued, then lets the watcher catch up where it lags. */
+  /** Resumes a paused watcher: drains its queue, then schedules catch-up if it is lagging. */
   resume(id: number): void {
     const watcher = this.watchers.get(id);
     if (watcher === undefined || !watcher.paused) return;
@@ -203,7 +212,10 @@ export class WatchHub {
     if (!watcher.paused && !watcher.ended && !watcher.synced) this.wait(watcher);
   }
 
-  /** Watchers that wait for history, each with the revision it needs next. Ends those for whom it is compacted. */
+  /**
+   * Returns the watchers that need history, each with its next revision. First ends those whose next revision
+   * is compacted.
+   */
   lagging(): LaggingWatcher[] {
     this.endCompacted();
     const list: LaggingWatcher[] = [];
@@ -220,8 +232,8 @@ export class WatchHub {
   }
 
   /**
-   * Makes every watcher read history before it goes on: the store is about to be replaced by a later state whose events will not be published (a snapshot).
-   * REQUIRES: called while the store still shows the old revision.
+   * Marks all watchers as lagging before a snapshot is installed, because its changes are not published.
+   * REQUIRES: the store still reports the old revision.
    */
   lagAll(): void {
     for (const watcher of this.watchers.values()) {
@@ -234,9 +246,11 @@ export class WatchHub {
   }
 
   /**
-   * Hands a lagging watcher its history: all events of its range from the revision that `lagging` named up to and including `upToRevision`, ordered by
-   * (revision, subRevision). At the store's revision it is synced from then on. What it has already is left out; history read before a compaction
-   * that reaches into it ends the watcher, since the reading may have missed versions.
+   * Delivers history to a lagging watcher, skipping events that it already has. The watcher becomes synced
+   * when it reaches the store's revision. It ends if compaction has overtaken it, because the scan may have
+   * missed versions.
+   * @param events all events in the range, from the revision reported by `lagging` through `upToRevision`,
+   * sorted by (revision, subRevision)
    */
   catchUp(id: number, upToRevision: number, events: readonly KvEvent[]): CatchUpState {
     const watcher = this.watchers.get(id);
@@ -267,19 +281,22 @@ export class WatchHub {
     return watcher.paused ? 'paused' : watcher.synced ? 'synced' : 'lagging';
   }
 
-  /** Tells a synced watcher with nothing queued how far it is. False: it is not in that state, nothing was sent. */
+  /**
+   * Sends a progress notification if the watcher is synced and has nothing queued. Returns whether one was
+   * sent.
+   */
   progress(id: number): boolean {
     const watcher = this.watchers.get(id);
     const revision = this.options.store.revision;
     if (watcher === undefined || !watcher.synced || watcher.paused || watcher.matched.length > 0)
       return false;
-    // One that waits for a future revision has no progress to tell: it would resume too early after a reconnect.
+    // Skip a watcher that starts at a future revision: after a reconnect it would resume too early.
     if (watcher.nextRevision > revision + 1) return false;
     this.deliver(watcher, revision, []);
     return true;
   }
 
-  /** The store was compacted: ends watchers that need what is gone. */
+  /** Ends the lagging watchers whose next revision is compacted. */
   endCompacted(): void {
     const { oldestWatchable } = this.options.store;
     for (const watcher of this.watchers.values()) {
@@ -288,18 +305,18 @@ export class WatchHub {
     }
   }
 
-  /** Ends a watcher whose history cannot be read. Fine when it is gone already. */
+  /** Ends a watcher whose history cannot be read. Ignores unknown IDs. */
   fail(id: number, error: KvError): void {
     const watcher = this.watchers.get(id);
     if (watcher !== undefined) this.finish(watcher, error);
   }
 
-  /** Ends every watcher: the node closes, or its state was replaced by a snapshot's. */
+  /** Ends all watchers, because the node is closing or a snapshot replaced its state. */
   endAll(error: KvError): void {
     for (const watcher of [...this.watchers.values()]) this.finish(watcher, error);
   }
 
-  /** The first revision that a synced watcher may still be given: those before it that did not touch its range count as given. */
+  /** Returns a synced watcher's next revision. Revisions that did not touch its range count as delivered. */
   private syncedFrom(watcher: Watcher): number {
     return Math.max(watcher.nextRevision, this.options.store.revision + 1);
   }
@@ -313,7 +330,7 @@ export class WatchHub {
     const size = eventBytes(events);
     const { maxTotalQueueBytes } = this.options;
     if (watcher.queue.bytes + size > watcher.maxQueueBytes || this.queuedBytes + size > maxTotalQueueBytes) {
-      // What is queued stays: it ends right before the revision needed next.
+      // Keep the queued events: catch-up continues right after them.
       watcher.nextRevision = revision;
       watcher.synced = false;
       return;
@@ -366,7 +383,7 @@ export class WatchHub {
   }
 }
 
-/** Bytes of queued events joined into one batch for a sink that has room again. */
+/** Target batch size when draining a resumed watcher's queue. */
 const DRAIN_BYTES = 256 * 1024;
 
 /** `details.compactRevision` is the newest revision that can't be watched. */
@@ -379,13 +396,13 @@ function isLeftOut(leftOut: Watcher['leftOut'], { type }: KvEvent): boolean {
   return leftOut === type || leftOut === 'both';
 }
 
-/** Whether [start, end) holds the one key `start` and no other. */
+/** Whether [start, end) contains only the key `start`. */
 function isSuccessor(start: Uint8Array, end: Uint8Array): boolean {
   if (end.length !== start.length + 1 || end[start.length] !== 0) return false;
   return equalKeys(start, end.subarray(0, start.length));
 }
 
-/** The same events without the replaced versions that another watcher asked for. */
+/** Returns the events without the previous versions that another watcher requested. */
 function withoutPrevious(events: readonly KvEvent[]): readonly KvEvent[] {
   if (!events.some((event) => event.previous !== undefined)) return events;
   return events.map(({ type, record }) => ({ type, record, previous: undefined }));

@@ -1,18 +1,22 @@
 /**
- * Finds the watchers of a key: exact keys through a hash table, ranges through an interval tree.
+ * Finds the watchers of a key, using a hash table for exact keys and an interval tree for ranges.
  *
- * The tree is a treap ordered by (start, id) in which every node also knows the greatest end below it (Cormen et al., "Introduction to Algorithms", interval
- * trees). Priorities are a mix of the id's bits instead of random numbers, so that the same watchers always give the same tree.
- * Invariants: heap order by priority, search order by (start, id), `greatestEnd` right in every node. Finding k of n ranges takes O(k log n) at worst.
+ * The tree is a treap in which each node also stores the greatest end in its subtree (Cormen et al.,
+ * "Introduction to Algorithms", interval trees). Priorities are hashes of the ID instead of random numbers,
+ * so the tree shape is deterministic. Finding k of n ranges takes at most O(k log n).
+ *
+ * Invariants:
+ * - Nodes are in heap order by priority and in search order by (start, id).
+ * - `greatestEnd` is up to date in every node.
  */
 import { compareKeys } from '../../record.ts';
 import { equalKeys, hashKey } from '../model/key_order.ts';
 
 export interface Watched {
-  /** Unique, a safe integer. */
+  /** A unique safe integer. */
   readonly id: number;
   readonly start: Uint8Array;
-  /** undefined: only the key `start`. */
+  /** Exclusive end of the range. Undefined matches only the key `start`. */
   readonly end: Uint8Array | undefined;
 }
 
@@ -35,7 +39,7 @@ export class WatcherIndex<T extends Watched> {
     return this.count;
   }
 
-  /** REQUIRES: not in it yet. */
+  /** REQUIRES: the watcher is not in the index. */
   add(watched: T): void {
     this.count++;
     if (watched.end === undefined) {
@@ -48,7 +52,7 @@ export class WatcherIndex<T extends Watched> {
     this.root = insert(this.root, newNode(watched, watched.end));
   }
 
-  /** REQUIRES: in it. */
+  /** REQUIRES: the watcher is in the index. */
   remove(watched: T): void {
     this.count--;
     if (watched.end !== undefined) {
@@ -63,7 +67,10 @@ export class WatcherIndex<T extends Watched> {
     if (bucket.length === 0) this.exact.delete(hash);
   }
 
-  /** Calls `visit` once for each watcher of the key, in no particular order. Watchers must not come or go meanwhile. */
+  /**
+   * Calls `visit` once for each watcher of the key, in no particular order. `visit` must not add or remove
+   * watchers.
+   */
   match(key: Uint8Array, visit: (watched: T) => void): void {
     if (this.exact.size > 0) {
       const bucket = this.exact.get(hashKey(key));
@@ -74,7 +81,7 @@ export class WatcherIndex<T extends Watched> {
     if (this.root !== undefined) stab(this.root, key, visit);
   }
 
-  /** Whether anybody watches the key. */
+  /** Whether any watcher covers the key. */
   has(key: Uint8Array): boolean {
     const bucket = this.exact.size > 0 ? this.exact.get(hashKey(key)) : undefined;
     if (bucket?.some((watched) => equalKeys(watched.start, key))) return true;
@@ -127,7 +134,7 @@ function insert<T extends Watched>(root: TreapNode<T> | undefined, node: TreapNo
   return updated(root);
 }
 
-/** Nodes before (start, id), and the others. */
+/** Splits a treap into the nodes before (start, id) and the rest. */
 function split<T extends Watched>(
   root: TreapNode<T> | undefined,
   start: Uint8Array,
@@ -155,7 +162,7 @@ function remove<T extends Watched>(
   return updated(root);
 }
 
-/** REQUIRES: every node of `left` lies before every node of `right`. */
+/** REQUIRES: every node of `left` sorts before every node of `right`. */
 function join<T>(left: TreapNode<T> | undefined, right: TreapNode<T> | undefined): TreapNode<T> | undefined {
   if (left === undefined) return right;
   if (right === undefined) return left;

@@ -1,15 +1,16 @@
 /**
- * Keeps the log for continuous backups (`kvorum backup start`) until they have archived it.
+ * Retains log entries until continuous backups (`kvorum backup start`) have archived them.
  *
- * Each backup asks all members in turn for entries and says how far its archive has come; entries after that are held for HOLD_MS from its last question. The file `log.archived` marks a
- * node that is being read: after a restart the log is held until the backup has found the node again.
+ * Each backup polls all members in turn and reports its last archived index. Later entries are retained for
+ * `HOLD_MS` after its last request. The marker file `log.archived` preserves the hold across a restart, so
+ * that the backup has time to reconnect.
  *
- * Invariant: the hold ends where the log is longer than `maxBytes`; whether room is short is for the caller to know.
+ * Invariant: the hold is released when the log exceeds `maxBytes`. The caller handles low disk space.
  */
 import type { Clock } from '../../ports.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 
-/** An archiver that is started again by then, on another machine perhaps, goes on without a gap. */
+/** An archiver that restarts within this time, even on another machine, resumes without a gap. */
 export const HOLD_MS = 15 * 60_000;
 const MAX_READERS = 16;
 const MARK = 'log.archived';
@@ -32,27 +33,30 @@ interface Reader {
 export class ArchiveHold {
   readonly #options: ArchiveHoldOptions;
   readonly #readers = new Map<string, Reader>();
-  /** Whether the mark is on the disk; undefined: nobody has looked yet. */
+  /** Whether the marker file exists. Undefined until it is first checked. */
   #isMarked: boolean | undefined;
   #isBusy = false;
-  /** The log is too long to be held: said once. */
+  /** True while the log exceeds `maxBytes`. Prevents repeated warnings. */
   #isTooLong = false;
 
   constructor(options: ArchiveHoldOptions) {
     this.#options = options;
   }
 
-  /** A backup has everything up to `archived`. */
+  /** Records that a backup has archived all entries through index `archived`. */
   note(reader: string, archived: number): void {
     const untilMs = this.#options.clock.monotonicMs() + HOLD_MS;
-    // The one that was heard last comes last.
+    // Reinsert to keep the map in least-recently-seen order.
     this.#readers.delete(reader);
     this.#readers.set(reader, { archived, untilMs });
     const [oldest] = this.#readers.keys();
     if (this.#readers.size > MAX_READERS && oldest !== undefined) this.#readers.delete(oldest);
   }
 
-  /** Entries after this one are to be kept; undefined: for no backup. Called about once a second. */
+  /**
+   * Returns the index after which entries must be retained, or undefined if no hold applies. Called about
+   * once a second.
+   */
   neededAfter(): number | undefined {
     const { clock, maxBytes, logBytes, warn } = this.#options;
     const nowMs = clock.monotonicMs();
@@ -80,7 +84,7 @@ export class ArchiveHold {
       (error) => {
         this.#isBusy = false;
         if (!(error instanceof DiskError)) throw error;
-        // Without the mark a restart may cut what is not archived, no more.
+        // Not fatal: without the marker, the only risk is truncating unarchived entries after a restart.
         this.#isMarked = isWanted;
         this.#options.warn('the mark of a continuous backup could not be changed', { error });
       },

@@ -1,7 +1,7 @@
-/** Whether a member is so close to the end of the leader's log that nobody would have to wait for it. */
+/** Decides whether a member is close enough to the end of the leader's log not to delay commits. */
 import type { RaftStatus } from '../../raft/types.ts';
 
-/** As many as Raft allows a learner that becomes a voter (raft/membership.ts). */
+/** The same lag that Raft allows when promoting a learner (raft/membership.ts). */
 const BEHIND_ENTRIES = 1_024;
 
 export function isCaughtUp(

@@ -1,10 +1,13 @@
 /**
- * Whether a cluster has room: the leader asks the other voters, and acts on it.
+ * Tracks the voters' disk space on the leader and reacts to full disks.
  *
- * A write takes room on a majority of the voters. While a majority has some, a leader that has none hands over to one of them, and the cluster goes on without those that are full: they
- * catch up when they have room. Where no majority has any, only writes that make room are taken, whoever leads.
+ * A write needs free space on a majority of voters. If a majority has space, a full leader transfers
+ * leadership to one of those nodes. Full nodes catch up once they have space again. If no majority has space,
+ * the cluster accepts only writes that free space.
  *
- * Invariants: one transfer is under way at most; a leader that has heard nothing lately goes by its own room.
+ * Invariants:
+ * - At most one leadership transfer is in progress.
+ * - Without recent member statuses, the leader considers only its own disk.
  */
 import type { Clock } from '../../ports.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
@@ -12,18 +15,18 @@ import { priorityOf } from '../../service/member_metrics.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
 import type { MemberStatuses } from './member_statuses.ts';
 
-/** What was found longer ago was found by an earlier leadership of this node. */
+/** An older result comes from an earlier leadership term and is ignored. */
 const FOUND_MS = 1_000;
-/** Raft gives up a transfer after an election timeout; then another one may be tried. */
+/** Minimum interval between transfer attempts. Raft aborts a transfer after an election timeout. */
 const TRANSFER_MS = 3_000;
 
 export interface ClusterRoomOptions {
   readonly raft: RaftCore;
   readonly clock: Clock;
-  /** This node has no room for writes. */
+  /** Whether this node lacks the disk space for writes. */
   readonly isShortOfRoom: () => boolean;
   readonly statuses: MemberStatuses;
-  /** Lets the ready loop send what a transfer begins with. */
+  /** Wakes the ready loop to send the leadership transfer messages. */
   readonly schedule: () => void;
   readonly info: (message: string, facts: Record<string, unknown>) => void;
 }
@@ -38,12 +41,15 @@ export class ClusterRoom {
     this.#options = options;
   }
 
-  /** No majority has room: only writes that make room may be taken. What was found while this node led before says nothing. */
+  /**
+   * True if no majority has free space, so only writes that free space are allowed. Ignores results from
+   * earlier leadership terms.
+   */
   get isShort(): boolean {
     return this.#isShort && this.#options.clock.monotonicMs() - this.#foundMs < FOUND_MS;
   }
 
-  /** Called several times a second while this node leads. */
+  /** Starts a poll if one is due. Called several times a second on the leader. */
   run(): void {
     const { clock } = this.#options;
     const nowMs = clock.monotonicMs();
@@ -51,7 +57,7 @@ export class ClusterRoom {
     const { voters } = this.#options.raft.status().configuration;
     const others = this.#others(voters);
     const full = others.filter(isWithoutRoom).length + (isFull ? 1 : 0);
-    // Who does not answer is not known to be full; a leader that knows of nobody goes by its own room.
+    // Unresponsive voters do not count as full. With no responses at all, use only the local disk.
     this.#foundMs = nowMs;
     this.#isShort = others.length === 0 ? isFull : voters.length - full <= voters.length / 2;
     if (voters.length < 2) return;
@@ -59,7 +65,9 @@ export class ClusterRoom {
     if (isFull && !this.#isShort && nowMs - this.#movedMs >= TRANSFER_MS) this.#handOver(others, nowMs);
   }
 
-  /** To the one that has most of the log; to one that is not to lead only if there is nobody else. */
+  /**
+   * Transfers leadership to the most up-to-date voter with free space. Priority 0 voters are a last resort.
+   */
   #handOver(others: readonly NodeStatus[], nowMs: number): void {
     const { raft, schedule, info } = this.#options;
     const withRoom = others.filter((status) => !isWithoutRoom(status));
@@ -71,7 +79,7 @@ export class ClusterRoom {
     schedule();
   }
 
-  /** Those of the other voters that have answered lately. */
+  /** Returns the statuses of the other voters that responded recently. */
   #others(voters: readonly NodeId[]): readonly NodeStatus[] {
     const { raft, statuses } = this.#options;
     return statuses.recent.filter(({ id }) => id !== raft.id && voters.includes(id));

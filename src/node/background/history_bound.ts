@@ -1,22 +1,26 @@
 /**
- * How much history there is room for.
+ * Computes the size limit for revision history.
  *
- * `node.historyBytes` where that is set. Else as much as what is live, or DEFAULT_BYTES where that is more: a store that was emptied gives its room back. And never more than a part of the room
- * that is left, so that history shrinks before the disk is full.
+ * The limit is `node.historyBytes` if set. Otherwise it is the larger of the live data size and
+ * `DEFAULT_BYTES`, so an emptied store releases its space. It is also capped at a fraction of the free space,
+ * so history shrinks before the disk fills.
  */
 import type { CompactionRules } from '../../kv/compaction.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 
 const DEFAULT_BYTES = 128 * 1024 * 1024;
-/** History takes at most this part of the spare room. */
+/** History may use at most the free space divided by this. */
 const ROOM_SHARE = 3;
 
-/** The lowest revision that may be kept; 0: all may. `spareBytes`: what may still be written before room is short. */
+/**
+ * Returns the oldest revision that fits within the history size limit, or 0 if all revisions fit.
+ * @param spareBytes bytes that can be written before disk space is low
+ */
 export function lowestInRoom(engine: Engine, rules: CompactionRules, spareBytes: number): number {
   const { history } = engine;
   const keptBytes = history.keptBytes;
   const roomBytes = spareBytes / ROOM_SHARE;
-  // Most stores are far from all of these.
+  // Fast path: most stores are far below every limit.
   if (keptBytes <= Math.min(rules.historyBytes ?? DEFAULT_BYTES, roomBytes)) return 0;
   const mostBytes = rules.historyBytes ?? Math.max(DEFAULT_BYTES, liveBytes(engine, keptBytes));
   return history.lowestWithin(Math.min(mostBytes, roomBytes));

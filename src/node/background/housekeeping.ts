@@ -1,13 +1,16 @@
 /**
- * Keeps the log short: asks the engine for a checkpoint when enough was applied since the last flush, and cuts what no restart and no
- * follower needs.
+ * Bounds the Raft log. Requests a checkpoint when enough data was applied since the last flush, and truncates
+ * entries that neither a restart nor a follower needs.
  *
- * Memtables are flushed when they are full; a checkpoint is for those that fill slowly while the log grows (removals, overwriting with little), and for what compaction may drop once it
- * is told.
+ * Full memtables flush on their own. Checkpoints cover memtables that fill slowly while the log grows
+ * (deletes, small overwrites). They also let LSM compaction drop newly compacted history.
  *
- * Invariants: the log is never cut past what the tree holds durably; a follower that is being served from the log, or is loading a snapshot, keeps the
- * entries it needs next, unless that would hold more than MAX_FOLLOWER_LOG_BYTES or, while room is short, more than a segment or so: it is sent a snapshot then. Nothing is kept
- * for followers that are not there: not on a node alone, nor while room is short.
+ * Invariants:
+ * - The log is never truncated past the tree's durable index.
+ * - Entries are retained for followers that are replicating or loading a snapshot, up to
+ *   `MAX_FOLLOWER_LOG_BYTES`, or two segments when disk space is low. Beyond that, the follower gets a
+ *   snapshot.
+ * - No entries are retained for absent followers on a single node or when disk space is low.
  */
 import type { StorageConfig } from '../../config.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
@@ -16,10 +19,10 @@ import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { Applier } from '../replication/applier.ts';
 
 const MAX_FOLLOWER_LOG_BYTES = 1024 * 1024 * 1024;
-/** As much as so many memtables hold may go: that is worth a flush of its own. */
+/** Force a flush when it would make this many memtables' worth of history reclaimable. */
 const RECLAIMED_MEMTABLES = 2;
 
-/** The part of the log that housekeeping needs. */
+/** The subset of the log interface that housekeeping uses. */
 export interface CuttableLog {
   firstIndex(): number;
   sizeBytes(): number;
@@ -31,22 +34,27 @@ export interface HousekeepingOptions {
   readonly log: CuttableLog;
   readonly applier: Applier;
   readonly config: StorageConfig;
-  /** The disk is full, and a reserve is in use to make room (disk_reserve.ts). */
+  /** Whether the disk is full and the node is using its disk reserve to free space (disk_reserve.ts). */
   readonly isShortOfRoom?: () => boolean;
-  /** The lowest index that an active follower has; undefined when nobody depends on this node's log. */
+  /** Returns the lowest match index among active followers, or undefined if none depends on this log. */
   readonly followersNeedAfter: () => number | undefined;
-  /** The lowest index that a continuous backup has; undefined: there is none, or it is waited for no longer. Not asked while room is short. */
+  /**
+   * Returns the lowest index archived by a continuous backup, or undefined if no hold applies. Not called
+   * when disk space is low.
+   */
   readonly archivedUpTo?: () => number | undefined;
-  /** Entries up to `index` are about to be cut; `applied`: what the tree holds durably. */
+  /** Called before the entries through `index` are truncated. `applied` is the tree's durable state. */
   readonly beforeCut?: (index: number, applied: AppliedState) => Promise<void>;
   readonly onFailure: (error: unknown) => void;
 }
 
 export class Housekeeping {
   readonly #options: HousekeepingOptions;
-  /** (index, bytes applied until then), one a round: finds the index that lies `logRetainBytes` back. */
+  /**
+   * One sample of applied index and cumulative bytes per round. Used to find the index `logRetainBytes` back.
+   */
   readonly #samples: { index: number; bytes: number }[] = [];
-  /** Bytes applied when the durable index was last seen to move, and that index. */
+  /** Cumulative applied bytes when `#durableIndex` last changed. */
   #durableBytes = 0;
   #durableIndex: number;
   #working = false;
@@ -57,7 +65,7 @@ export class Housekeeping {
     this.#durableIndex = options.engine.durable?.index ?? 0;
   }
 
-  /** One round; called about once a second. Rounds do not overlap. */
+  /** Starts a round unless one is running. Called about once a second. */
   run(): void {
     if (this.#working) return;
     this.#working = true;
@@ -72,7 +80,7 @@ export class Housekeeping {
     );
   }
 
-  /** Resolves when the round under way, if any, has ended. */
+  /** Resolves when the current round, if any, has finished. */
   idle(): Promise<void> {
     return this.#idle;
   }
@@ -86,7 +94,7 @@ export class Housekeeping {
       this.#durableIndex = durableIndex;
       this.#durableBytes = bytes;
     }
-    // Deletes free nothing, and compaction hears of no revision, before they are flushed.
+    // Deletes and new compact revisions free no space until they are flushed.
     const isUrgent = this.#options.isShortOfRoom?.() === true && applier.appliedIndex > durableIndex;
     const isDue = bytes - this.#durableBytes > config.checkpointLogBytes;
     if (isUrgent || isDue || engine.history.unflushedBytes > RECLAIMED_MEMTABLES * config.memtableSizeBytes)
@@ -109,7 +117,7 @@ export class Housekeeping {
     await log.cut(index);
   }
 
-  /** The newest index with at least `logRetainBytes` applied after it. */
+  /** Returns the newest index with at least `logRetainBytes` applied after it. */
   #retainedFrom(): number {
     const { applier, config, isShortOfRoom } = this.#options;
     const isAlone = applier.appliedConfiguration.members.length <= 1;
@@ -125,16 +133,19 @@ export class Housekeeping {
   }
 }
 
-/** Rounds without a word from a follower before the log stops waiting for it. One is too few: Raft forgets who was active at every check of its quorum. */
+/**
+ * Rounds that a follower may be inactive before its entries are no longer retained. One is too few, because
+ * each quorum check resets Raft's activity flags.
+ */
 const MAX_SILENT_ROUNDS = 5;
 
-/** Who still needs the beginning of this node's log. */
+/** Tracks which log entries followers still need. */
 export class FollowerNeeds {
   readonly #silentRounds = new Map<NodeId, number>();
 
   /**
-   * The lowest entry that a follower has, or will have from a snapshot at `snapshotIndex`; followers that have been silent for long do not count; undefined when
-   * nobody depends on this node's log. Called once a round.
+   * Returns the lowest index that a recently active follower has, or will have after the snapshot at
+   * `snapshotIndex`. Returns undefined if no follower depends on this log. Call once per round.
    */
   lowest(raft: RaftCore, snapshotIndex: number): number | undefined {
     if (raft.role !== 'leader') {

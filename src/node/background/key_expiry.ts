@@ -1,7 +1,10 @@
 /**
- * Deletes keys whose time has come, while this node leads.
+ * Proposes the deletion of expired keys while this node is leader.
  *
- * Invariants: one round at a time; what apply spares (a key that was written anew, an entry of a clock that went back) is looked at again in the next round.
+ * Invariants:
+ * - Only one round runs at a time.
+ * - Keys that apply skips, because they were rewritten or the clock went backwards, are rechecked in the next
+ *   round.
  */
 import { isDamage } from '../../errors.ts';
 import { dueKeysRange, parseExpiryRow } from '../../kv/expiry.ts';
@@ -19,7 +22,10 @@ export interface KeyExpiryOptions {
   readonly engine: Engine;
   readonly stateMachine: StateMachine;
   readonly storeClock: StoreClock;
-  /** Nobody could repair this node: what it cannot read it must not write to the log. */
+  /**
+   * Whether this is a single node. Without a peer to repair from, it must not log commands on unreadable
+   * keys.
+   */
   readonly alone: () => boolean;
   readonly propose: (command: Uint8Array) => Promise<CommandResult>;
   readonly warn: (message: string, error: unknown) => void;
@@ -28,14 +34,14 @@ export interface KeyExpiryOptions {
 export class KeyExpiry {
   readonly #options: KeyExpiryOptions;
   #round: Promise<void> | undefined;
-  /** Nothing due lies before this time: spares the next look the tombstones of keys that have expired. */
+  /** Expiries before this time are already processed. Scans start here to skip their tombstones. */
   #expiredBeforeMs = 0;
 
   constructor(options: KeyExpiryOptions) {
     this.#options = options;
   }
 
-  /** One round, or the one under way. Resolves at its end, also where keys had to stay. */
+  /** Starts a round or joins the running one. Resolves when it ends, even if some keys were not deleted. */
   run(): Promise<void> {
     this.#round ??= this.#expire()
       .catch((error: unknown) => this.#options.warn('keys could not be expired; trying again', error))
@@ -45,21 +51,21 @@ export class KeyExpiry {
     return this.#round;
   }
 
-  /** As `run`, for all that is due at this moment. */
+  /** Like `run`, but covers every key that has expired by the time of this call. */
   async settle(): Promise<void> {
-    // It may have begun too early.
+    // A running round may have started before some of those keys expired.
     await this.#round;
     await this.run();
   }
 
   async #expire(): Promise<void> {
-    // Everything would be refused.
+    // The CORRUPT alarm would reject every expire command.
     if (this.#options.stateMachine.alarms.has('corrupt')) return;
     const nowMs = this.#options.storeClock.nowMs();
     for (let more = true; more; ) more = await this.#expireSome(nowMs);
   }
 
-  /** Those of the keys that can be read. The others stay: they may be looked at again after the next start. */
+  /** Returns the readable keys. Corrupt keys stay in the store and may be retried after a restart. */
   async #readable(keys: readonly Uint8Array[]): Promise<Uint8Array[]> {
     const { engine, stateMachine, warn } = this.#options;
     const readable: Uint8Array[] = [];
@@ -75,10 +81,10 @@ export class KeyExpiry {
     return readable;
   }
 
-  /** Deletes some of what is due at `nowMs`; true when there may be more. */
+  /** Deletes one batch of keys that have expired by `nowMs`. Returns true if there may be more. */
   async #expireSome(nowMs: number): Promise<boolean> {
     const { engine, stateMachine, propose, alone } = this.#options;
-    // A key written from now on expires after the store's time: never before this.
+    // Future writes expire after the store's current time, so no new expiry can precede this.
     const settledMs = Math.min(nowMs, stateMachine.timeMs);
     const page = await engine.scan({
       start: dueKeysRange(this.#expiredBeforeMs).end ?? dueKeysRange(0).start,
@@ -93,7 +99,7 @@ export class KeyExpiry {
     const keys = alone() ? await this.#readable(due) : due;
     if (keys.length > 0) {
       const { type } = await propose(encodeCommand({ type: 'expire', keys }));
-      // An alarm was raised meanwhile: they are still there when it is cleared.
+      // An alarm was raised meanwhile. The keys are retried after it is cleared.
       if (type === 'failed') return false;
     }
     if (page.more) return keys.length > 0 && stateMachine.timeMs >= nowMs;

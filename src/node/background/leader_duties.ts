@@ -1,11 +1,14 @@
 /**
- * What the leader does on its own account: deletes keys whose time has come (key_expiry.ts), ends leases (lease_expiry.ts), and compacts old revisions.
+ * The leader's background tasks: key expiry (key_expiry.ts), lease expiry (lease_expiry.ts) and history
+ * compaction.
  *
- * Both go through the log as commands, so that every node does the same at the same index. An expiry is decided in apply by the entry's time: a key
- * that was written anew in the meantime stays.
+ * All of them go through the log, so every node acts at the same index. Apply rechecks expiry against the
+ * entry's timestamp, so a key rewritten meanwhile survives.
  *
- * Invariants: at most one compact command is under way; a revision that a scan or a watch here still reads (pinned_revisions.ts) is not compacted, unless the disk has been full for
- * PATIENCE_MS: nothing that reads may keep a store from working itself free.
+ * Invariants:
+ * - At most one compact command is in flight.
+ * - A revision pinned by a local scan or watch (pinned_revisions.ts) is not compacted, unless the disk has
+ *   been full for `PATIENCE_MS`. Readers must not block recovery from a full disk.
  */
 
 import { type CompactionRules, compactTarget, keepsAll } from '../../kv/compaction.ts';
@@ -27,16 +30,22 @@ export interface LeaderDutiesOptions {
   readonly stateMachine: StateMachine;
   readonly clock: Clock;
   readonly storeClock: StoreClock;
-  /** How long a new leader waits before it ends leases, so that those who keep them alive find it. Nobody outside keeps those of an embedded store alive. */
+  /**
+   * How long a new leader delays lease expiry, so that clients can reconnect and renew. An embedded store has
+   * no remote clients to wait for.
+   */
   readonly leaseGraceMs: number;
-  /** Nobody could repair this node: what it cannot read it must not write to the log. */
+  /**
+   * Whether this is a single node. Without a peer to repair from, it must not log commands on unreadable
+   * keys.
+   */
   readonly alone: () => boolean;
   readonly history: CompactionRules;
-  /** The disk is full: history goes before the store stands still. */
+  /** Whether the disk is full. History is then dropped to keep the store writable. */
   readonly isShortOfRoom: () => boolean;
-  /** What may still be written before room is short. */
+  /** Returns the bytes that can be written before disk space is low. */
   readonly spareBytes?: () => number;
-  /** The lowest revision that somebody still reads; Infinity when nobody does. */
+  /** Returns the lowest revision pinned by a reader, or Infinity if there is none. */
   readonly lowestPin: () => number;
   readonly propose: (command: Uint8Array) => Promise<CommandResult>;
   readonly warn: (message: string, error: unknown) => void;
@@ -54,9 +63,9 @@ export class LeaderDuties {
     this.#leases = new LeaseExpiry({ ...options, graceMs: options.leaseGraceMs });
   }
 
-  /** Called several times a second while this node leads. */
+  /** Starts a poll if one is due. Called several times a second on the leader. */
   run(term: number): void {
-    // Everything would be refused.
+    // The CORRUPT alarm would reject all of these commands.
     if (this.#options.stateMachine.alarms.has('corrupt')) return;
     void this.#leases.run(term);
     void this.#keys.run();
@@ -64,7 +73,7 @@ export class LeaderDuties {
     if (target > 0 && !this.#compacting) {
       this.#compacting = true;
       const compact = { type: 'compact', revision: target } as const;
-      // Where rights are enforced, a compaction has to say that it is the cluster's own.
+      // With auth enabled, the command must be marked as issued by the cluster.
       const command = this.#options.stateMachine.auth.enabled ? asCluster(compact) : compact;
       this.#options.propose(encodeCommand(command)).then(
         () => {
@@ -78,12 +87,15 @@ export class LeaderDuties {
     }
   }
 
-  /** Keys whose time has come are gone when this resolves, but for those that have to stay. */
+  /** Resolves once all expired keys that can be deleted are deleted. */
   expireKeys(): Promise<void> {
     return this.#keys.settle();
   }
 
-  /** As `expireKeys`, with leases and their keys. REQUIRES: this node leads in `term`. */
+  /**
+   * Like `expireKeys`, but also expires leases and their keys.
+   * REQUIRES: this node is leader in `term`.
+   */
   async expireAll(term: number): Promise<void> {
     await Promise.all([this.#keys.settle(), this.#leases.run(term)]);
   }
@@ -101,7 +113,7 @@ export class LeaderDuties {
         sizeBytes / Math.max(1, recordCount),
       );
     }
-    // What was deleted frees nothing for as long as history keeps it.
+    // Deletes free no space until their history is compacted.
     const isShort = isShortOfRoom();
     this.#shortSinceMs = isShort ? (this.#shortSinceMs ?? clock.monotonicMs()) : undefined;
     const isPatient = clock.monotonicMs() - (this.#shortSinceMs ?? Number.POSITIVE_INFINITY) < PATIENCE_MS;

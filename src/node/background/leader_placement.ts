@@ -1,8 +1,11 @@
 /**
- * Hands leadership over to the voter that is meant to have it: the one with the highest `membership.priority`.
+ * Transfers leadership to the voter with the highest `membership.priority`.
  *
- * Invariants: only to a voter that is healthy (so neither short of disk nor under repair), has caught up with the log and with applying it, and has run for a while; never before this node has led for
- * SETTLE_MS, so that leadership moves no more often than that, whatever the members do; an attempt that fails is repeated after twice the time, since writes wait while one lasts.
+ * Invariants:
+ * - The target is healthy (not low on disk or under repair), has caught up on replication and apply, and has
+ *   a minimum uptime.
+ * - This node first leads for `SETTLE_MS`, which limits how often leadership moves.
+ * - The delay doubles after each failed attempt, because writes stall during a transfer.
  */
 import type { Clock } from '../../ports.ts';
 import type { NodeId, RaftCore, RaftStatus } from '../../raft/types.ts';
@@ -14,7 +17,7 @@ import type { MemberStatuses } from './member_statuses.ts';
 
 const SETTLE_MS = 30_000;
 const MAX_WAIT_MS = 16 * SETTLE_MS;
-/** A node that has just come back may go again. */
+/** Minimum uptime of a transfer target. A node that just restarted may fail again. */
 const RUNS_MS = 30_000;
 const UNAPPLIED_ENTRIES = 1_024;
 
@@ -24,7 +27,7 @@ export interface LeaderPlacementOptions {
   readonly priority: number;
   readonly silence: MemberSilence;
   readonly statuses: MemberStatuses;
-  /** Lets the ready loop send what a transfer begins with. */
+  /** Wakes the ready loop to send the leadership transfer messages. */
   readonly schedule: () => void;
   readonly info: (message: string, facts: Record<string, unknown>) => void;
 }
@@ -39,7 +42,7 @@ export class LeaderPlacement {
     this.#options = options;
   }
 
-  /** Called several times a second while this node leads, after `silence` has looked. */
+  /** Called several times a second on the leader, after `silence` is updated. */
   run(): void {
     const { raft, clock, silence, priority, schedule, info } = this.#options;
     const nowMs = clock.monotonicMs();
@@ -50,7 +53,7 @@ export class LeaderPlacement {
     }
     if (silence.ledMs < SETTLE_MS || nowMs - this.#triedMs < this.#waitMs) return;
     const status = raft.status();
-    // A change of the members has to come to its end first.
+    // Wait for the joint membership change to finish.
     if (status.configuration.votersOutgoing.length > 0) return;
     const next = this.#candidates(status)
       .filter((one) => priorityOf(one) > priority && one.uptimeMs >= RUNS_MS)
@@ -63,13 +66,15 @@ export class LeaderPlacement {
     schedule();
   }
 
-  /** How well a voter suits as the successor of a leader that has to go; 0: not known to be in order. */
+  /**
+   * Scores a voter as successor to a departing leader. Higher is better, and 0 means not known to be healthy.
+   */
   rank(id: NodeId): number {
     const status = this.#candidates(this.#options.raft.status()).find((one) => one.id === id);
     return status === undefined ? 0 : 1 + priorityOf(status);
   }
 
-  /** Other voters that could lead without anybody noticing. */
+  /** Returns the other voters that are healthy and caught up enough to take over without delay. */
   #candidates(status: RaftStatus): NodeStatus[] {
     const { statuses } = this.#options;
     const caughtUp = status.progress.filter((peer) => peer.recentlyActive && isCaughtUp(status, peer));

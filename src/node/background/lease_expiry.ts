@@ -1,11 +1,13 @@
 /**
- * The leader's watch over leases: proposes the end of those whose time has come.
+ * Proposes the removal of expired leases while this node is leader.
  *
- * What is proposed is decided in apply by the entry's time: a lease that was renewed meanwhile stays, so none ends early. A leader that was just elected waits for an election timeout
- * before its first look: whoever could not renew while there was no leader gets through first. So a lease ends at the latest after its time, the time until there is a
- * leader, one election timeout and the interval between looks.
+ * Apply rechecks expiry against the entry's timestamp, so a renewed lease never ends early. A new leader
+ * waits one election timeout first, so that clients can send renewals that failed without a leader. A lease
+ * therefore outlives its TTL by at most the leaderless period, one election timeout and one check interval.
  *
- * Invariants: one round of proposals is under way at a time; the keys of a lease go at a revision of their own, unless they came while it was being proposed.
+ * Invariants:
+ * - Only one round of proposals is in flight.
+ * - Each lease's keys are deleted at a separate revision, unless they were attached during the proposal.
  */
 import { isDamage } from '../../errors.ts';
 import type { Lease } from '../../kv/lease_table.ts';
@@ -18,7 +20,7 @@ import { checkReadable } from '../replication/preflight_reads.ts';
 import type { StoreClock } from '../replication/store_clock.ts';
 
 const MAX_LEASES_PER_ROUND = 1_000;
-/** Keys that one round removes, but for the last lease's. */
+/** Soft limit on keys deleted per round. The last lease may exceed it. */
 const MAX_KEYS_PER_ROUND = 10_000;
 
 export interface LeaseExpiryOptions {
@@ -26,9 +28,12 @@ export interface LeaseExpiryOptions {
   readonly stateMachine: StateMachine;
   readonly storeClock: StoreClock;
   readonly clock: Clock;
-  /** How long a new leader waits. */
+  /** How long a new leader waits before expiring leases. */
   readonly graceMs: number;
-  /** Nobody could repair this node: what it cannot read it must not write to the log. */
+  /**
+   * Whether this is a single node. Without a peer to repair from, it must not log commands on unreadable
+   * keys.
+   */
   readonly alone: () => boolean;
   readonly propose: (command: Uint8Array) => Promise<CommandResult>;
   readonly warn: (message: string, error: unknown) => void;
@@ -39,14 +44,14 @@ export class LeaseExpiry {
   #round: Promise<void> | undefined;
   #term = 0;
   #leadsSinceMs = 0;
-  /** Leases with keys that cannot be read: they stay. */
+  /** Leases that are skipped because they have unreadable keys. */
   readonly #damaged = new Set<bigint>();
 
   constructor(options: LeaseExpiryOptions) {
     this.#options = options;
   }
 
-  /** Called several times a second while this node leads. Resolves when the leases that are due have ended, or have to stay. */
+  /** Called several times a second on the leader. Resolves when each expired lease is removed or skipped. */
   run(term: number): Promise<void> {
     const { clock, graceMs, warn } = this.#options;
     const nowMs = clock.monotonicMs();
@@ -73,7 +78,7 @@ export class LeaseExpiry {
       await Promise.all(
         commandsOf(ending).map((leases) => propose(encodeCommand({ type: 'leaseExpire', leases }))),
       );
-      // Apply has not ended them: the next look will do.
+      // Apply skipped some expired leases. Leave them for the next round.
       if (ending.some((lease) => stateMachine.leases.get(lease.id) === lease && lease.expiresAtMs <= nowMs))
         return;
     }
@@ -91,7 +96,7 @@ export class LeaseExpiry {
     return ending;
   }
 
-  /** Damage that was met once is not looked for again before the next start. */
+  /** Whether a lease's keys are readable. A corrupt lease is not rechecked until the next restart. */
   async #readable(lease: Lease): Promise<boolean> {
     const { engine, stateMachine, alone, warn } = this.#options;
     if (lease.keys === 0 || !alone()) return true;
@@ -109,7 +114,7 @@ export class LeaseExpiry {
   }
 }
 
-/** Leases without keys share a command. */
+/** Groups lease IDs into commands: one per lease with keys, and one for all leases without keys. */
 function commandsOf(ending: readonly Lease[]): bigint[][] {
   const commands: bigint[][] = [];
   const bare: bigint[] = [];

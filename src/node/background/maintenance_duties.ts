@@ -1,10 +1,13 @@
 /**
- * What the leader does about the health of the store: raises and takes back the alarm NOSPACE, compares what the nodes hold from time to time, has quotas counted (quota_count.ts), and looks
- * after the members.
+ * The leader's maintenance tasks: raising and clearing the NOSPACE alarm, periodic hash comparison between
+ * nodes, quota counting (quota_count.ts) and member management.
  *
- * NOSPACE is raised while no majority of the voters has room (cluster_room.ts). A node whose disk is full raises none by itself: the others can go on without it, and its health tells.
+ * NOSPACE is active while no majority of voters has free space (cluster_room.ts). A single full node reports
+ * that only in its health status, because the others can continue without it.
  *
- * Invariants: one change of an alarm and one comparison are under way at most; alarms that somebody else has raised are left alone.
+ * Invariants:
+ * - At most one alarm change and one hash comparison are in flight.
+ * - Manually raised alarms are never changed.
  */
 
 import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts';
@@ -19,12 +22,12 @@ export interface MaintenanceDutiesOptions {
   readonly clock: Clock;
   readonly room: ClusterRoom;
   readonly changeAlarm: (action: AlarmCommand['action'], alarm: Alarm) => Promise<unknown>;
-  /** 0: never. */
+  /** Interval between hash comparisons. 0 disables them. */
   readonly hashIntervalMs: number;
   readonly compare: () => Promise<ClusterHash>;
-  /** Goes on with what quotas have to have counted. */
+  /** Advances pending quota usage counts. */
   readonly countQuotas: () => void;
-  /** Replaces dead members, and sees to who leads (member_duties.ts). */
+  /** Replaces dead members and handles leader placement (member_duties.ts). */
   readonly members: { run(): void };
   readonly warn: (message: string, facts: Record<string, unknown>) => void;
 }
@@ -40,12 +43,14 @@ export class MaintenanceDuties {
     this.#comparedMs = options.clock.monotonicMs();
   }
 
-  /** No majority has room: what needs some is refused before it is logged. */
+  /**
+   * True if no majority has free space. Writes that need space are then rejected before they reach the log.
+   */
   get clusterIsFull(): boolean {
     return this.#options.room.isShort;
   }
 
-  /** Called several times a second while this node leads. */
+  /** Starts a poll if one is due. Called several times a second on the leader. */
   run(): void {
     this.#options.room.run();
     this.#followRoom();

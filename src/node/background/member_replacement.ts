@@ -1,14 +1,18 @@
 /**
- * Replaces a voter that has been dead for a set time by a learner that has caught up. The leader decides, by what it has seen itself.
+ * Replaces a voter that has been unresponsive for a set time with a caught-up learner. The leader decides
+ * from its own observations.
  *
- * Silence can be a death or a partition. So there are guards, all of which must hold at the moment when the change is proposed:
+ * An unresponsive member may be dead or only partitioned, so all of these must hold when the change is
+ * proposed:
+ * - A majority of voters is responsive and caught up. Anything less suggests a partition, which a membership
+ *   change would make worse.
+ * - The learner is responsive, caught up and healthy, and has a minimum uptime.
+ * - The leader has led for `newLeaderWaitMs` and observed the whole outage in its own term.
+ * - No other membership change is in progress.
  *
- * - a majority of the voters answers and has caught up: more silence than that is a partition, which a change of the members would only make worse;
- * - the learner that takes the place answers, has caught up, is healthy, and has run for a while;
- * - the leader has led for `newLeaderWaitMs`, and all of the member's silence was heard in its term;
- * - no other change is under way.
- *
- * Invariants: one replacement at a time; it is one joint change (raft/membership.ts), so there are never fewer voters than before.
+ * Invariants:
+ * - Only one replacement runs at a time.
+ * - It is a single joint change (raft/membership.ts), so the number of voters never drops.
  */
 import type { MembershipConfig } from '../../config.ts';
 import { KvError, messageOf } from '../../errors.ts';
@@ -20,19 +24,21 @@ import { isCaughtUp } from './caught_up.ts';
 import type { MemberSilence } from './member_silence.ts';
 import type { MemberStatuses } from './member_statuses.ts';
 
-/** Members that have been silent for less are taken to answer. */
+/** A member must be silent for longer than this to count as unresponsive. */
 const SILENT_MS = 3_000;
-/** A spare that comes and goes is no replacement. */
+/** Minimum uptime of a spare, so that a flapping node is not promoted. */
 const SPARE_RUNS_MS = 10_000;
 const RETRY_MS = 10_000;
 const TELL_MS = 60_000;
 
-/** A change that the leader has begun by itself. */
+/** The outcome of an automatic member replacement. */
 export interface MemberReplaced {
   readonly member: Member;
   readonly by: Member;
   readonly silentMs: number;
-  /** undefined: it is done. After an error with `maybeApplied` another leader may have brought it to its end. */
+  /**
+   * Undefined on success. After an error with `maybeApplied`, another leader may have completed the change.
+   */
   readonly error: KvError | undefined;
 }
 
@@ -40,11 +46,11 @@ export interface MemberReplacementOptions {
   readonly raft: RaftCore;
   readonly clock: Clock;
   readonly config: Pick<MembershipConfig, 'replaceAfterMs' | 'newLeaderWaitMs'>;
-  /** An election begins after so much silence; what is shorter says nothing. */
+  /** The election timeout. Shorter silences do not indicate a failure. */
   readonly electionMs: number;
   readonly silence: MemberSilence;
   readonly statuses: MemberStatuses;
-  /** Proposes the change at once. Resolves when it is committed. */
+  /** Proposes the replacement immediately. Resolves when it is committed. */
   readonly replace: (id: NodeId, by: NodeId) => Promise<void>;
   readonly onReplaced: (change: MemberReplaced) => void;
   readonly logger: Logger;
@@ -54,7 +60,7 @@ export class MemberReplacement {
   readonly #options: MemberReplacementOptions;
   #replacing = false;
   #triedMs = Number.NEGATIVE_INFINITY;
-  /** What was last said to be in the way. */
+  /** The last logged reason why a replacement is blocked. */
   #obstacle = '';
   #toldMs = Number.NEGATIVE_INFINITY;
 
@@ -62,7 +68,7 @@ export class MemberReplacement {
     this.#options = options;
   }
 
-  /** Of the members that do not answer, and of the spares. Empty where this node does not lead. */
+  /** Returns the conditions of unresponsive members and of spares. Empty unless this node is leader. */
   waiters(): MemberCondition[] {
     const { raft, silence, config } = this.#options;
     const status = raft.status();
@@ -80,7 +86,7 @@ export class MemberReplacement {
     return [...silent, ...spares];
   }
 
-  /** Called several times a second while this node leads, after `silence` has looked. */
+  /** Called several times a second on the leader, after `silence` is updated. */
   run(): void {
     const { raft, clock, config, silence } = this.#options;
     if (config.replaceAfterMs === 0 || this.#replacing) return;
@@ -121,7 +127,7 @@ export class MemberReplacement {
     return configuration.members.find(({ id }) => id === longest);
   }
 
-  /** Learners that could take over a vote at once, the one with most of the log first. */
+  /** Returns the learners that are ready for promotion, highest match index first. */
   #spares(status: RaftStatus): NodeId[] {
     const { recent } = this.#options.statuses;
     return status.progress
@@ -134,7 +140,7 @@ export class MemberReplacement {
       .map(({ id }) => id);
   }
 
-  /** What speaks against any change now; undefined: nothing. */
+  /** Returns the reason why a membership change is unsafe now, or undefined if it is safe. */
   #quorumObstacle(status: RaftStatus): string | undefined {
     const { voters, votersOutgoing } = status.configuration;
     if (votersOutgoing.length > 0) return 'another change of the members is under way';
@@ -146,7 +152,7 @@ export class MemberReplacement {
     return `only ${sound.length} of ${voters.length} voters answer and have caught up`;
   }
 
-  /** Somebody may have to do something about it. */
+  /** Logs a rate-limited warning, because an operator may need to intervene. */
   #tellObstacle({ id, peerAddress }: Member, obstacle: string): void {
     const nowMs = this.#options.clock.monotonicMs();
     if (obstacle === '' || obstacle === this.#obstacle || nowMs - this.#toldMs < TELL_MS) return;

@@ -1,12 +1,12 @@
 /**
- * How long each member has not answered this node, which leads.
+ * Tracks on the leader how long each member has been unresponsive.
  *
- * Invariants: only time that this node has watched counts. Every term begins anew, and when the process was stopped, or too busy to look, hardly anything is added: the others
- * may have answered all the while, or have been stopped as well.
+ * Invariant: only time that this node observed counts. The counters reset with each term. A process pause or
+ * stall adds at most `MAX_STEP_MS`, because the members may have responded meanwhile or been paused too.
  */
 import type { NodeId, RaftStatus } from '../../raft/types.ts';
 
-/** What one look adds at most; there are several a second. */
+/** Maximum time that one update adds. Updates run several times a second. */
 const MAX_STEP_MS = 1_000;
 
 export class MemberSilence {
@@ -15,17 +15,20 @@ export class MemberSilence {
   #lookedMs = 0;
   readonly #silentMs = new Map<NodeId, number>();
 
-  /** How long this node has led in the term of the last look. */
+  /** How long this node had been leader in its term at the last update. */
   get ledMs(): number {
     return this.#ledMs;
   }
 
-  /** 0 for whoever answered before the last look, and for members that are new. */
+  /**
+   * Returns how long a member has been silent, in milliseconds. 0 if it is new or was active at the last
+   * update.
+   */
   of(id: NodeId): number {
     return this.#silentMs.get(id) ?? 0;
   }
 
-  /** To be called several times a second while this node leads. */
+  /** Updates the counters. Call several times a second on the leader. */
   look({ term, progress }: Pick<RaftStatus, 'term' | 'progress'>, nowMs: number): void {
     if (term !== this.#term) {
       this.#term = term;

@@ -1,7 +1,9 @@
 /**
- * The statuses of all members, as the leader hears them: asked for once a second, for everything that it decides by them.
+ * Polls all members' statuses once a second and caches them for the leader's background tasks.
  *
- * Invariants: one question is under way at most; what was heard longer than STALE_MS ago is not believed.
+ * Invariants:
+ * - At most one poll is in flight.
+ * - Results older than `STALE_MS` are ignored.
  */
 import type { Clock } from '../../ports.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
@@ -11,7 +13,7 @@ const STALE_MS = 5_000;
 
 export interface MemberStatusesOptions {
   readonly clock: Clock;
-  /** The statuses of all members that answer, this one's among them. */
+  /** Fetches the statuses of all reachable members, including this node. */
   readonly ask: () => Promise<readonly NodeStatus[]>;
 }
 
@@ -25,13 +27,13 @@ export class MemberStatuses {
     this.#options = options;
   }
 
-  /** Of those that have answered lately. */
+  /** The statuses from the last poll, or an empty list if they are stale. */
   get recent(): readonly NodeStatus[] {
     const nowMs = this.#options.clock.monotonicMs();
     return this.#heard === undefined || nowMs - this.#heard.atMs > STALE_MS ? [] : this.#heard.statuses;
   }
 
-  /** Called several times a second while this node leads. */
+  /** Starts a poll if one is due. Called several times a second on the leader. */
   refresh(): void {
     const nowMs = this.#options.clock.monotonicMs();
     if (this.#asking || nowMs - this.#askedMs < ASK_MS) return;

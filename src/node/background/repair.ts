@@ -1,15 +1,19 @@
 /**
- * Mends a store whose disk has damaged what was flushed: fetches a whole snapshot from another node and puts it in place of everything here.
+ * Repairs on-disk corruption by replacing the whole store with a snapshot from a peer.
  *
- * Reads that meet the damage fail with CORRUPT, others go on. Where an entry met it while it was being applied, half of the entry may be in memory: then nothing is
- * read, flushed or applied any more (`blocked`) until the snapshot has replaced it all. A node that leads hands leadership over first. A cluster of one has
- * nobody to ask: its reads of the damaged range go on failing, and an entry that cannot be applied ends the node.
+ * Reads of corrupt data fail with CORRUPT, and other reads continue. If apply hits the corruption, an entry
+ * may be partly applied. Reads, flushes and apply then stop (`blocked`) until the snapshot is installed. A
+ * leader transfers leadership first. A single node cannot be repaired: reads of the corrupt range keep
+ * failing, and an entry that cannot be applied stops the node.
  *
- * The snapshot comes over requests between nodes, not through Raft: the log of this node is sound and goes on growing meanwhile (Alagappan et al., FAST '18: a
- * damaged copy is restored from the others', never guessed at). It must reach what was applied here, so nothing is applied while it is fetched: under steady
- * writes it would be too old whenever it has come.
+ * The snapshot is fetched over peer RPC instead of Raft, because the local log is intact and keeps growing
+ * (Alagappan et al., FAST '18: restore corrupt data from replicas, never guess). The snapshot must cover the
+ * local applied index, so apply pauses during the fetch. Otherwise steady writes would always outrun it.
  *
- * Invariants: what is fetched is checked whole before it is used; one repair at a time; every step may fail and is tried again.
+ * Invariants:
+ * - The snapshot is fully verified before use.
+ * - Only one repair runs at a time.
+ * - Any step may fail and is retried.
  */
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
@@ -32,18 +36,24 @@ import type { Applier } from '../replication/applier.ts';
 import type { Snapshots } from '../replication/snapshots.ts';
 
 const CALL_TIMEOUT_MS = 5_000;
-/** The question for a snapshot is answered at once or not at all, and the next peer may be the one that can. */
+/**
+ * Kept short: a peer responds to a snapshot request immediately or not at all, and another peer may be
+ * available.
+ */
 const WISH_TIMEOUT_MS = 1_000;
 const POLL_MS = 200;
 const RETRY_MS = 1_000;
-/** Pauses grow up to here: a snapshot that the leader sends by itself mends just as well, and must not be cut short for ever. */
+/**
+ * Maximum retry backoff. A snapshot pushed by the leader also repairs the store, so retries must not keep
+ * interrupting it.
+ */
 const MAX_RETRY_MS = 10_000;
 const CHUNK_BYTES = 512 * 1024;
-/** How often a peer is asked whether it has made the snapshot by now. */
+/** Maximum number of polls while waiting for a snapshot. */
 const MAX_POLLS = 1_500;
 
 const wishSchema = z.object({ minIndex: z.number().int().min(0) });
-/** Without `made` the snapshot is still being made. */
+/** `made` is absent while the peer is still creating the snapshot. */
 const answerSchema = z.object({
   made: z
     .object({ index: z.number(), term: z.number(), sizeBytes: z.number() })
@@ -61,11 +71,11 @@ export interface RepairOptions {
   readonly rpc: PeerRpc;
   readonly timers: Timers;
   readonly logger: Logger;
-  /** Hands leadership to another node. */
+  /** Transfers leadership to another node. */
   readonly stepAside: () => Promise<void>;
-  /** The state machine takes over a snapshot. */
+  /** Restores the state machine from a snapshot. */
   readonly restore: (state: NodeState) => void;
-  /** Whether the store is damaged, for the node's status. */
+  /** Reports whether the store is corrupt, for the node's status. */
   readonly onState: (damaged: boolean) => void;
   readonly onFailure: (error: unknown) => void;
 }
@@ -82,24 +92,30 @@ export class Repair {
     this.#options = options;
   }
 
-  /** While the state here may be half an entry ahead of itself: resolves when it is whole again. Nothing may be read or flushed meanwhile. */
+  /**
+   * Defined while the state may contain a partly applied entry. Reads and flushes must wait until it
+   * resolves.
+   */
   get blocked(): Promise<void> | undefined {
     return this.#blocked?.over;
   }
 
-  /** True from the first word of a damage to the end of its repair. */
+  /** True from the first corruption report until the repair completes. */
   get active(): boolean {
     return this.#running;
   }
 
-  /** There is nothing here of what was applied (damaged_tree.ts): nothing is read until `noticed`, to be called when peers can be reached, has come to its end. */
+  /**
+   * Blocks reads because all applied data is lost (damaged_tree.ts). Call `noticed` once peers are reachable
+   * to start the repair.
+   */
   lost(): void {
     if (this.#blocked === undefined) this.#block();
   }
 
   /**
-   * Damage was met. `stuck`: while applying the entry after the applied index.
-   * Ends the node when it cannot apply and has nobody to ask.
+   * Reports corruption and starts a repair. Stops the node if apply is stuck and there is no peer.
+   * @param stuck true if the error occurred while applying the next entry
    */
   noticed(error: unknown, stuck: boolean): void {
     if (this.#closed) return;
@@ -122,7 +138,10 @@ export class Repair {
     void this.#run();
   }
 
-  /** This node has come to lead: it can apply nothing while it is damaged, and must hand over at once and not after the pause between two tries. */
+  /**
+   * Called when this node becomes leader. Skips the retry delay, because a corrupt node cannot apply and must
+   * transfer leadership immediately.
+   */
   leads(): void {
     if (this.#running) this.#timer?.wake();
   }
@@ -133,7 +152,7 @@ export class Repair {
     this.#unblock();
   }
 
-  /** Answers another node's repair. */
+  /** Serves a snapshot request or chunk read for a peer's repair. */
   async answer(operation: PeerOperation, body: Uint8Array): Promise<Uint8Array> {
     const { applier, snapshots } = this.#options;
     if (operation === PEER_SNAPSHOT_READ) {
@@ -173,7 +192,7 @@ export class Repair {
     }
   }
 
-  /** False when there was nobody to repair from, or the state of things changed on the way. */
+  /** Makes one repair attempt. Returns false if no peer could help or the node's state changed meanwhile. */
   async #repair(): Promise<boolean> {
     const { raft, applier, snapshots } = this.#options;
     const peers = raft
@@ -187,12 +206,15 @@ export class Repair {
     try {
       return await this.#repairFromOneOf(peers);
     } finally {
-      // An install under way goes on by itself when it has ended.
+      // A running snapshot install resumes the applier itself when it finishes.
       if (!this.#closed && this.#blocked === undefined && !snapshots.installing) applier.resume();
     }
   }
 
-  /** A leader that can hand over to nobody is mended nevertheless: there may be a learner. */
+  /**
+   * Tries to transfer leadership. The repair continues if that fails, because a learner may provide the
+   * snapshot.
+   */
   async #stepAside(): Promise<void> {
     const { raft, stepAside, logger } = this.#options;
     if (raft.role !== 'leader') return;
@@ -219,7 +241,11 @@ export class Repair {
     return false;
   }
 
-  /** @param led whether this node leads: one that becomes the leader must apply entries again, and hand over first. */
+  /**
+   * Downloads a snapshot from a peer.
+   * @param led whether this node was leader at the start. A node elected meanwhile aborts, to resume apply
+   * and transfer leadership.
+   */
   async #fetch(peer: NodeId, led: boolean): Promise<SnapshotFile | undefined> {
     const made = await this.#made(peer, led);
     if (made === undefined) return undefined;
@@ -232,14 +258,17 @@ export class Repair {
       if (bytes.length === 0) throw new KvError('PROTOCOL', 'a snapshot ended before its end');
       const next = store.receive(made, offset, bytes);
       if (next < offset) throw new KvError('UNAVAILABLE', 'the leader sends a snapshot of its own');
-      // The disk is behind.
+      // Backpressure: wait for disk writes to catch up.
       if (next === offset) await this.#pause(POLL_MS);
       offset = next;
     }
     return store.finishIncoming();
   }
 
-  /** A snapshot at the peer that covers all that was applied here; undefined when it takes too long to make one. */
+  /**
+   * Polls a peer until it has a snapshot that covers the local applied index. Returns undefined on timeout or
+   * abort.
+   */
   async #made(peer: NodeId, led: boolean): Promise<SnapshotKey | undefined> {
     const { rpc, applier } = this.#options;
     for (let poll = 0; poll < MAX_POLLS && !this.#mustEnd(led); poll++) {

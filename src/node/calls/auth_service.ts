@@ -1,8 +1,11 @@
 /**
- * Where clients authenticate, and administrators change and look at users and rights.
+ * The auth service: authenticates clients and lets administrators manage users and roles.
  *
- * Invariants: a password is hashed here, before anything is proposed, and goes no further; who may not change users does not get hashes computed; what is answered of
- * users and rights is as new as the cluster's; a token is given only for what the password was checked against, or for an earlier one that was given so.
+ * Invariants:
+ * - Passwords are hashed before any proposal and never leave this service.
+ * - A change is authorized before its password is hashed.
+ * - Reads of users and roles are linearizable.
+ * - A token is issued only for the user generation whose password was verified, or to renew such a token.
  */
 
 import { KvError } from '../../errors.ts';
@@ -33,9 +36,9 @@ export interface AuthServiceOptions {
   readonly random: Random;
   readonly limits: ClientCommandLimits;
   readonly tokenTtlMs: number;
-  /** undefined: tokens are the simple ones. */
+  /** Undefined if the node uses simple tokens instead of JWTs. */
   readonly jwt: JwtTokens | undefined;
-  /** Resolves when this node has applied what the cluster had committed. */
+  /** Read barrier: resolves when this node has applied everything that the cluster had committed. */
   readonly barrier: (options: CallOptions | undefined) => Promise<void>;
   readonly submitter: CommandSubmitter;
 }
@@ -75,7 +78,7 @@ export class NodeAuthService implements AuthService {
   async renew(token: string): Promise<SignedIn> {
     const identity = await this.identify(token);
     if (identity === undefined) throw notEnabled();
-    // Whoever else issues tokens says how long they last.
+    // An external issuer controls the lifetime of its tokens, so do not extend it.
     if ('isOwn' in identity && identity.isOwn === false) return { token, identity };
     return this.#signedIn(identity.user, identity.generation);
   }
@@ -115,13 +118,13 @@ export class NodeAuthService implements AuthService {
     this.#options.gate.checkChange(options.identity, request);
     const change = await this.#prepared(request);
     checkAuthChange(change, this.#options.limits);
-    // Earlier releases would refuse who has nothing but an action.
+    // Older releases would deny a user who is authorized only by an action.
     if (change.type === 'roleGrant' && actionOf(change.grant) !== undefined)
       await this.#options.features.require('actionRights');
     await this.#write(change, options);
   }
 
-  /** @throws KvError for what was refused when it was applied */
+  /** @throws KvError if the change is rejected during apply */
   async #write(change: AuthChange, options: CallOptions): Promise<void> {
     const result = await this.#options.submitter.submitInternal({ type: 'authChange', change }, options);
     if (result.type === 'failed') throw new KvError(result.code, result.message);
@@ -136,7 +139,7 @@ export class NodeAuthService implements AuthService {
   async user(name: string, options?: CallOptions): Promise<UserInfo> {
     const { gate, barrier } = this.#options;
     await barrier(options);
-    // Everybody may know what they are.
+    // Users may always read their own record.
     if (gate.auth.enabled && gate.userOf(options?.identity) !== name)
       gate.checkCall(options?.identity, 'auth.user');
     const found = gate.auth.user(name);

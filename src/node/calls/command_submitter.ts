@@ -1,5 +1,6 @@
 /**
- * Takes a command into the log: checks its limits, adds the caller's identity, proposes it and returns its result.
+ * Takes a command into the log: checks its limits, adds the caller's identity, proposes it and returns its
+ * result.
  *
  * A follower forwards the command to the leader. The leader never forwards it again.
  *
@@ -72,7 +73,9 @@ export class CommandSubmitter {
     }
   }
 
-  /** Submits a command of the embedding program, synchronously if possible. `source` is what it has encoded. */
+  /**
+   * Submits a command of the embedding program, synchronously if possible. `source` is what it has encoded.
+   */
   submitEmbedded(bytes: Uint8Array, call?: CallOptions, source?: Command): MaybePromise<CommandResult> {
     const submission = this.#submission(bytes, source, source !== undefined, call);
     checkClientCommand(submission.decoded, this.#options.config.limits, bytes.length);
@@ -95,7 +98,9 @@ export class CommandSubmitter {
     }
   }
 
-  /** The fast path for a put on a single node. Returns undefined if the put must be submitted as a command. */
+  /**
+   * The fast path for a put on a single node. Returns undefined if the put must be submitted as a command.
+   */
   tryPut(
     key: Uint8Array | string,
     value: Uint8Array | string,
@@ -150,7 +155,9 @@ export class CommandSubmitter {
     return result ?? readyLoop.propose(bytes, deadlineMs, call, borrowed ? undefined : decoded);
   }
 
-  /** Waits for this write's preflight reads and those of earlier writes, which keeps the order of the calls. */
+  /**
+   * Waits for this write's preflight reads and those of earlier writes, which keeps the order of the calls.
+   */
   #proposeAfter(
     preflight: Promise<void> | undefined,
     { bytes, call, deadlineMs }: Submission,

@@ -1,4 +1,4 @@
-/** A write that another node has forwarded together with its trace: a span here, below that of the other node. */
+/** Traces a forwarded write in a local span, as a child of the forwarding node's span. */
 import { outcomeCode } from '../../errors.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import type { TraceContext, Tracer } from '../../observability/tracing/tracer.ts';

@@ -1,9 +1,9 @@
 /**
- * Calls that another node has to answer: writes and membership calls for the leader, statuses of everybody.
+ * Forwards writes and membership calls to the leader, and status requests to all members.
  *
- * Both sides are here: the caller's (`write`, `members`, ...) and the answering node's (`answer`). A call waits for a leader to be known, within its
- * deadline. A forwarded write that was not answered may have been applied: it is never sent twice from here; clients with a
- * session repeat it safely.
+ * `Forwarding` is the sending side and `answerPeer` the receiving side. A call waits for a known leader until
+ * its deadline. A write without a response may have been applied, so it is never resent here. Clients with a
+ * session can retry it safely.
  */
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
@@ -46,11 +46,13 @@ import type { PeerRpc } from '../peers/peer_rpc.ts';
 import type { Waiters } from '../waiters.ts';
 
 const STATUS_TIMEOUT_MS = 1_000;
-/** How long the answer to a write waits for this node to apply it. */
+/** How long a forwarded write's response waits for the local apply. */
 const REACHED_MS = 1_000;
 const NOTHING = new Uint8Array(0);
 
-/** What the client protocol can carry: another node's answer may go on to a client. */
+/**
+ * Accept only values that the client protocol can encode, because peer responses may be relayed to clients.
+ */
 const whole = z.number().int().min(0);
 const clusterId = z
   .string()
@@ -66,7 +68,7 @@ const memberSchema = z.object({
   matchIndex: whole.optional().transform((value): number | undefined => value),
 });
 const membersSchema = z.object({ clusterId, leader: whole, members: z.array(memberSchema) });
-/** Who asks, as the node that took the call knows it; never a password. */
+/** The caller's identity, as authenticated by the forwarding node. Never contains a password. */
 const identitySchema = z
   .object({ user: z.string(), generation: whole, expiresAtMs: whole })
   .optional()
@@ -82,7 +84,7 @@ const idForSchema = z.object({ id: whole, identity: identitySchema });
 const memberUpdateSchema = z.object({
   id: whole,
   peerAddress: z.string(),
-  // Earlier releases neither send nor read it.
+  // Older releases neither send nor read this field.
   clientAddress: z
     .string()
     .optional()
@@ -116,30 +118,30 @@ export interface ForwardingOptions {
   readonly raft: RaftCore;
   readonly waiters: Waiters;
   readonly clock: Clock;
-  /** Up to which this node has applied. */
+  /** Returns this node's applied revision. */
   readonly revision: () => number;
 }
 
-/** What a forwarded call is answered with on the node that it reaches. */
+/** The local service that handles calls forwarded by peers. */
 export interface ForwardTarget extends Service {
   writeHere(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult>;
-  /** This node has a tracer: other nodes may forward writes with their traces. */
+  /** True if this node has a tracer, so peers may include trace context in forwarded writes. */
   readonly traces: boolean;
   readonly leases: LeaseService & {
-    /** Keep-alives that another node has gathered; times to live by position. */
+    /** Renews a peer's batch of leases. Returns their TTLs in the same order. */
     renewAll(leases: readonly bigint[], timeoutMs: number): Promise<readonly number[]>;
   };
   notLeader(): KvError;
-  /** The cluster has let this node go. */
+  /** Called when this node has been removed from the cluster. */
   removed(): void;
-  /** Another node repairs its store from this one. */
+  /** Serves snapshot data for a peer's repair. */
   answerRepair(operation: PeerOperation, body: Uint8Array): Promise<Uint8Array>;
   answerHash(body: Uint8Array, timeoutMs: number): Promise<Uint8Array>;
 }
 
 export class Forwarding {
   readonly #options: ForwardingOptions;
-  /** Writes that the leader has not answered yet, and those that failed since the start. */
+  /** Number of forwarded writes in flight, and number that have failed since startup. */
   pendingWrites = 0;
   failedWrites = 0;
 
@@ -163,7 +165,10 @@ export class Forwarding {
     return result;
   }
 
-  /** Whoever reads here next sees the write, also with the weakest reads. A node that is cut off answers all the same: the write is committed. */
+  /**
+   * Waits for the local apply, so that even the weakest local reads see the write. Ignores a timeout, such as
+   * on a partitioned node, because the write is committed.
+   */
   async #reached(revision: number): Promise<void> {
     const { waiters, clock, revision: own } = this.#options;
     const deadlineMs = clock.monotonicMs() + REACHED_MS;
@@ -175,7 +180,7 @@ export class Forwarding {
       });
   }
 
-  /** Keep-alives; times to live by position. */
+  /** Forwards lease keep-alives. Returns the TTLs in the same order. */
   async leaseRenew(leases: readonly bigint[], deadlineMs: number): Promise<number[]> {
     const writer = new ByteWriter(16 + 8 * leases.length);
     writeIds(writer, leases);
@@ -255,12 +260,12 @@ export class Forwarding {
     return [own, ...reached].toSorted((a, b) => a.id - b.id);
   }
 
-  /** Tells a node that it is no longer a member. Nothing depends on whether it hears of it. */
+  /** Notifies a node that it was removed from the cluster. Best effort. */
   async farewell(id: NodeId): Promise<void> {
     await this.#options.rpc.call(id, PEER_REMOVED, NOTHING, STATUS_TIMEOUT_MS);
   }
 
-  /** `trace`: of a write. */
+  /** Sends a request to the leader, waiting for one if necessary. `trace` applies only to writes. */
   #toLeader(
     operation: PeerOperation,
     body: Uint8Array,
@@ -304,7 +309,7 @@ export async function answerPeer(
     target.removed();
     return NOTHING;
   }
-  // The command is kept until the end of the turn at least, by when it has been copied into the log entry.
+  // `body` stays valid for this event loop turn, during which the command is copied into the log entry.
   if (operation === PEER_WRITE || operation === PEER_TRACED_WRITE) {
     const reader = new ByteReader(body);
     const trace = operation === PEER_WRITE ? undefined : readTrace(reader);

@@ -1,4 +1,4 @@
-/** The last thing a node does before it stops: hands leadership over and lets the writes under way end, both for a bounded time. */
+/** Graceful shutdown step: transfers leadership and drains pending writes, both within a deadline. */
 import { KvError } from '../../errors.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Waiters } from '../waiters.ts';
@@ -8,14 +8,14 @@ export interface HandOverOptions {
   readonly membership: Membership;
   readonly waiters: Waiters;
   readonly deadlineMs: number;
-  /** Whether this node leads others. */
+  /** Whether this node is the leader of a multi-node cluster. */
   readonly leads: boolean;
-  /** Whether callers still wait for their writes. */
+  /** Whether any writes are still pending. */
   readonly pending: () => boolean;
   readonly logger: Logger;
 }
 
-/** Never fails: who stops goes on with stopping. */
+/** Logs failures instead of rejecting, so that shutdown always continues. */
 export async function handOver(options: HandOverOptions): Promise<void> {
   const { membership, waiters, deadlineMs, leads, pending, logger } = options;
   if (leads) {

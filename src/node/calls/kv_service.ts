@@ -1,8 +1,10 @@
 /**
- * The service over one node: routes a call to where it can be answered (here, or the leader), with limits and time-outs.
+ * A node's service implementation. It serves each call locally or routes it to the leader, and applies limits
+ * and timeouts.
  *
- * Writes go to the leader's log; linearizable reads are served here behind a read index; weaker reads are served here at once, or after a
- * condition. A node that does not lead forwards writes and membership calls, once: the leader never forwards on.
+ * Writes go to the leader's log. Linearizable reads are served locally after a read index. Weaker reads are
+ * served locally, either immediately or once their precondition holds. A follower forwards writes and
+ * membership calls, and the receiver never forwards them again.
  */
 
 import type { Config } from '../../config.ts';
@@ -90,20 +92,20 @@ export interface KvServiceOptions {
   readonly maintenance: MaintenanceService;
   readonly ports: Ports;
   readonly storeClock: StoreClock;
-  /** Default: scrypt, on other threads. */
+  /** The password hasher. Defaults to scrypt, run off the main thread. */
   readonly passwords: Passwords | undefined;
   readonly jwt: JwtTokens | undefined;
   readonly tracer: Tracer | undefined;
-  /** While a snapshot is being put in place (snapshots.ts): a promise of its end. */
+  /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
   readonly replaced: () => Promise<void> | undefined;
-  /** As of KeyReads. */
+  /** See `KeyReadsOptions.expireKeys`. */
   readonly expireKeys: () => Promise<void>;
-  /** Grows whenever this node slept for longer than an election timeout. */
+  /** Returns how often this process has stalled for longer than an election timeout. */
   readonly stallCount: () => number;
   readonly status: () => NodeStatus;
-  /** Throws when the node takes no calls (stopping, failed, removed). */
+  /** Throws if the node is stopping, has failed or was removed. */
   readonly checkOpen: () => void;
-  /** The disk is full: only writes that make room are taken (disk_reserve.ts). */
+  /** True while the disk is full and only writes that free space are accepted (disk_reserve.ts). */
   readonly onlyMakesRoom: () => boolean;
   readonly onRemoved: () => void;
   readonly answerRepair: (operation: PeerOperation, body: Uint8Array) => Promise<Uint8Array>;
@@ -200,7 +202,7 @@ export class KvService implements LocalService {
     return this.#submitter.tryPut(key, value, ttlMs, options);
   }
 
-  /** A write that another node has forwarded: not passed on again. */
+  /** Handles a write forwarded by a peer. Never forwards it again. */
   writeHere(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult> {
     if (trace === undefined) return this.#writeHere(command, { timeoutMs });
     const { tracer, ports, raft } = this.#options;
@@ -234,7 +236,10 @@ export class KvService implements LocalService {
     return this.#reads.latest(key);
   }
 
-  /** "From now on" begins with what this node applies next: nothing that is written after this call is missed. */
+  /**
+   * Starts a watch. Without a start revision, it begins at the next one that this node applies, so it misses
+   * no later write.
+   */
   async watch(request: WatchRequest, sink: WatchSink, options?: CallOptions): Promise<WatchHandle> {
     this.#options.checkOpen();
     const check = (): void => this.#gate.checkKeys(options?.identity, request.start, request.end);
@@ -319,7 +324,7 @@ export class KvService implements LocalService {
     return this.#options.maintenance.logPages.page(request, (call) => this.#reads.fresh(call), options);
   }
 
-  /** For what a node gives of its own state: without a leader, too, to whom that state allows it. */
+  /** Authorizes a call on node-local state. Needs no leader if the local permissions allow the call. */
   async #allowHere(call: AdministrationCall, options: CallOptions | undefined): Promise<void> {
     await whenFresh(
       () => this.#reads.fresh(options),

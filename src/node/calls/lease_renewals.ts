@@ -1,10 +1,14 @@
 /**
- * Keep-alives on their way into the log: gathered, so that many of them are one command and one entry.
+ * Batches lease keep-alives into one command and one log entry.
  *
- * A keep-alive that comes after a quiet while goes at once; the next ones are gathered until GATHER_MS have passed since. A renewal is part of the replicated state: each is answered
- * when its command has been applied, and a change of leaders neither loses nor repeats one.
+ * After an idle period, a keep-alive is sent immediately. Later ones are batched until `GATHER_MS` has passed
+ * since the last send. Renewals are replicated and acknowledged only after apply, so a leader change neither
+ * loses nor repeats one.
  *
- * Invariants: every keep-alive is settled once; at most MAX_WAITING wait at a time, and one command renews at most MAX_BATCH leases.
+ * Invariants:
+ * - Every keep-alive settles exactly once.
+ * - At most `MAX_WAITING` keep-alives are pending.
+ * - One command renews at most `MAX_BATCH` leases.
  */
 import { KvError } from '../../errors.ts';
 import type { Clock, Timers } from '../../ports.ts';
@@ -15,9 +19,9 @@ const MAX_WAITING = 200_000;
 
 interface Batch {
   readonly leases: bigint[];
-  /** The latest of those who wait. */
+  /** The latest deadline among the batch's callers. */
   deadlineMs: number;
-  /** Times to live by position. */
+  /** Resolves to the TTLs, in the order of `leases`. */
   readonly done: Promise<readonly number[]>;
   readonly settle: (ttlsMs: Promise<readonly number[]>) => void;
 }
@@ -25,7 +29,7 @@ interface Batch {
 export interface LeaseRenewalsOptions {
   readonly clock: Clock;
   readonly timers: Timers;
-  /** Renews leases; gives the time to live of each, 0 where there is none such. */
+  /** Renews leases and returns each one's TTL, or 0 for an unknown lease. */
   readonly submit: (leases: readonly bigint[], deadlineMs: number) => Promise<readonly number[]>;
 }
 
@@ -39,7 +43,10 @@ export class LeaseRenewals {
     this.#options = options;
   }
 
-  /** The whole time to live that the lease has from now on; 0: there is no such lease. @throws KvError OVERLOADED, or what `submit` throws */
+  /**
+   * Renews a lease and returns its full TTL, or 0 if it does not exist.
+   * @throws KvError OVERLOADED, or any error from `submit`
+   */
   async renew(lease: bigint, deadlineMs: number): Promise<number> {
     const batch = this.#room(1, deadlineMs);
     const at = batch.leases.push(lease) - 1;
@@ -47,7 +54,7 @@ export class LeaseRenewals {
     return (await batch.done)[at] as number;
   }
 
-  /** The same for some that another node has gathered. */
+  /** Like `renew`, for a batch forwarded by a peer. */
   async renewAll(leases: readonly bigint[], deadlineMs: number): Promise<readonly number[]> {
     if (leases.length === 0) return [];
     if (leases.length > MAX_BATCH) throw new KvError('REQUEST_TOO_LARGE', `${leases.length} keep-alives`);
@@ -87,7 +94,7 @@ export class LeaseRenewals {
   }
 
   #send(batch: Batch): void {
-    // Full before its time.
+    // The batch filled up and was sent before its timer fired.
     if (this.#batch !== batch) return;
     this.#batch = undefined;
     this.#lastSentMs = this.#options.clock.monotonicMs();

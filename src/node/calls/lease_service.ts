@@ -1,7 +1,7 @@
 /**
- * What is asked about leases at this node: keep-alives, which become commands, and looks at the table, which is the same on every node.
+ * The node's lease service. Keep-alives become log commands, and queries read the replicated lease table.
  *
- * Invariant: a look shows at least what was decided before it was asked for.
+ * Invariant: a query sees everything that was committed before the call.
  */
 
 import type { Config } from '../../config.ts';
@@ -40,10 +40,10 @@ export interface LeaseServiceOptions {
   readonly storeClock: StoreClock;
   readonly ports: Ports;
   readonly gate: AuthGate;
-  /** Resolves when this node has applied what was decided before the call. */
+  /** Read barrier: resolves when this node has applied everything committed before the call. */
   readonly barrier: () => Promise<void>;
   readonly deadline: (options: CallOptions | undefined) => number;
-  /** Throws when the node takes no calls. */
+  /** Throws if the node is not accepting calls. */
   readonly checkOpen: () => void;
 }
 
@@ -63,13 +63,16 @@ export class NodeLeaseService implements LeaseService {
     const { gate, barrier, checkOpen, deadline, stateMachine } = this.#options;
     checkOpen();
     checkLeaseId(lease);
-    // Whoever is somebody may: keeping a lease alive changes no key.
+    // Any authenticated user may renew a lease, because that changes no key.
     if (gate.auth.enabled) await whenFresh(barrier, () => gate.userOf(options?.identity));
     const ttlMs = await this.#renewals.renew(lease, deadline(options));
     return { revision: stateMachine.revision, ttlMs };
   }
 
-  /** Keep-alives that another node has gathered, and checked. REQUIRES: this node leads. */
+  /**
+   * Renews a batch of leases that a peer has already validated.
+   * REQUIRES: this node is leader.
+   */
   async renewAll(leases: readonly bigint[], timeoutMs: number): Promise<readonly number[]> {
     this.#options.checkOpen();
     return this.#renewals.renewAll(leases, this.#options.deadline({ timeoutMs }));
@@ -82,7 +85,7 @@ export class NodeLeaseService implements LeaseService {
     return { revision: stateMachine.revision, leases: stateMachine.leases.ids() };
   }
 
-  /** @throws KvError REQUEST_TOO_LARGE when its keys are more than an answer may hold */
+  /** @throws KvError REQUEST_TOO_LARGE if the lease's keys exceed the response size limit */
   async timeToLive(id: bigint, withKeys: boolean, options?: CallOptions): Promise<LeaseTimeToLiveResponse> {
     const { gate, barrier, stateMachine, storeClock } = this.#options;
     await barrier();
@@ -91,7 +94,7 @@ export class NodeLeaseService implements LeaseService {
     const lease = stateMachine.leases.get(id);
     if (lease === undefined) return { revision, lease: id, ttlMs: 0, remainingMs: -1, keys: [] };
     const { ttlMs } = lease;
-    // A follower's idea of the time may be a little behind; nobody is told of more than the whole.
+    // A follower's clock estimate may lag, so cap the remaining time at the TTL.
     const remainingMs = Math.min(Math.max(0, lease.expiresAtMs - storeClock.estimateMs()), ttlMs);
     const keys = withKeys && lease.keys > 0 ? await this.#keysOf(id, revision) : [];
     for (const key of keys) gate.checkKeys(options?.identity, key, undefined);

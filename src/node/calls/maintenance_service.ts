@@ -1,7 +1,7 @@
 /**
- * What looks after the store, as this node answers it: compaction, hashes of the key space here and on all members, alarms.
+ * The node's maintenance service: compaction, local and cluster-wide keyspace hashes, and alarms.
  *
- * Invariant: few hashes are computed at once, since each reads the whole store.
+ * Invariant: at most `MAX_HASHES` hashes run concurrently, because each reads the whole store.
  */
 
 import * as z from 'zod';
@@ -38,7 +38,7 @@ import type { LogPages } from './reads/log_pages.ts';
 
 const MAX_HASHES = 4;
 const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
-/** A hash takes as long as reading the whole store. */
+/** Long, because hashing reads the whole store. */
 export const HASH_TIMEOUT_MS = 120_000;
 
 const whole = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER);
@@ -62,7 +62,7 @@ export interface MaintenanceOptions {
   readonly hold: ArchiveHold;
   readonly logPages: LogPages;
   readonly write: (command: Uint8Array, options?: CallOptions) => Promise<CommandResult>;
-  /** A write on the cluster's own account: nobody's rights count. */
+  /** Submits a command under the cluster's identity, which needs no permissions. */
   readonly writeAsCluster: (command: PlainCommand) => Promise<CommandResult>;
 }
 
@@ -74,7 +74,7 @@ export class MaintenanceService {
     this.#options = options;
   }
 
-  /** What of the log is kept for continuous backups. */
+  /** Tracks log retention for continuous backups. */
   get hold(): ArchiveHold {
     return this.#options.hold;
   }
@@ -83,7 +83,10 @@ export class MaintenanceService {
     return this.#options.logPages;
   }
 
-  /** @throws KvError COMPACTED, FUTURE_REVISION; NO_SPACE when `physical` finds no room to flush */
+  /**
+   * @throws KvError COMPACTED, FUTURE_REVISION, or NO_SPACE if a `physical` compaction lacks the disk space
+   * to flush
+   */
   async compact(request: CompactRequest, options?: CallOptions): Promise<number> {
     const { engine, applier } = this.#options;
     const command = encodeCommand({ type: 'compact', revision: request.revision });
@@ -95,7 +98,10 @@ export class MaintenanceService {
     return revision;
   }
 
-  /** Of this node. @throws KvError COMPACTED, FUTURE_REVISION, TIMEOUT, OVERLOADED, CORRUPT */
+  /**
+   * Hashes this node's keyspace.
+   * @throws KvError COMPACTED, FUTURE_REVISION, TIMEOUT, OVERLOADED, CORRUPT
+   */
   async hash(request: HashRequest, options?: CallOptions): Promise<KeyHash> {
     const { stateMachine } = this.#options;
     if (request.revision > stateMachine.revision) {
@@ -105,7 +111,10 @@ export class MaintenanceService {
     return this.#hash(request, options);
   }
 
-  /** For another node, which knows that there is such a revision: waits for it. @throws KvError PROTOCOL, and as `hash` */
+  /**
+   * Serves a peer's hash request. The revision is known to exist, so this waits until it is applied locally.
+   * @throws KvError PROTOCOL, or the errors of `hash`
+   */
   async answerHash(body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
     return encodeJson(await this.#hashWhenReached(parse(requestSchema, body), { timeoutMs }));
   }
@@ -180,11 +189,14 @@ export class MaintenanceService {
     }
   }
 
-  /** The hashes of all members at the revision that this node is at. Where they differ, the alarm CORRUPT is raised. */
+  /**
+   * Collects all members' hashes at this node's current revision. Raises the CORRUPT alarm for members that
+   * differ.
+   */
   async clusterHash(options?: CallOptions): Promise<ClusterHash> {
     const { raft, stateMachine } = this.#options;
     const { revision, compactRevision } = stateMachine;
-    // A revision of 0 would let each choose its own compacted one.
+    // With compactRevision 0, each member would use its own compact revision.
     const request: HashRequest = { revision, compactRevision: Math.max(1, compactRevision) };
     const timeoutMs = options?.timeoutMs ?? HASH_TIMEOUT_MS;
     const ids = raft.status().configuration.members.map(({ id }) => id);
@@ -197,18 +209,21 @@ export class MaintenanceService {
     return { ...request, members, differing };
   }
 
-  /** As changeAlarm, on the cluster's own account. */
+  /** Like `changeAlarm`, but under the cluster's identity. */
   async changeOwnAlarm(action: AlarmCommand['action'], alarm: Alarm): Promise<AlarmsResponse> {
     return alarmsOf(await this.#options.writeAsCluster({ type: 'alarm', action, alarm }));
   }
 
-  /** As this node knows them. */
+  /** Returns the alarms from local state, without a read barrier. */
   alarms(): AlarmsResponse {
     const { alarms, revision } = this.#options.stateMachine;
     return { revision, alarms: alarms.list };
   }
 
-  /** Gives the alarm that was raised or cleared; none when there was none to clear. @throws KvError OVERLOADED */
+  /**
+   * Raises or clears an alarm and returns it. The list is empty if there was nothing to clear.
+   * @throws KvError OVERLOADED
+   */
   async changeAlarm(
     action: AlarmCommand['action'],
     alarm: Alarm,
@@ -254,7 +269,10 @@ function parse<T>(schema: z.ZodType<T>, body: Uint8Array): T {
   throw new KvError('PROTOCOL', `a node sent something that is no hash: ${z.prettifyError(result.error)}`);
 }
 
-/** Those that do not hold what most hold; all, where no hash is that of more than half. */
+/**
+ * Returns the IDs of members whose hash differs from the majority's. Without a majority, returns all that
+ * reported a hash.
+ */
 export function findDiffering(members: readonly MemberHash[]): number[] {
   const given = members.filter(({ hash }) => hash !== undefined);
   const counts = new Map<string, number>();

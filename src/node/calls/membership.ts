@@ -1,8 +1,9 @@
 /**
- * Changes of the cluster's membership and handing over leadership, as the leader carries them out.
+ * Leader-side membership changes and leadership transfer.
  *
- * Raft does the work (joint consensus, raft/membership.ts); this room waits until a change has been applied and tells what came of it.
- * REQUIRES everywhere: this node leads; other nodes forward (kv_service.ts).
+ * The Raft core runs joint consensus (raft/membership.ts). This module waits until a change is applied and
+ * reports the outcome.
+ * REQUIRES: this node is leader. Other nodes forward these calls (kv_service.ts).
  */
 
 import { isAddress } from '../../config.ts';
@@ -20,7 +21,7 @@ import type {
 import type { Applier } from '../replication/applier.ts';
 import type { Waiters } from '../waiters.ts';
 
-/** Longer than an election timeout, in which Raft either carries a transfer out or gives it up. */
+/** Longer than an election timeout, within which Raft completes or aborts a transfer. */
 const TRANSFER_ATTEMPT_MS = 2_000;
 
 export interface MembershipOptions {
@@ -29,13 +30,13 @@ export interface MembershipOptions {
   readonly waiters: Waiters;
   readonly clock: Clock;
   readonly clusterId: string;
-  /** Lets the ready loop work off what was proposed. */
+  /** Wakes the ready loop to process a proposal. */
   readonly schedule: () => void;
 }
 
 export class Membership {
   readonly #options: MembershipOptions;
-  /** How well a voter suits as the next leader, where nobody names one (leader_placement.ts). */
+  /** Scores a voter as the next leader when the caller specifies no target (leader_placement.ts). */
   rankSuccessor: (id: NodeId) => number = () => 0;
 
   constructor(options: MembershipOptions) {
@@ -60,13 +61,13 @@ export class Membership {
     return { clusterId, leader: raft.leader, members };
   }
 
-  /** @param reachedAt the host by which the caller has reached this node, if that is known */
+  /** @param reachedAt the local host address that the caller connected to, if known */
   async add(request: MemberAddRequest, deadlineMs: number, reachedAt?: string): Promise<MemberAddResponse> {
     checkPeerAddress(request.peerAddress);
     checkClientAddress(request.clientAddress);
     for (const address of [request.peerAddress, request.clientAddress])
       if (isWildcard(address)) throw unreachable(address, 'the new member');
-    // Where the caller came in is not known of one in this process; a new member on this machine finds this node there.
+    // In-process callers have no `reachedAt`. A new member on the same machine can use loopback.
     const ownHost = reachedAt ?? (isLoopback(request.peerAddress) ? '127.0.0.1' : undefined);
     await this.#nameOwnHost(ownHost, deadlineMs);
     try {
@@ -85,8 +86,8 @@ export class Membership {
   }
 
   /**
-   * A node that is alone may have a wildcard on record (it listens on all addresses of its machine). A second member could not connect to that: before it is
-   * added, this node takes the host by which it can be reached.
+   * Replaces this node's wildcard addresses with `host`. A single node may be registered with a wildcard, but
+   * a second member could not connect to that.
    */
   async #nameOwnHost(host: string | undefined, deadlineMs: number): Promise<void> {
     const { raft } = this.#options;
@@ -103,8 +104,9 @@ export class Membership {
   }
 
   /**
-   * A learner of this address that was added and has never been heard of: the answer to it was lost, and it asks again, or somebody else added it before it was started. A learner has no
-   * vote, so even one that comes back without its disk can do no harm under its old id.
+   * Returns the learner at this address if it has never replicated. Either it is retrying after a lost
+   * response, or it was added before it started. Reusing its ID is safe even after disk loss, because
+   * learners do not vote.
    */
   #waitedFor(peerAddress: string): Member | undefined {
     const { learners, members } = this.#options.applier.appliedConfiguration;
@@ -114,7 +116,11 @@ export class Membership {
     return matchIndex === 0 ? member : undefined;
   }
 
-  /** The member says where its clients are to go. Who added it for another (a client of etcd) could not know, and gave the address for peers. @throws `exists` where it is another one's place */
+  /**
+   * Sets the client address of a previously added learner. An etcd client cannot supply one, so the peer
+   * address serves as a placeholder.
+   * @throws `exists` if the member already has a different client address
+   */
   async #takeUp(member: Member, clientAddress: string, deadlineMs: number, exists: KvError): Promise<void> {
     if (member.clientAddress === clientAddress) return;
     if (member.clientAddress !== member.peerAddress) throw exists;
@@ -126,13 +132,13 @@ export class Membership {
     return this.members();
   }
 
-  /** Has others reach a member at other addresses. */
+  /** Changes a member's advertised addresses. */
   async update(id: NodeId, addresses: MemberAddresses, deadlineMs: number): Promise<MembersResponse> {
     const { members } = this.#options.applier.appliedConfiguration;
     const member = members.find((one) => one.id === id);
     if (member === undefined) throw new KvError('MEMBER_NOT_FOUND', `${id} is not a member`);
     const peerAddress = addresses.peerAddress ?? member.peerAddress;
-    // Until a member that a client of etcd has added joins, its address for peers stands in for the one that clients need.
+    // A member added by an etcd client uses its peer address as a placeholder client address until it joins.
     const standIn = member.clientAddress === member.peerAddress ? peerAddress : member.clientAddress;
     const clientAddress = addresses.clientAddress ?? standIn;
     checkPeerAddress(peerAddress);
@@ -150,7 +156,8 @@ export class Membership {
   }
 
   /**
-   * Gives the vote of a member to a learner, and removes the member. Proposed at once or not at all: whoever decided it has looked at the cluster as it is now.
+   * Promotes learner `by` and removes voter `id` in one change. Never waits to propose, because the caller's
+   * safety checks hold only for the current state.
    * @throws KvError MEMBERSHIP_CHANGE_IN_PROGRESS, LEARNER_NOT_READY, TIMEOUT
    */
   async replace(id: NodeId, by: NodeId, deadlineMs: number): Promise<void> {
@@ -160,7 +167,10 @@ export class Membership {
     await this.#committed(change, result.index, deadlineMs);
   }
 
-  /** Gives the new leader's id. `to` 0: the best successor, and among equals the one that has most of the log. */
+  /**
+   * Transfers leadership and returns the new leader's ID. If `to` is 0, picks the best-ranked voter, breaking
+   * ties by match index.
+   */
   async moveLeader(to: NodeId, deadlineMs: number): Promise<NodeId> {
     const { raft, waiters, clock, schedule } = this.#options;
     const target = to === 0 ? this.#bestSuccessor() : to;
@@ -175,12 +185,13 @@ export class Membership {
         );
       }
       schedule();
-      // Raft gives a transfer up after an election timeout, and the old leader leads on: it is tried again until the deadline.
+      // Raft aborts a transfer after an election timeout, so retry until the deadline.
       const attemptMs = Math.min(deadlineMs, clock.monotonicMs() + TRANSFER_ATTEMPT_MS);
       try {
         await waiters.until(moved, attemptMs, () => late);
       } catch (error) {
-        // Any other error means that this node has ended, or that too many calls wait: a retry would fail at once, without end.
+        // Any other error means that the node has stopped or has too many waiters. Retrying would spin
+        // forever.
         if (error !== late || raft.role !== 'leader' || clock.monotonicMs() >= deadlineMs) throw error;
       }
     }
@@ -241,7 +252,7 @@ function checkPeerAddress(address: string): void {
   throw new KvError('INVALID_ARGUMENT', `peerAddress is ${JSON.stringify(address)}, ${allowed}`);
 }
 
-/** The refusal of an address that would be told to others, who could not connect to it. */
+/** Builds the error for an advertised address that other nodes cannot connect to. */
 function unreachable(address: string, whose: string): KvError {
   return new KvError(
     'INVALID_ARGUMENT',

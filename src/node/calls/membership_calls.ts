@@ -1,4 +1,4 @@
-/** Calls about the cluster's members: answered by the leader, here or passed on to it, and only to whom they are allowed. */
+/** Authorizes membership calls, then runs them locally on the leader or forwards them to it. */
 
 import { isAddress } from '../../config.ts';
 import { KvError } from '../../errors.ts';
@@ -22,7 +22,7 @@ export interface MembershipCallsOptions {
   readonly gate: AuthGate;
   readonly barrier: () => Promise<void>;
   readonly deadline: (options: CallOptions | undefined) => number;
-  /** Throws when the node takes no calls. */
+  /** Throws if the node is not accepting calls. */
   readonly checkOpen: () => void;
 }
 
@@ -33,7 +33,7 @@ export class MembershipCalls {
     this.#options = options;
   }
 
-  /** For everybody: clients find the nodes by it. */
+  /** Lists the members. Needs no permission, because clients use it to discover nodes. */
   async members(options: CallOptions | undefined): Promise<MembersResponse> {
     const { raft, forwarding, membership, checkOpen, deadline } = this.#options;
     checkOpen();
@@ -83,7 +83,7 @@ export class MembershipCalls {
     );
   }
 
-  /** Release 0.1.0 knows members at one HOST:PORT only. */
+  /** Release 0.1.0 supports only a single HOST:PORT per peer, so other forms need the feature gate. */
   async #checkKnown(peerAddress = ''): Promise<void> {
     if (isPeerAddress(peerAddress) && !isAddress(peerAddress))
       await this.#options.features.require('peerPlaces');
@@ -98,7 +98,7 @@ export class MembershipCalls {
     const { raft, forwarding } = this.#options;
     const known = raft.status().configuration.members.find((member) => member.id === id);
     if (known === undefined) throw new KvError('MEMBER_NOT_FOUND', `${id} is not a member`);
-    // A leader of an earlier release wants the address for peers in any case, and passes over the other one.
+    // A leader on an older release requires the peer address and ignores the client address.
     const addresses = { peerAddress: peerAddress ?? known.peerAddress, clientAddress };
     const answer = await forwarding.memberUpdate(id, addresses, deadlineMs, identity);
     const updated = answer.members.find((member) => member.id === id);
@@ -139,7 +139,9 @@ export class MembershipCalls {
     return toldTo(options, await this.#onLeader(call, options, forward, here));
   }
 
-  /** The leader checks users with the role root again, whichever node took the call. */
+  /**
+   * Authorizes a call and runs it on the leader. The leader rechecks root users if the call was forwarded.
+   */
   async #onLeader<T>(
     call: AdministrationCall,
     options: CallOptions | undefined,
@@ -156,7 +158,10 @@ export class MembershipCalls {
   }
 }
 
-/** The members with addresses that the caller can use: a node that is alone may have a wildcard on record. */
+/**
+ * Replaces wildcard member addresses, which a single node may have, with the host that the caller connected
+ * to.
+ */
 function toldTo<T extends Pick<MembersResponse, 'members'>>(options: CallOptions | undefined, answer: T): T {
   const { reachedAt } = options ?? {};
   if (reachedAt === undefined) return answer;

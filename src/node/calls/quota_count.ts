@@ -1,10 +1,13 @@
 /**
- * What the leader does for quotas that were set: counts what lay under their prefix at the revision at which that was, and has it applied.
+ * Counts the initial usage of new quotas on the leader and proposes the result.
  *
- * One page after the other, with other work in between, one quota at a time. A count that compaction has overtaken is given up: apply begins it anew at another revision. So does a new leader with
- * what the former one did not finish. A count that is proposed twice is applied once.
+ * The scan runs at the revision at which the quota was set, and yields between pages. If compaction overtakes
+ * it, it is abandoned and apply selects a newer revision. A new leader restarts unfinished counts. Duplicate
+ * proposals are applied only once.
  *
- * Invariants: at most one count is under way; it reads one revision, which automatic compaction spares meanwhile.
+ * Invariants:
+ * - At most one count runs at a time.
+ * - It reads a single revision, which is pinned against automatic compaction.
  */
 import type { CommandResult } from '../../kv/model/command.ts';
 import { prefixEnd } from '../../kv/model/keyspace.ts';
@@ -24,9 +27,9 @@ export interface QuotaCountOptions {
   readonly stateMachine: StateMachine;
   readonly pinnedRevisions: PinnedRevisions;
   readonly timers: Timers;
-  /** While a snapshot is being put in place (snapshots.ts): a promise of its end. */
+  /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
   readonly replaced: () => Promise<void> | undefined;
-  /** Whether this node leads and takes calls. */
+  /** Whether this node is leader and accepting calls. */
   readonly leads: () => boolean;
   readonly propose: (command: Uint8Array) => Promise<CommandResult>;
   readonly warn: (message: string, facts: Record<string, unknown>) => void;
@@ -40,7 +43,7 @@ export class QuotaCount {
     this.#options = options;
   }
 
-  /** Called several times a second while this node leads. */
+  /** Starts a poll if one is due. Called several times a second on the leader. */
   run(): void {
     const { quotas } = this.#options.stateMachine;
     if (this.#counting || !quotas.active) return;
@@ -77,7 +80,7 @@ export class QuotaCount {
       });
       for (const { key, value } of page.records) bytes += quotaBytes(key, value);
       keys += page.records.length;
-      // Set anew or removed, or overtaken by compaction: what was read may lack something.
+      // Abort if the quota was recreated or removed, or if compaction may have dropped scanned data.
       if (!this.#isWanted(prefix, revision) || stateMachine.compactRevision > revision) return;
       const last = page.records.at(-1);
       if (!page.more || last === undefined) break;

@@ -1,7 +1,9 @@
 /**
- * Where quotas are set, removed and looked at, at this node.
+ * The node's quota service: sets, removes and lists quotas.
  *
- * Invariants: only who has the action `quotas` does any of it; a list shows at least what was decided before it was asked for.
+ * Invariants:
+ * - Every call requires the `quotas` action.
+ * - A listing sees everything that was committed before the call.
  */
 
 import { KvError } from '../../errors.ts';
@@ -17,7 +19,7 @@ import type { CommandSubmitter } from './command_submitter.ts';
 export interface QuotaServiceOptions {
   readonly stateMachine: StateMachine;
   readonly gate: AuthGate;
-  /** Resolves when this node has applied what was decided before the call. */
+  /** Read barrier: resolves when this node has applied everything committed before the call. */
   readonly barrier: (options: CallOptions | undefined) => Promise<void>;
   readonly submitter: CommandSubmitter;
 }

@@ -1,11 +1,16 @@
 /**
- * A second copy of the applied state, outside of the tree: who the members are at the log's beginning, should the tree's manifest be lost (damaged_tree.ts).
+ * A backup of the applied state outside the LSM tree. It preserves the membership at the start of the log if
+ * the tree's manifest is lost (damaged_tree.ts).
  *
- *     applied.state := "KVAPPLD\n"  version:u16 (1)  zero:u16  stateLength:u32  index:u64  term:u64  state  crc:u32
- *     crc = CRC-32 of all before it. Integers little-endian; a u64 is at most 2^53 - 1. `state`: node_state.ts.
+ *     applied.state := "KVAPPLD\n"  version:u16 (1)  zero:u16  stateLength:u32  index:u64  term:u64
+ *                      state  crc:u32
  *
- * Invariants: before entries are cut from the log, this file holds a state that was applied at or after the cut; replaced whole, so that after a crash the old or
- * the new one is there.
+ * `crc` is the CRC-32 of all preceding bytes. Integers are little-endian, and a u64 is at most 2^53 - 1.
+ * node_state.ts defines `state`.
+ *
+ * Invariants:
+ * - Before the log is truncated, this file holds a state at or after the truncation index.
+ * - The file is replaced atomically, so a crash leaves the old or the new version.
  */
 
 import { KvError } from '../../errors.ts';
@@ -25,7 +30,7 @@ const CRC_BYTES = 4;
 export class AppliedStateBackup {
   readonly #disk: Disk;
   readonly #path: string;
-  /** 0: none is known of. */
+  /** Applied index of the last backup written, or 0 if none is known. */
   #index = 0;
 
   /** @param path the data directory */
@@ -34,7 +39,10 @@ export class AppliedStateBackup {
     this.#path = path;
   }
 
-  /** Keeps `applied`, unless what is kept reaches `cutIndex` already. @throws DiskError */
+  /**
+   * Writes `applied` unless the existing backup already covers `cutIndex`.
+   * @throws DiskError
+   */
   async cover(cutIndex: number, applied: AppliedState): Promise<void> {
     if (this.#index >= cutIndex) return;
     const temporary = `${this.#path}/${NAME}.tmp`;
@@ -54,7 +62,10 @@ export class AppliedStateBackup {
   }
 }
 
-/** Before the log is cut at `cutIndex`. A node alone could do nothing with the copy. */
+/**
+ * Backs up the applied state before the log is truncated at `cutIndex`. Skipped for a single voter, which has
+ * no peer to repair from.
+ */
 export async function backUpAppliedState(
   kept: AppliedStateBackup,
   { voters }: Configuration,
@@ -65,18 +76,21 @@ export async function backUpAppliedState(
   try {
     await kept.cover(cutIndex, applied);
   } catch (error) {
-    // Cutting the log makes room, which is worth more than a second copy.
+    // On a full disk, freeing space by truncating the log matters more than the backup.
     if (!isNoSpace(error)) throw asStorageError(error);
   }
 }
 
-/** What was kept; undefined when there is nothing, or nothing that can be believed. @throws KvError UNSUPPORTED_VERSION; DiskError */
+/**
+ * Reads the backup. Returns undefined if it is missing or corrupt.
+ * @throws KvError UNSUPPORTED_VERSION; DiskError
+ */
 export async function readAppliedStateBackup(disk: Disk, path: string): Promise<AppliedState | undefined> {
   let bytes: Uint8Array;
   try {
     bytes = await disk.readFile(`${path}/${NAME}`);
   } catch (error) {
-    // It is a second copy: without it, less can be mended.
+    // The backup is optional. Losing it only limits the repair options.
     if (error instanceof DiskError && (error.code === 'NOT_FOUND' || error.code === 'IO')) return undefined;
     throw error;
   }

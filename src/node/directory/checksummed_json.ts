@@ -1,16 +1,18 @@
 /**
- * Small JSON files of the data directory that carry a checksum.
+ * Small checksummed JSON files in the data directory.
  *
- *     file := document with `checksum`: the CRC-32, in hexadecimal, of the document without it as JSON without spaces
+ * The `checksum` field is the hexadecimal CRC-32 of the rest of the document, serialized as JSON without
+ * whitespace.
  *
- * Invariants: a file is replaced whole (written under a temporary name, synced, renamed, directory synced), so that after a crash the old one or the new one is there.
+ * Invariant: a file is replaced atomically (write a temporary file, sync, rename, sync the directory), so a
+ * crash leaves the old or the new version.
  */
 import * as z from 'zod';
 import { crc32 } from '../../storage/crc32.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { isNewer, newerFormat } from '../../storage/newer_format.ts';
 
-/** For the schemas of such files. */
+/** Schema of the `checksum` field. */
 export const checksumSchema = z.string().regex(/^[0-9a-f]{8}$/);
 
 export function checksumOf(document: object): string {
@@ -19,14 +21,17 @@ export function checksumOf(document: object): string {
     .padStart(8, '0');
 }
 
-/** Above it, a number is no version. */
+/** Larger numbers are not valid format versions. */
 const MAX_VERSION = 0xffff;
 const versionSchema = z.looseObject({
   formatVersion: z.number().int().min(1).max(MAX_VERSION),
   checksum: checksumSchema.optional(),
 });
 
-/** @throws KvError UNSUPPORTED_VERSION for a document of a later release, where only its format version tells: newer_format.ts */
+/**
+ * @throws KvError UNSUPPORTED_VERSION if the format version shows that a later release wrote the document
+ * (newer_format.ts)
+ */
 export function refuseNewer(file: string, given: unknown, known: number): void {
   const { data } = versionSchema.safeParse(given);
   if (data === undefined) return;
@@ -37,7 +42,11 @@ export function refuseNewer(file: string, given: unknown, known: number): void {
   if (isNewer({ found, known, holdsWith })) throw newerFormat(file, 0, found, known);
 }
 
-/** Replaces `path`/`name`. REQUIRES: the document has no `checksum`. @throws DiskError */
+/**
+ * Atomically writes `document` and its checksum to `path`/`name`.
+ * REQUIRES: the document has no `checksum` field.
+ * @throws DiskError
+ */
 export async function writeSealedJson(
   disk: Disk,
   path: string,

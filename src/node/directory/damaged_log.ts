@@ -1,8 +1,9 @@
 /**
- * What to do about a log that is damaged, or has lost a part that was durable.
+ * Builds the recovery advice for a Raft log that is corrupt or has lost durable data.
  *
- * With its log a node has lost its term, its vote and entries that it has acknowledged. In a cluster it must not take part again as if it had them: others may count on it.
- * A store of one node has promised nothing to other nodes, but nobody else has its data either.
+ * Losing the log loses the node's term, vote and acknowledged entries. A cluster member must not resume as if
+ * it had them, because its peers may rely on them. A single node has no such obligations, but also no replica
+ * of its data.
  */
 import { KvError } from '../../errors.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
@@ -11,10 +12,10 @@ import { readAppliedStateBackup } from './applied_state_backup.ts';
 import { appliedOf } from './damaged_tree.ts';
 import type { Identity } from './identity.ts';
 
-/** The names under which damaged logs are set aside (salvage_log.ts). */
+/** Matches the names that salvage gives to corrupt log directories (salvage_log.ts). */
 export const LOG_ASIDE = /^log\.damaged-(\d{1,6})$/;
 
-/** Whether other nodes are, or were, members beside this one, as far as the directory tells without its log. */
+/** Whether this node has or had peers, judging by the files other than its log. */
 export async function hasPeers(
   disk: Disk,
   path: string,
@@ -26,15 +27,15 @@ export async function hasPeers(
       const applied = await read();
       if (applied !== undefined) configurations.push(decodeNodeState(applied.state).configuration);
     } catch {
-      // What is wrong with the log must be told, also where more is wrong than that.
+      // Ignore further damage, so that it does not mask the log error.
     }
   }
-  // Founded with nobody: it has joined a cluster that was there before.
+  // An empty initial configuration means that the node joined an existing cluster.
   if (configuration.members.length === 0) return true;
   return configurations.some(({ members }) => members.some(({ id }) => id !== nodeId));
 }
 
-/** The way out, as the end of a sentence that says what is wrong with the log. */
+/** Returns recovery advice to append to a log corruption message. */
 export async function wayOutOfDamagedLog(disk: Disk, path: string, identity: Identity): Promise<string> {
   if (await hasPeers(disk, path, identity)) {
     return (
@@ -48,7 +49,7 @@ export async function wayOutOfDamagedLog(disk: Disk, path: string, identity: Ide
   );
 }
 
-/** The error with which the log was refused, with the way out. */
+/** Returns a copy of a log error with recovery advice appended. */
 export async function withWayOut(
   error: KvError,
   disk: Disk,

@@ -1,15 +1,19 @@
 /**
- * A tree that cannot be opened, or does not reach the beginning of the log, on a node whose log and vote are sound.
+ * Recovery for a node whose log and vote are intact, but whose LSM tree cannot be opened or ends before the
+ * log starts.
  *
- * Where other voters have the data, such a node starts all the same: the damaged tree is set aside (`tree.damaged-N`, nothing is deleted), an empty one is begun, and nothing is
- * read, applied, flushed or given to others until a snapshot from another node has filled it (repair.ts). Meanwhile the node votes and takes entries into its log
- * as before: for that it needs nothing but its log, its term and vote, and the members, all of which it still has. It is not like a node with an empty directory, which
- * has forgotten what it promised.
+ * If other voters have the data, the node still starts. It renames the tree to `tree.damaged-N`, deleting
+ * nothing, and opens an empty one. It does not read, apply, flush or serve data until a peer's snapshot is
+ * installed (repair.ts). It keeps voting and appending entries. That is safe because, unlike a wiped node, it
+ * still has its log, term, vote and membership.
  *
- * What it must know to begin with is a state that was applied at or after the log's beginning, because that names the members: from the manifest of the tree that was set
- * aside, from the copy that is kept beside it (applied_state_backup.ts), or from a snapshot in `snapshots/`. A log that was never cut needs neither: all of it is applied anew.
+ * The membership comes from an applied state at or after the start of the log: the old tree's manifest, the
+ * backup (applied_state_backup.ts) or a file in `snapshots/`. A log that was never truncated is simply
+ * replayed in full.
  *
- * Invariants: nothing is touched unless the node can go on afterwards; after a crash at any point the next start comes to the same decision.
+ * Invariants:
+ * - Nothing is modified unless the node can then start.
+ * - After a crash at any point, the next start makes the same decision.
  */
 import { isDamage, KvError } from '../../errors.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
@@ -26,7 +30,7 @@ import type { Identity } from './identity.ts';
 const ASIDE = /^tree\.damaged-(\d{1,6})$/;
 const PAGE_BYTES = 4 * 1024 * 1024;
 
-/** Whether a name in a data directory is that of a tree that was set aside. */
+/** Whether a directory entry is a damaged tree that was set aside. */
 export function isAside(name: string): boolean {
   return ASIDE.test(name);
 }
@@ -40,16 +44,19 @@ export interface Place {
   readonly snapshots: SnapshotStore;
 }
 
-/** A state that was applied once: where an empty tree can be filled from. */
+/** A previously applied state, used as the starting point for repairing an empty tree. */
 export interface KnownState {
   readonly index: number;
-  /** 0 with index 0. */
+  /** 0 if `index` is 0. */
   readonly term: number;
-  /** undefined with index 0. */
+  /** Undefined if `index` is 0. */
   readonly state: NodeState | undefined;
 }
 
-/** What this node may go on from without its tree; undefined: it must not, since nobody else has the data, or too little is known. */
+/**
+ * Returns the state from which the node can start without its tree. Returns undefined if there is no usable
+ * state or no other voter.
+ */
 export async function knownState(place: Place): Promise<KnownState | undefined> {
   const known = await newestKnown(place);
   if (known === undefined) return undefined;
@@ -57,7 +64,7 @@ export async function knownState(place: Place): Promise<KnownState | undefined> 
   return new Set([...voters, ...votersOutgoing]).size > 1 ? known : undefined;
 }
 
-/** Puts the tree where nobody looks for it. Gives its new name. */
+/** Renames the tree directory to `tree.damaged-N` and returns the new path. */
 export async function setTreeAside({ disk, path }: Place): Promise<string> {
   const number = Math.max(0, ...(await asides(disk, path))) + 1;
   const name = `${path}/tree.damaged-${number}`;
@@ -66,7 +73,7 @@ export async function setTreeAside({ disk, path }: Place): Promise<string> {
   return name;
 }
 
-/** The error with which a node would have refused to start, now that it goes on: what is wrong, and where its tree is. */
+/** Returns a copy of the tree's open error that also says where the tree was moved. */
 export function withTreeSetAside(error: KvError, where: string): KvError {
   return new KvError(error.code, `${error.message}; the tree was set aside as ${where}`, {
     cause: error,
@@ -86,7 +93,7 @@ async function newestKnown(place: Place): Promise<KnownState | undefined> {
   const kept = await readAppliedStateBackup(disk, path);
   if (kept !== undefined && kept.index >= from) return decoded(kept);
   const snapshot = snapshots.latest();
-  // One that reaches beyond the log may have been received, but not yet put in place.
+  // A snapshot beyond the end of the log may have been received but never installed.
   if (snapshot === undefined || snapshot.index < from || snapshot.index > log.lastIndex()) return undefined;
   return decoded(snapshot);
 }
@@ -95,7 +102,7 @@ function decoded({ index, term, state }: AppliedState): KnownState {
   return { index, term, state: decodeNodeState(state) };
 }
 
-/** What a tree's manifest says that was applied; undefined when it cannot be had. */
+/** Returns the applied state from a tree's manifest, or undefined if the manifest is missing or corrupt. */
 export async function appliedOf(disk: Disk, path: string): Promise<AppliedState | undefined> {
   try {
     return (await readManifest(disk, path))?.applied;
@@ -105,7 +112,7 @@ export async function appliedOf(disk: Disk, path: string): Promise<AppliedState 
   }
 }
 
-/** The members as of the end of the log, decided or not. */
+/** Returns the latest configuration in the log, whether or not it is committed. */
 function membersFrom({ log, identity }: Place, { index, state }: KnownState): Configuration {
   let configuration = state?.configuration ?? identity.configuration;
   for (let from = index + 1; from <= log.lastIndex(); ) {

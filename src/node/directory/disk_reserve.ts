@@ -1,17 +1,21 @@
 /**
- * Keeps the room from which a store can work itself free.
+ * Reserves the disk space that a store needs to recover from a full disk.
  *
- * Making room takes room: a delete must be logged and flushed before compaction can drop what it deletes, and compaction writes before it removes. On a disk that is full to
- * the last byte nothing of this can be done. So the store stops taking what could make it larger while `neededBytes` are left (`released`), and goes on when there is somewhat more.
- * How much is left is measured again the sooner the less it was, by what has been written since; where more was written than a measure allows, writes wait for the next one.
+ * Freeing space needs space: a delete must be logged and flushed, and compaction writes new files before
+ * removing old ones. The store therefore rejects writes that could grow it once only `neededBytes` remain
+ * (`released`), and resumes at a slightly higher threshold. Free space is remeasured after a share of it has
+ * been written. Writes that get too far ahead wait for the next measurement.
  *
- * Others may use the disk as well. Against them a part of that room is held by a file of nothing but zeros, which grows and shrinks with the store and is emptied when room is short.
+ * Other processes may fill the disk too, so a zero-filled file holds part of the reserve. It scales with the
+ * store and is truncated when space is low.
  *
- *     reserve      := zeros      empty: it was released
- *     reserve.new  := zeros      the beginning of one: a `reserve` that is empty must mean nothing else
+ *     reserve      := zeros      an empty file means that the reserve was released
+ *     reserve.new  := zeros      a reserve being created, so that a new `reserve` is never empty
  *
- * Invariants: the file never takes more than a small part of what is free; no failure of it is one of the store, but for the room it then lacks; a process that is killed at any
- * point leaves a store that takes writes where there is room.
+ * Invariants:
+ * - The file takes only a small share of the free space.
+ * - An error on the file costs only the reserve and never fails the store.
+ * - After a crash at any point, the store accepts writes if there is space.
  */
 import { KvError } from '../../errors.ts';
 import { makesRoom } from '../../kv/alarms.ts';
@@ -22,23 +26,26 @@ import type { SpaceGate } from '../../storage/engine/space_gate.ts';
 const MIB = 1024 * 1024;
 const NAME = 'reserve';
 const NEW_NAME = 'reserve.new';
-/** Below this it would help nobody. */
+/** A smaller reserve file would be useless. */
 const MIN_BYTES = MIB;
-/** What a round adds. */
+/** Maximum growth of the file per round. */
 const STEP_BYTES = 4 * MIB;
-/** It is this part of the data, at most `maxBytes`. */
+/** The file's target size is the data size divided by this, capped at `maxBytes`. */
 const DATA_SHARE = 8;
-/** It grows only while so many times its size are free. */
+/** The file grows only while free space is at least this multiple of its target size. */
 const FREE_FACTOR = 4;
-/** Writes go on when there is so much more than is needed: not to and fro with every table. */
+/** Writes resume at this multiple of `neededBytes`. The hysteresis prevents flapping with each new table. */
 const RESUME_FACTOR = 1.25;
-/** Writes are slowed from so many times the needed room on, beside that. */
+/** Throttling starts when the space beyond `neededBytes` drops below this multiple of it. */
 const SLOW_FACTOR = 2;
-/** The next measure comes when this part of the spare room has been written; writes wait for it from the other part on. */
+/**
+ * Remeasure after writing the spare space divided by `MEASURE_SHARE`. After the spare space divided by
+ * `HOLD_SHARE`, writes wait for the result.
+ */
 const MEASURE_SHARE = 8;
 const HOLD_SHARE = 2;
 const MIN_BETWEEN_BYTES = MIB;
-/** What may be written before the first measure. */
+/** Bytes that may be written before the first measurement. */
 const MAX_UNMEASURED_BYTES = 8 * MIB;
 
 export interface DiskReserveOptions {
@@ -47,32 +54,32 @@ export interface DiskReserveOptions {
   readonly path: string;
   readonly maxBytes: number;
   readonly dataBytes: () => number;
-  /** The least room from which the store can work itself free, as it is now. */
+  /** Returns the minimum free space that the store currently needs to recover from a full disk. */
   readonly neededBytes: () => number;
-  /** What compaction has taken for now and gives back by itself. */
+  /** Returns the space that running compactions use temporarily. */
   readonly borrowedBytes: () => number;
-  /** Bytes of writes so far. */
+  /** Returns the cumulative bytes written. */
   readonly writtenBytes: () => number;
-  /** Slows writes while room gets short, and has them wait for a measure. */
+  /** Throttles writes as space runs low, and blocks them while a measurement is overdue. */
   readonly gate: SpaceGate;
-  /** Whether the log, or a flush, has found no space. */
+  /** Whether a log write or a flush has run out of space. */
   readonly isFull: () => boolean;
-  /** Writes are held to what makes room from now on, or are no longer. */
+  /** Called when low-space mode, which accepts only writes that free space, turns on or off. */
   readonly onReleased: (released: boolean) => void;
   readonly warn: (message: string, error: unknown) => void;
 }
 
 export class DiskReserve {
   readonly #options: DiskReserveOptions;
-  /** undefined: not looked at yet. */
+  /** Size of the reserve file. Undefined until it is first checked. */
   #bytes: number | undefined;
   #released = false;
   #working: Promise<void> | undefined;
-  /** What may be written before room is short, as last measured. */
+  /** Bytes that can be written before space is low, as last measured. */
   #spareBytes = Number.POSITIVE_INFINITY;
-  /** Room on the disk, as last measured. */
+  /** Free disk space, as last measured. */
   freeBytes: number | undefined;
-  /** `writtenBytes` at which the room is measured again, and at which writes wait for that. */
+  /** The `writtenBytes` thresholds for starting the next measurement and for blocking writes on it. */
   #measureAtBytes = 0;
   #holdAtBytes = MAX_UNMEASURED_BYTES;
 
@@ -80,7 +87,10 @@ export class DiskReserve {
     this.#options = options;
   }
 
-  /** Room is short: only what makes room may be written. To be asked before every write. */
+  /**
+   * True while only writes that free space are allowed. Check it before every write, because it also triggers
+   * measurements.
+   */
   get released(): boolean {
     const writtenBytes = this.#options.writtenBytes();
     if (writtenBytes >= this.#measureAtBytes) {
@@ -94,12 +104,12 @@ export class DiskReserve {
     return this.#released;
   }
 
-  /** What may be written before room is short. */
+  /** Bytes that can be written before space is low. */
   get spareBytes(): number {
     return this.#spareBytes;
   }
 
-  /** One round; called about once a second. Rounds do not overlap. */
+  /** Starts a round unless one is running. Called about once a second. */
   run(): void {
     this.#working ??= this.#round()
       .catch((error: unknown) => this.#options.warn('the reserve for a full disk could not be kept', error))
@@ -108,7 +118,7 @@ export class DiskReserve {
       });
   }
 
-  /** Resolves when the round under way, if any, has ended. */
+  /** Resolves when the current round, if any, has finished. */
   async idle(): Promise<void> {
     await this.#working;
   }
@@ -122,7 +132,7 @@ export class DiskReserve {
       await this.#remove();
       this.#setReleased(false);
     } else if (this.#spareBytes <= 0 || (isFull() && bytes > 0)) return this.#release();
-    // The log may still say so from before: it learns better when it needs room.
+    // The log's full flag may be stale. It clears the next time the log allocates space.
     if (!isFull()) await this.#grow();
   }
 
@@ -133,7 +143,7 @@ export class DiskReserve {
     this.freeBytes = left;
     const neededBytes = this.#options.neededBytes();
     this.#spareBytes = Math.max(0, left + (this.#bytes ?? 0) + borrowedBytes() - neededBytes);
-    // What compaction has borrowed comes back, but is not there yet.
+    // The space that compaction uses temporarily is not free yet, so also throttle on actual free space.
     const share = Math.min(this.#spareBytes / (SLOW_FACTOR * neededBytes), left / neededBytes);
     gate.pressure = this.#released ? 0 : Math.max(0, 1 - share);
     const after = (share: number): number => before + Math.max(MIN_BETWEEN_BYTES, this.#spareBytes / share);
@@ -141,14 +151,14 @@ export class DiskReserve {
     this.#holdAtBytes = after(HOLD_SHARE);
   }
 
-  /** What the last process left. Gives the reserve's size. */
+  /** Recovers the state that the previous process left, and returns the reserve file's size. */
   async #look(): Promise<number> {
     const { disk, path } = this.#options;
     if (await disk.exists(`${path}/${NEW_NAME}`)) await disk.remove(`${path}/${NEW_NAME}`);
     const size = await sizeOf(disk, path);
     if (size === 0) {
       await this.#measure();
-      // There may be room again by now: then no write is refused.
+      // Space may have been freed since, in which case no write should be rejected.
       if (this.#hasRoom()) await this.#remove();
       else this.#setReleased(true);
     }
@@ -162,13 +172,13 @@ export class DiskReserve {
 
   async #remove(): Promise<void> {
     const { disk, path } = this.#options;
-    // Not there where the disk had no room even for a name.
+    // The file is missing if the disk was too full even to create it.
     if (await disk.exists(`${path}/${NAME}`)) await disk.remove(`${path}/${NAME}`);
   }
 
   async #release(): Promise<void> {
     const { disk, path } = this.#options;
-    // Before the room is there, so that nothing else takes it.
+    // Restrict writes first, so that they cannot consume the released space.
     this.#setReleased(true);
     await emptyFile(disk, path);
     this.#bytes = 0;
@@ -202,7 +212,7 @@ export class DiskReserve {
   }
 
   async #shrink(target: number): Promise<void> {
-    // Empty it would mean something else.
+    // Remove the file instead of emptying it, because an empty file means "released".
     if (target < MIN_BYTES) await this.#remove();
     else await resize(this.#options.disk, this.#options.path, target);
     this.#bytes = target < MIN_BYTES ? 0 : target;
@@ -216,7 +226,7 @@ export class DiskReserve {
   }
 }
 
-/** Gives the reserve back before a node starts. False: there was none. */
+/** Releases the reserve before the node starts. Returns false if there was none. */
 export async function releaseDiskReserve(disk: Disk, path: string): Promise<boolean> {
   const size = await sizeOf(disk, path);
   if (size === undefined || size === 0) return false;
@@ -224,7 +234,10 @@ export async function releaseDiskReserve(disk: Disk, path: string): Promise<bool
   return true;
 }
 
-/** Takes no room, unlike a removal on some file systems that are full. Where there was no file there is an empty one: it is remembered over a restart that room was short. */
+/**
+ * Truncates the reserve, because unlinking needs free space on some file systems. Creates the file if it is
+ * missing, so that low-space mode survives a restart.
+ */
 async function emptyFile(disk: Disk, path: string): Promise<void> {
   await resize(disk, path, 0);
 }
@@ -238,7 +251,10 @@ async function resize(disk: Disk, path: string, bytes: number): Promise<void> {
   }
 }
 
-/** While the reserve is in use. @throws KvError NO_SPACE for a command that could make the store larger */
+/**
+ * Checks a command while the disk is full.
+ * @throws KvError NO_SPACE if the command could grow the store
+ */
 export function assertMakesRoom(command: Command): void {
   if (makesRoom(command)) return;
   throw new KvError(
@@ -247,7 +263,7 @@ export function assertMakesRoom(command: Command): void {
   );
 }
 
-/** undefined: there is none. */
+/** Returns the size of the reserve file, or undefined if it does not exist. */
 async function sizeOf(disk: Disk, path: string): Promise<number | undefined> {
   try {
     const file = await disk.open(`${path}/${NAME}`, 'read');

@@ -1,12 +1,18 @@
 /**
- * The epochs of this node, and the newest one that it knows of each other voter: the file `epochs.json` (docs/formats/epochs.md).
+ * Persists this node's epoch and each other voter's latest known epoch in `epochs.json`
+ * (docs/formats/epochs.md).
  *
- * A node begins an epoch at each start, and now and then while it runs. An epoch has a number, one above the one before, and a random mark. The node writes it down before it tells its peers,
- * and they write it down before they answer. A member whose directory was emptied or copied back from a backup comes with a number that was used before, and another mark: start_check.ts.
+ * A node begins a new epoch at each start and periodically while running. An epoch is an incrementing number
+ * plus a random mark. The node persists it before announcing it, and peers persist it before replying. A
+ * member whose directory was wiped or rolled back reuses a number with a different mark, which start_check.ts
+ * detects.
  *
- * Invariants: nobody is told an epoch that is not on disk; a number is taken only after the epoch before was confirmed, so that starting again and again never gets past the number that
- * the peers know; what `take` has accepted is on disk when it resolves. Only on a full disk do changes stay in memory until a later one can be written: a node must be able to start there,
- * to make room.
+ * Invariants:
+ * - An epoch is announced only after it is durable.
+ * - The number advances only after the previous epoch is confirmed, so repeated restarts cannot skip past the
+ *   number that peers know.
+ * - An epoch accepted by `take` is durable when the call resolves. On a full disk, changes instead stay in
+ *   memory until a later write succeeds, because the node must be able to start and free space.
  */
 import * as z from 'zod';
 import { KvError, messageOf } from '../../errors.ts';
@@ -36,13 +42,17 @@ const documentSchema = z.strictObject({
 type Document = z.infer<typeof documentSchema>;
 const sealSchema = z.looseObject({ checksum: checksumSchema });
 
-/** What node.json says of the directory's node, as far as it matters here. */
+/** The fields of node.json that this module needs. */
 interface Founded {
   readonly nodeId: NodeId;
   readonly configuration: Configuration;
 }
 
-/** Begins the record of a new directory. A cluster of one needs none until others join. REQUIRES: node.json is not there yet. @throws DiskError */
+/**
+ * Writes the initial record for a new directory. A single-node cluster needs none until others join.
+ * REQUIRES: node.json does not exist yet.
+ * @throws DiskError
+ */
 export async function writeFirstRecord(disk: Disk, path: string, founded: Founded): Promise<void> {
   const { voters, members } = founded.configuration;
   const founds = voters.includes(founded.nodeId);
@@ -57,7 +67,7 @@ export async function writeFirstRecord(disk: Disk, path: string, founded: Founde
   } satisfies Document);
 }
 
-/** Directories from before there was this file: everybody who founded the cluster counts as having begun one epoch. */
+/** Returns the default record for a directory that predates this file: every founding voter is at epoch 1. */
 function recordOfOlderDirectory({ nodeId, configuration }: Founded): Document {
   const first = { number: 1, mark: '' };
   const others = configuration.voters.filter((id) => id !== nodeId);
@@ -96,7 +106,7 @@ export class EpochRecord {
   readonly #path: string;
   #document: Document;
   #own: Epoch;
-  /** The end of the chain of writes. */
+  /** Tail of the promise chain that serializes writes. */
   #written: Promise<void> = Promise.resolve();
 
   private constructor(disk: Disk, path: string, document: Document) {
@@ -111,22 +121,28 @@ export class EpochRecord {
     return new EpochRecord(disk, path, (await read(disk, path)) ?? recordOfOlderDirectory(founded));
   }
 
-  /** The epoch that peers may be told. */
+  /** This node's latest durable epoch, which is safe to announce. */
   get own(): Epoch {
     return this.#own;
   }
 
-  /** True until the first epoch of a founder was confirmed: it has never voted with this directory. */
+  /**
+   * True until a founding member's first epoch is confirmed. Until then it has never voted from this
+   * directory.
+   */
   get founding(): boolean {
     return this.#document.founding;
   }
 
-  /** Why this directory must not be used any more; empty: it may be. */
+  /** The reason why this directory must no longer be used, or empty if it is usable. */
   get lost(): string {
     return this.#document.lost;
   }
 
-  /** Begins an epoch, unless the one before was never confirmed: then that one goes on. @throws DiskError */
+  /**
+   * Begins a new epoch, or keeps the current one if it is still unconfirmed.
+   * @throws DiskError
+   */
   async begin(random: Random): Promise<void> {
     const { confirmed, founding } = this.#document;
     if (!confirmed) return;
@@ -139,20 +155,27 @@ export class EpochRecord {
     else this.#document = { ...this.#document, own: this.#own };
   }
 
-  /** The peers have accepted this epoch. @throws DiskError */
+  /**
+   * Records that the peers have accepted the current epoch.
+   * @throws DiskError
+   */
   async confirm(): Promise<void> {
     this.#document = { ...this.#document, confirmed: true, founding: false };
     await this.#save();
   }
 
-  /** The node never starts from this directory again. @throws DiskError */
+  /**
+   * Marks the directory as permanently unusable.
+   * @throws DiskError
+   */
   async giveUp(why: string): Promise<void> {
     this.#document = { ...this.#document, lost: why };
     await this.#save();
   }
 
   /**
-   * Notes the epoch of a peer, and forgets peers that are no members any more. False when it cannot follow the one that is known: the peer has forgotten that one.
+   * Records a peer's epoch and drops removed members. Returns false if the epoch is older than or conflicts
+   * with the known one, which means that the peer has lost state.
    * @throws DiskError
    */
   async take(id: NodeId, { number, mark }: Epoch, { members, lastId }: Configuration): Promise<boolean> {
@@ -160,7 +183,7 @@ export class EpochRecord {
     const known = peers.find((peer) => peer.id === id);
     if (known !== undefined && known.number >= number) {
       if (known.number !== number || known.mark !== mark) return false;
-      // Asked again before the first answer: that one may still be on its way to the disk.
+      // A duplicate request: wait for the first one's write, which may still be in flight.
       await this.#written;
       return true;
     }
@@ -172,15 +195,15 @@ export class EpochRecord {
     return true;
   }
 
-  /** Resolves when nothing is being written any more. */
+  /** Resolves when all pending writes have finished. */
   idle(): Promise<void> {
     return this.#written;
   }
 
-  /** False on a full disk. */
+  /** Persists the record. Returns false if the disk is full. */
   async #save(): Promise<boolean> {
     const written = this.#written.then(() => writeSealedJson(this.#disk, this.#path, FILE, this.#document));
-    // Whoever waits for this write is told; those after it are tried all the same.
+    // This caller receives the error below. Later writes must still run.
     this.#written = written.catch(() => undefined);
     try {
       await written;

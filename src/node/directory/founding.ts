@@ -1,11 +1,11 @@
-/** How a cluster begins: who its first members are, and the id that keeps two clusters apart. */
+/** Cluster bootstrap: builds the initial membership and the cluster ID. */
 import { createHash } from 'node:crypto';
 import { KvError } from '../../errors.ts';
 import type { Random } from '../../ports.ts';
 import type { Configuration, Member } from '../../raft/types.ts';
 import type { Identity } from './identity.ts';
 
-/** A cluster of one, with an id drawn at random. */
+/** Creates the identity for a single-node cluster with a random cluster ID. */
 export function foundAlone(random: Random, addresses: Omit<Member, 'id'>, tree: Identity['tree']): Identity {
   const member = { id: 1, ...addresses };
   return {
@@ -17,7 +17,10 @@ export function foundAlone(random: Random, addresses: Omit<Member, 'id'>, tree: 
   };
 }
 
-/** One of several founders. All of them are given the same list, and so compute the same cluster id. */
+/**
+ * Creates the identity of one of several initial members. Each derives the same cluster ID from the same
+ * member list.
+ */
 export function foundTogether(nodeId: number, members: readonly Member[], tree: Identity['tree']): Identity {
   const sorted = members.toSorted((a, b) => a.id - b.id);
   const digest = createHash('sha256')
@@ -32,7 +35,10 @@ export function foundTogether(nodeId: number, members: readonly Member[], tree: 
   };
 }
 
-/** One of the founders of a cluster that begins with a snapshot's content. `seed`: at least 8 bytes, the same for all founders. */
+/**
+ * Creates the identity of an initial member of a cluster restored from a snapshot.
+ * @param seed at least 8 bytes, equal on all initial members
+ */
 export function foundRestored(
   nodeId: number,
   members: readonly Member[],
@@ -51,7 +57,10 @@ export function foundRestored(
   };
 }
 
-/** A member of an old cluster that goes on alone, in a new one. `lastId`: the largest id that the old cluster has given: no new member gets the id of a lost one. */
+/**
+ * Creates the identity for a surviving member that continues as a new single-node cluster.
+ * @param lastId the old cluster's highest member ID, so that the IDs of lost members are not reused
+ */
 export function foundRecovered(random: Random, member: Member, lastId: number): Identity {
   return {
     clusterId: idOf(random.bytes(8)),
@@ -72,7 +81,7 @@ function foundingConfiguration(members: readonly Member[]): Configuration {
   };
 }
 
-/** 63 bits, not zero. */
+/** Derives a non-zero 63-bit cluster ID from the first 8 bytes. */
 function idOf(bytes: Uint8Array): string {
   const view = new DataView(bytes.buffer, bytes.byteOffset, 8);
   return String((view.getBigUint64(0) >> 1n) | 1n);

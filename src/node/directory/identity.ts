@@ -1,12 +1,14 @@
 /**
- * Who a data directory belongs to: written once when the node is created, checked at every start.
+ * The node identity stored in a data directory. It is written once at creation and checked at every start.
  *
  *     node.json := { formatVersion, clusterId, nodeId, tree, configuration, promote, checksum }
  *
- * `configuration` is the one in force before the first log entry: the founding members, or nobody for a node that joins a running cluster (it learns
- * the members from the log). `promote`: the node asks to become a voter once it has caught up. `checksum` (checksummed_json.ts) is missing in files of early releases.
+ * - `configuration` is the membership before the first log entry. It lists the founding members, or is empty
+ *   for a joining node, which learns the members from the log.
+ * - `promote` makes the node request promotion to voter once it has caught up.
+ * - `checksum` (checksummed_json.ts) is missing in files from early releases.
  *
- * Invariants: a directory with a log but without node.json is refused.
+ * Invariant: a directory with a log but no node.json is rejected.
  */
 import * as z from 'zod';
 import { type ErrorCode, KvError, messageOf } from '../../errors.ts';
@@ -18,11 +20,11 @@ import { writeFirstRecord } from './epoch_record.ts';
 
 const FORMAT_VERSION = 1;
 const FILE = 'node.json';
-/** What is no damage. */
+/** Errors that mean incompatibility rather than corruption. */
 const PERMANENT: ReadonlySet<ErrorCode> = new Set(['TREE_UNAVAILABLE', 'UNSUPPORTED_VERSION']);
 
 export interface Identity {
-  /** Decimal, 64 bits. */
+  /** A 64-bit integer as a decimal string. */
   readonly clusterId: string;
   readonly nodeId: NodeId;
   readonly tree: 'tables' | 'rocksdb';
@@ -41,10 +43,10 @@ const schema = z.strictObject({
 });
 
 const treeSchema = z.looseObject({ tree: z.string().regex(/^[a-z]{1,20}$/) });
-/** Trees that there were before, and that nothing reads any more. */
+/** Tree backends that are no longer supported. */
 const FORMER_TREES: readonly string[] = ['memory'];
 
-/** @throws KvError TREE_UNAVAILABLE for a directory of a version whose tree is gone */
+/** @throws KvError TREE_UNAVAILABLE if the directory uses a tree backend that was removed */
 function refuseUnknownTree(file: string, path: string, document: unknown): void {
   const { data } = treeSchema.safeParse(document);
   if (data === undefined || !FORMER_TREES.includes(data.tree)) return;
@@ -56,7 +58,11 @@ function refuseUnknownTree(file: string, path: string, document: unknown): void 
   );
 }
 
-/** undefined when the directory holds no node yet. REQUIRES: its log directory exists. @throws KvError CORRUPT, TREE_UNAVAILABLE, UNSUPPORTED_VERSION */
+/**
+ * Reads node.json. Returns undefined if the directory is not initialized.
+ * REQUIRES: the log directory exists.
+ * @throws KvError CORRUPT, TREE_UNAVAILABLE, UNSUPPORTED_VERSION
+ */
 export async function readIdentity(disk: Disk, path: string): Promise<Identity | undefined> {
   const file = `${path}/${FILE}`;
   if (!(await disk.exists(file))) {
@@ -92,7 +98,7 @@ export async function writeIdentity(disk: Disk, path: string, identity: Identity
   const configuration: unknown = JSON.parse(
     new TextDecoder().decode(encodeConfiguration(identity.configuration)),
   );
-  // First: a directory with node.json alone is one from before epochs were recorded.
+  // Write the epoch record first: node.json without it looks like a directory that predates epochs.
   await writeFirstRecord(disk, path, identity);
   const document = { formatVersion: FORMAT_VERSION, clusterId, nodeId, tree, configuration, promote };
   await writeSealedJson(disk, path, FILE, document);

@@ -1,4 +1,4 @@
-/** How a node that was added to a running cluster begins, and how it becomes a voter. */
+/** Initial configuration and automatic promotion for a node that joins a running cluster. */
 import { KvError } from '../../errors.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Ports } from '../../ports.ts';
@@ -9,7 +9,7 @@ import type { KvorumNode } from '../node.ts';
 
 const PROMOTE_RETRY_MS = 500;
 
-/** What a joining node knows of the cluster until the log tells it more. */
+/** Builds the configuration that a joining node uses until it receives one through the log. */
 export function joinedConfiguration(added: MemberAddResponse): Configuration {
   const idsOf = (role: 'voter' | 'learner'): number[] =>
     added.members.filter((member) => member.role === role).map((member) => member.id);
@@ -22,7 +22,7 @@ export function joinedConfiguration(added: MemberAddResponse): Configuration {
   };
 }
 
-/** Asks for the vote of a node that joined, until it has it. */
+/** Periodically requests this node's promotion until it is a voter. */
 export function keepPromoting(node: KvorumNode, ports: Ports, logger: Logger): { stop(): void } {
   const { nodeId, promote } = node.identity;
   if (!promote) return { stop: () => undefined };

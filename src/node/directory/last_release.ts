@@ -1,9 +1,13 @@
 /**
- * Which release has used a data directory last, so that an earlier one can say who opens what it does not know; and what the release knew that made it (upgrade/features.ts).
+ * Records the newest release that has opened a data directory, so that an older release can name it in
+ * errors. Also records the feature level of the release that created the directory (upgrade/features.ts).
  *
- *     release.json := { release, firstLevel, checksum }      as checksummed_json.ts has it
+ *     release.json := { release, firstLevel, checksum }      see checksummed_json.ts
  *
- * Invariants: the file says nothing about the data; the newest release stays written there, and the first level. Without the file release 0.1.0 has made the directory.
+ * Invariants:
+ * - The file does not describe the stored data.
+ * - `release` never decreases, and `firstLevel` never changes.
+ * - A directory without the file was created by release 0.1.0.
  */
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
@@ -25,7 +29,7 @@ async function readNote(disk: Disk, path: string): Promise<z.infer<typeof schema
   try {
     return schema.parse(JSON.parse(text));
   } catch {
-    // Damaged: as if nobody had written it.
+    // Treat a corrupt file as missing.
     return undefined;
   }
 }
@@ -36,7 +40,11 @@ function isLater(release: string, than: string): boolean {
   return at >= 0 && a![at]! > b![at]!;
 }
 
-/** To be called when this release has opened the directory. Gives what the release knew that made it. @throws DiskError */
+/**
+ * Records that this release has opened the directory. Returns the feature level of the release that created
+ * it.
+ * @throws DiskError
+ */
 export async function noteRelease(disk: Disk, path: string, isNew: boolean): Promise<number> {
   const last = await readNote(disk, path);
   const firstLevel = isNew ? KNOWN_LEVEL : (last?.firstLevel ?? 0);
@@ -44,13 +52,16 @@ export async function noteRelease(disk: Disk, path: string, isNew: boolean): Pro
   try {
     await writeSealedJson(disk, path, FILE, { release: VERSION, firstLevel });
   } catch (error) {
-    // A full disk keeps no node from starting.
+    // A full disk must not prevent startup.
     if (!(error instanceof DiskError && error.code === 'NO_SPACE')) throw error;
   }
   return firstLevel;
 }
 
-/** Names the release that opens a directory which this one is too old for; any other error as it is. */
+/**
+ * Adds the release that can open the directory to an UNSUPPORTED_VERSION error. Returns other errors
+ * unchanged.
+ */
 export async function withRelease(error: unknown, disk: Disk, path: string): Promise<unknown> {
   if (!(error instanceof KvError && error.code === 'UNSUPPORTED_VERSION')) return error;
   const { release } = (await readNote(disk, path)) ?? {};

@@ -1,18 +1,21 @@
 /**
- * Opens (or creates) what a node keeps in its data directory, and brings the parts to one point.
+ * Opens or creates a node's data directory, and aligns its log, tree and state machine.
  *
- *     LOCK       held while the node runs
- *     node.json  who this is (identity.ts)
- *     release.json  the newest release that has opened it (last_release.ts)
- *     log/       the Raft log (docs/formats/log.md)
- *     log.durable  how far the log is known to be durable (the same page)
- *     tree/      flushed records (the tree's own files)
- *     tree.damaged-N/  trees that could not be opened, set aside (damaged_tree.ts)
- *     applied.state    a second copy of what the tree knows of the node's state (applied_state_backup.ts)
- *     snapshots/ snapshots made for, or received from, other nodes
+ *     LOCK             held while the node runs
+ *     node.json        the node's identity (identity.ts)
+ *     release.json     the newest release that has opened the directory (last_release.ts)
+ *     log/             the Raft log (docs/formats/log.md)
+ *     log.durable      the log's last known durable position (docs/formats/log.md)
+ *     tree/            the LSM tree's files
+ *     tree.damaged-N/  trees that failed to open and were set aside (damaged_tree.ts)
+ *     applied.state    backup of the tree's applied state (applied_state_backup.ts)
+ *     snapshots/       snapshots created for or received from other nodes
  *
- * Invariants: the log is the authority for everything above the tree's durable index; a tree that is ahead of the log was installed from a snapshot just
- * before a crash, and the log starts anew after it; a log that begins later than the tree ends is a gap, which is refused or filled from another node.
+ * Invariants:
+ * - The log is authoritative for everything above the tree's durable index.
+ * - A tree ahead of the log comes from a snapshot installed just before a crash. The log is reset to follow
+ *   it.
+ * - A gap between the tree and the start of the log is repaired from a peer, or fails the open.
  */
 
 import type { Config } from '../../config.ts';
@@ -39,12 +42,12 @@ import { type Identity, readIdentity, writeIdentity } from './identity.ts';
 import { noteRelease, withRelease } from './last_release.ts';
 import { asStorageError } from './storage_error.ts';
 
-/** Holds the new cluster's node.json while `kvorum recover` puts its files in place (recover.ts). */
+/** Holds the new cluster's node.json while `kvorum recover` installs its files (recover.ts). */
 export const RECOVERY_DIRECTORY = 'recovery';
 
 export interface NodeStorage {
   readonly identity: Identity;
-  /** What the release knew that made the directory (upgrade/features.ts). */
+  /** Feature level of the release that created the directory (upgrade/features.ts). */
   readonly firstLevel: number;
   readonly log: SegmentedLog;
   readonly engine: StorageEngine;
@@ -53,7 +56,9 @@ export interface NodeStorage {
   readonly appliedIndex: number;
   readonly appliedTerm: number;
   readonly appliedConfiguration: Configuration;
-  /** Why the engine does not hold what was applied: nothing may be read, applied or flushed until another node's snapshot has filled it. undefined: it does. */
+  /**
+   * Set if the engine has lost applied data. Reads, apply and flushes must then wait for a peer's snapshot.
+   */
   readonly lost: KvError | undefined;
   close(): Promise<void>;
 }
@@ -63,7 +68,7 @@ export interface OpenStorageOptions {
   readonly path: string;
   readonly config: Config;
   readonly ports: Ports;
-  /** Who to be when the directory is new. Called under the lock. */
+  /** Creates the identity for a new directory. Called with the directory lock held. */
   readonly create: () => Promise<Identity>;
   readonly shared?: SharedReads | undefined;
 }
@@ -74,7 +79,7 @@ export async function openStorage(options: OpenStorageOptions): Promise<NodeStor
     return await open(options);
   } catch (error) {
     const isFull = error instanceof KvError && error.code === 'NO_SPACE';
-    // To start takes a little room as well.
+    // Startup itself needs some disk space, so release the reserve and retry.
     if (!isFull || !(await releaseDiskReserve(options.disk, options.path))) throw error;
     return open(options);
   }
@@ -83,7 +88,7 @@ export async function openStorage(options: OpenStorageOptions): Promise<NodeStor
 async function open(options: OpenStorageOptions): Promise<NodeStorage> {
   const { disk, path } = options;
   try {
-    // All of them before anything is written: what is synced in a directory is lost with the directory.
+    // Make all directories durable first. A synced file is still lost if its directory is.
     for (const name of ['', '/log', '/tree', '/snapshots'])
       await makeDurableDirectory(disk, `${path}${name}`);
     const lock = await disk.lock(path);
@@ -124,7 +129,7 @@ async function openLocked(
   opened.push(snapshots);
   const place: Place = { disk, path, identity, log, snapshots };
   const { tree, damage } = await openTreeOrSetAside(place, options);
-  // A retained memtable is a cache: a store that is configured with a smaller cache does without it.
+  // A retained memtable acts as a cache, so skip it if the configured cache is smaller than a memtable.
   const { blockCacheBytes = Number.POSITIVE_INFINITY, memtableSizeBytes } = config.storage;
   const retainsFlushed = tree.getNow !== undefined && blockCacheBytes >= memtableSizeBytes;
   const engine = new StorageEngine({
@@ -142,7 +147,7 @@ async function openLocked(
   await alignLog(log, known);
   return {
     identity,
-    // Also one whose making was broken off: nothing is in it yet.
+    // A directory that is still empty after an interrupted initialization also counts as new.
     firstLevel: await noteRelease(disk, path, isNew || (known.index === 0 && log.lastIndex() === 0)),
     log,
     engine,
@@ -156,7 +161,9 @@ async function openLocked(
   };
 }
 
-/** Half of the directory may be the new cluster's, half the old one's. */
+/**
+ * Rejects a directory after an interrupted recovery, because it may mix files of the old and the new cluster.
+ */
 async function refuseInterruptedRecovery(disk: Disk, path: string): Promise<void> {
   const file = `${path}/${RECOVERY_DIRECTORY}/node.json`;
   if (!(await disk.exists(file))) return;
@@ -164,18 +171,21 @@ async function refuseInterruptedRecovery(disk: Disk, path: string): Promise<void
   throw new KvError('CORRUPT', `${path}: ${problem}`, { details: { file, problem } });
 }
 
-/** Before the log is opened, which may change it. @throws KvError UNSUPPORTED_VERSION */
+/**
+ * Checks the tree's format version. Runs before the log is opened, because opening may modify the log.
+ * @throws KvError UNSUPPORTED_VERSION
+ */
 async function refuseLaterTree(disk: Disk, path: string, { tree }: Identity): Promise<void> {
   if (tree !== 'tables') return;
   try {
     await readManifest(disk, `${path}/tree`);
   } catch (error) {
-    // Damage is met again when the tree is opened, which knows what to do.
+    // Corruption is detected again and handled when the tree is opened.
     if (!isDamage(error)) throw error;
   }
 }
 
-/** @throws KvError CORRUPT, with the way out; NO_SPACE, STORAGE_FAILED */
+/** @throws KvError CORRUPT (with recovery advice), NO_SPACE, STORAGE_FAILED */
 async function openLog(
   { disk, path, config, ports }: OpenStorageOptions,
   identity: Identity,
@@ -199,7 +209,10 @@ async function openLog(
   }
 }
 
-/** The log is begun before the tree: where there is a tree, a log without files was lost, with the node's term and vote and what was not flushed. */
+/**
+ * Returns a problem description if there is a tree but no log segment. The log is created first, so it must
+ * have been lost, along with the term, vote and unflushed writes.
+ */
 export async function lostLog(disk: Disk, path: string): Promise<string | undefined> {
   const [log, tree] = await Promise.all([namesIn(disk, `${path}/log`), namesIn(disk, `${path}/tree`)]);
   if (tree.length === 0 || log.some((name) => parseSegmentName(name) !== undefined)) return undefined;
@@ -217,7 +230,7 @@ async function assertLogThere(disk: Disk, path: string): Promise<void> {
   throw new KvError('CORRUPT', `${file}: ${problem}`, { details: { file, offset: 0, problem } });
 }
 
-/** Opens the tree; where it is damaged and other nodes have its data, an empty one in its place. */
+/** Opens the tree. If it is corrupt and peers have the data, sets it aside and opens an empty one. */
 async function openTreeOrSetAside(
   place: Place,
   { config, ports }: OpenStorageOptions,
@@ -235,7 +248,11 @@ async function openTreeOrSetAside(
   }
 }
 
-/** Where this node stands: what its tree holds or, where the log does not go on from there, what it is known to have held. @throws KvError CORRUPT */
+/**
+ * Returns the applied state to start from: the tree's, or the last known one if there is a gap between tree
+ * and log.
+ * @throws KvError CORRUPT
+ */
 async function stateOf(
   place: Place,
   durable: AppliedState | undefined,

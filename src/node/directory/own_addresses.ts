@@ -1,9 +1,9 @@
 /**
- * Keeps the addresses that the cluster has on record for this node in step with those at which it is reached now.
+ * Reconciles this node's registered addresses with its current ones.
  *
- * A node gives its addresses once, when it is created; later it may be started elsewhere. The only voter of a cluster decides alone, and so puts its new
- * addresses on record by itself. Any other node cannot know whether the members reach it at the new address: it logs one warning, with both addresses and the
- * command that changes the record.
+ * A node registers its addresses at creation, but may later start elsewhere. A sole voter updates the
+ * registration itself. Any other node cannot know whether its peers can reach the new address. It logs one
+ * warning with both addresses and the command to update them.
  */
 
 import { KvError } from '../../errors.ts';
@@ -23,20 +23,20 @@ import type { Service } from '../../service/service.ts';
 import type { MemberAddRequest } from '../../wire/messages/messages.ts';
 import type { KvorumNode } from '../node.ts';
 
-/** Longer than an election takes, and than the replay of a usual log. */
+/** Long enough for an election and a typical log replay. */
 const LEADER_WAIT_MS = 10_000;
 const UPDATE_TIMEOUT_MS = 10_000;
 const RETRY_MS = 1_000;
 
 export interface OwnAddressesOptions {
   readonly node: KvorumNode;
-  /** As the settings have them. A wildcard host says nothing but the port. */
+  /** The configured addresses. With a wildcard host, only the port is meaningful. */
   readonly addresses: MemberAddRequest;
   readonly ports: Ports;
   readonly logger: Logger;
-  /** The numeric addresses of a host; none where its name is unknown. */
+  /** Resolves a host name to IP addresses. Returns an empty list for an unknown name. */
   readonly resolve: (host: string) => Promise<readonly string[]>;
-  /** How long a leader is waited for. Default: 10 seconds. */
+  /** How long to wait for a leader. Default: 10 seconds. */
   readonly leaderWaitMs?: number;
 }
 
@@ -49,8 +49,8 @@ export class OwnAddresses {
   }
 
   /**
-   * Compares, and goes on until the record is right or the warning is logged. Resolves at once where there are other members; a node that is alone is waited for
-   * (but not for long), so that nobody is told its old addresses.
+   * Reconciles in the background until the addresses match or a warning is logged. A single node awaits the
+   * first attempt, so that clients do not receive its old addresses.
    */
   async start(): Promise<void> {
     const members = this.#members();
@@ -72,7 +72,7 @@ export class OwnAddresses {
     return this.#options.node.service.knownMembers();
   }
 
-  /** One attempt; others follow by themselves where it fails for now. */
+  /** Makes one attempt, and schedules another after a retryable error. */
   async #settle(): Promise<void> {
     const { ports, logger } = this.#options;
     try {
@@ -94,7 +94,7 @@ export class OwnAddresses {
     const { node, addresses } = this.#options;
     const service: Service = node.service;
     const led = await this.#isLed();
-    // The log of a node that was away may be older than the record.
+    // Ask the leader, because the local membership may be stale after downtime.
     const answer = led ? await service.members({ identity: THE_CLUSTER }) : undefined;
     const members = answer?.members ?? this.#members();
     const recorded = members.find(({ id }) => id === this.#id);
@@ -137,7 +137,7 @@ export class OwnAddresses {
     return same.every(Boolean);
   }
 
-  /** Each place on record is one of this node's. It may have more, which others are not told of. */
+  /** Whether every registered peer address belongs to this node. Extra unregistered addresses are allowed. */
   async #leadsHere(recorded: string, now: string): Promise<boolean> {
     const own = peerPlaces(now);
     const here = peerPlaces(recorded).map(async (place) =>
@@ -146,7 +146,7 @@ export class OwnAddresses {
     return (await Promise.all(here)).every(Boolean);
   }
 
-  /** By their spelling, or because their hosts, one of which may be a name, have a numeric address in common. */
+  /** Whether two addresses match literally, or have the same port and resolve to a common IP address. */
   async #leadsToSame(recorded: string, now: string): Promise<boolean> {
     if (recorded === '' || isWildcard(recorded)) return false;
     if (isSameAddress(recorded, now)) return true;
@@ -184,7 +184,10 @@ function isEqual(a: MemberAddRequest, b: MemberAddRequest): boolean {
   return a.peerAddress === b.peerAddress && a.clientAddress === b.clientAddress;
 }
 
-/** What should be on record where others read it: of a node that listens on a wildcard only the port is known to have changed. */
+/**
+ * Returns the addresses to register in a multi-node cluster. A wildcard keeps the registered host and changes
+ * only the port.
+ */
 function besideOthers(own: MemberAddRequest, recorded: MemberAddRequest): MemberAddRequest {
   return {
     peerAddress: withHostOf(recorded.peerAddress, own.peerAddress),
@@ -199,7 +202,7 @@ function withHostOf(recorded: string, own: string): string {
   return mapWildcards(own, (port) => formatAddress(host, port));
 }
 
-/** For a command to be typed: the operator knows the host. */
+/** Replaces wildcard hosts with the placeholder HOST, for the operator to fill in. */
 const named = (address: string): string => mapWildcards(address, (port) => `HOST:${port}`);
 
 const mapWildcards = (address: string, withPort: (port: number) => string): string =>

@@ -1,15 +1,20 @@
 /**
- * Finds out whether this member still has what it promised to its cluster. It may not: its directory was emptied, or copied back from a backup, or lost the end of its log. Such a member
- * could vote for a leader that lacks acknowledged writes, so it ends with MEMBER_STATE_LOST and never starts from that directory again.
+ * Detects that this member has lost durable Raft state, through a wiped directory, a rollback to a backup, or
+ * a lost log tail. Such a member could vote for a leader that lacks acknowledged writes. It stops with
+ * MEMBER_STATE_LOST and never starts from that directory again.
  *
- * The node tells every other member its epoch (epoch_record.ts). A member that knows a later epoch, or another one with that number, objects. It also says what it has seen of the node
- * since its own start: terms that the node led, and entries that the node acknowledged to it. After a start the node neither takes Raft messages nor campaigns until enough members have
- * accepted its epoch.
+ * The node sends its epoch (epoch_record.ts) to every peer. A peer rejects it if it knows a later epoch, or a
+ * different one with the same number. The peer also reports the terms that the node led and the entries that
+ * it acknowledged since the peer started. The node neither accepts Raft messages nor campaigns until enough
+ * peers accept.
  *
- * How many are enough: as many as make a majority with this node. The first start of a founder needs more, because members that are new themselves remember nothing: so many that every
- * majority which this founder may once have been part of has one among them. For three founders that is both others. docs/decisions/0020_a_member_that_has_forgotten.md has the reasons.
+ * Normally a majority including this node is enough. A founding member's first start needs more, because new
+ * peers have no history: the responders must intersect every majority that it could have belonged to. With
+ * three founders, that is both peers. See docs/decisions/0020_a_member_that_has_forgotten.md.
  *
- * Invariants: what others remember is compared with this node's state at the time of their answer, so a late answer raises no false alarm; a node that decides alone asks nobody.
+ * Invariants:
+ * - A response is compared with this node's state when it arrives, so a late one causes no false alarm.
+ * - A sole voter skips the check.
  */
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
@@ -29,26 +34,33 @@ import { type Epoch, type EpochRecord, epochSchema } from './epoch_record.ts';
 import { asStorageError } from './storage_error.ts';
 
 const ROUND_MS = 1_000;
-/** An epoch ends after so many rounds if something was written meanwhile: a copy of the directory from before is recognised from then on. */
+/**
+ * A new epoch begins after this many rounds if the log has changed. That makes older copies of the directory
+ * detectable.
+ */
 const ROUNDS_OF_EPOCH = 60;
 
 const questionSchema = z.object({
   epoch: epochSchema.extend({
     id: z.number().int().min(1),
-    /** Where the log ends, from a node that may have lost entries which it had acknowledged. */
+    /** The sender's last log index. Sent only if its durability mode can lose acknowledged entries. */
     lastIndex: z.number().int().min(0).optional(),
   }),
 });
 const answerSchema = z.object({
-  /** Missing in the answers of releases that do not know the question: they answer with their status alone. */
+  /** Absent in responses from older releases, which ignore the epoch and return only their status. */
   epoch: z
     .object({
       accepted: z.boolean(),
-      /** False for a founder in its first start: it cannot know what there was before. */
+      /** False for a founding member on its first start, which has no history to compare with. */
       remembers: z.boolean(),
-      /** How many others make a majority with the node that asks, as far as the answering node knows. */
+      /**
+       * Number of peers that the requester needs for a majority, according to the responder's configuration.
+       */
       others: z.number().int().min(0),
-      /** What the asking node has certainly had on its disk: a term, and an entry that it acknowledged in that term. */
+      /**
+       * A term that the requester is known to have persisted, and an index that it acknowledged in that term.
+       */
       held: z.object({ term: z.number(), index: z.number() }).optional(),
     })
     .optional(),
@@ -65,21 +77,24 @@ export interface StartCheckOptions {
   readonly logger: Logger;
   /** The data directory, for messages. */
   readonly path: string;
-  /** Whether an acknowledged entry outlives every crash (storage.durability is "fsync"). Other nodes may lose the newest ones, and are sent them again. */
+  /**
+   * Whether acknowledged entries survive any crash (`storage.durability` is "fsync"). Otherwise the node may
+   * lose its newest entries, and the leader resends them.
+   */
   readonly keepsAcknowledged: boolean;
-  /** A follower's log ends at `lastIndex`, whatever it has acknowledged. */
+  /** Reports that a follower's log ends at `lastIndex`, even if it acknowledged more. */
   readonly onLogEnd: (follower: NodeId, lastIndex: number) => void;
-  /** Ends the node. */
+  /** Stops the node with a fatal error. */
   readonly onFailure: (error: unknown) => void;
 }
 
 export class StartCheck {
   readonly #options: StartCheckOptions;
   #passed = false;
-  /** What peers are asked to accept; undefined: nothing, at the moment or ever. */
+  /** The epoch announced to peers. Undefined while there is none to announce. */
   #epoch: Epoch | undefined;
   readonly #accepted = new Map<NodeId, Answer>();
-  /** What peers have had on their disks. */
+  /** The highest term and index that each peer is known to have persisted. */
   readonly #held = new Map<NodeId, Held>();
   #isConfirmed = false;
   #rounds = 0;
@@ -97,7 +112,10 @@ export class StartCheck {
     return this.#passed;
   }
 
-  /** To be called before peers can be reached. @throws KvError MEMBER_STATE_LOST when an earlier start has found it out, NO_SPACE, STORAGE_FAILED */
+  /**
+   * Starts the check. Call before starting the transport.
+   * @throws KvError MEMBER_STATE_LOST if an earlier start detected state loss; NO_SPACE, STORAGE_FAILED
+   */
   async begin(): Promise<void> {
     const { record, timers } = this.#options;
     if (record.lost !== '') throw new KvError('MEMBER_STATE_LOST', record.lost);
@@ -107,14 +125,17 @@ export class StartCheck {
     this.#timer = timers.every(ROUND_MS, () => this.#round());
   }
 
-  /** False for a frame that this node must not take yet. */
+  /** Whether to process a peer's frame. Raft frames are dropped until the check has passed. */
   admits(from: NodeId, payload: Uint8Array): boolean {
-    // The peer's connection to this node has come up: an answer that could not be sent before can be now.
+    // The peer has just connected to this node and can now respond, so repeat the request.
     if (payload[0] === FRAME_INTRODUCTION) this.ask(from);
     return this.#passed || payload[0] !== FRAME_RAFT;
   }
 
-  /** Asks a peer to accept the epoch, unless it has. Until this node has passed, it asks again: the members may have changed. */
+  /**
+   * Asks a peer to accept the epoch. Until the check passes, even peers that accepted are asked again,
+   * because the membership may have changed.
+   */
   ask(peer: NodeId): void {
     const epoch = this.#epoch;
     if (epoch === undefined || (this.#passed && this.#accepted.has(peer))) return;
@@ -127,16 +148,22 @@ export class StartCheck {
       .catch((error) => logger.debug('a peer has not said whether it accepts this epoch', { peer, error }));
   }
 
-  /** Remembers what peers have promised. To be called when the role, the leader or a connection changes: then some of it is about to be forgotten, or needed. */
+  /**
+   * Records the terms and indexes that peers have persisted. Call on role, leader and connection changes,
+   * when that information is about to be discarded or needed.
+   */
   observe(): void {
     const { id, role, leader, term, progress } = this.#options.raft.status();
     if (role === 'leader')
       for (const peer of progress) if (peer.match > 0) this.#noteHeld(peer.id, term, peer.match);
-    // A leader had the term on its disk before anybody voted for it.
+    // A leader persisted its term before it received any vote.
     if (leader !== 0 && leader !== id) this.#noteHeld(leader, term, 0);
   }
 
-  /** Answers another node's question. @throws KvError PROTOCOL, STORAGE_FAILED */
+  /**
+   * Handles a peer's request to accept its epoch.
+   * @throws KvError PROTOCOL, STORAGE_FAILED
+   */
   async answer(body: Uint8Array): Promise<Uint8Array> {
     const { success, data } = questionSchema.safeParse(decodeJson(body));
     if (!success) throw new KvError('PROTOCOL', 'a node wants its epoch accepted and does not name it');
@@ -146,7 +173,8 @@ export class StartCheck {
     const { configuration } = raft.status();
     this.observe();
     const held = this.#held.get(id);
-    // A learner has no vote. One that was never heard of may even come again with a new directory (membership.ts).
+    // Always accept learners: they do not vote, and one that never replicated may rejoin with a new directory
+    // (membership.ts).
     const counts = isVoter(configuration, id);
     try {
       const answer: Answer = {
@@ -161,7 +189,10 @@ export class StartCheck {
     }
   }
 
-  /** Whom this node waits for before it takes part, and what can be done; empty when it waits for nobody. */
+  /**
+   * An operator message that lists the peers this node is waiting for, with advice. Empty if it is not
+   * waiting.
+   */
   get waitingFor(): string {
     if (this.#passed || this.#epoch === undefined) return '';
     const { raft, record } = this.#options;
@@ -175,7 +206,7 @@ export class StartCheck {
       : `this node takes part again when a majority is there, and there is no answer yet from node ${missing}`;
   }
 
-  /** Resolves when nothing is written any more. */
+  /** Stops the check. Resolves when pending writes of the epoch record have finished. */
   close(): Promise<void> {
     this.#closed = true;
     this.#epoch = undefined;
@@ -224,9 +255,9 @@ export class StartCheck {
     this.#lastWaitingFor = waitingFor;
   }
 
-  /** @param answer undefined: from a release that does not know the question, and lets everybody in */
+  /** @param answer undefined from an older release without epochs, which counts as acceptance */
   #answered(peer: NodeId, epoch: Epoch, answer: Answer | undefined): void {
-    // One to an earlier question says nothing about this epoch.
+    // Ignore responses for an earlier epoch.
     if (this.#epoch !== epoch) return;
     const { raft, keepsAcknowledged } = this.#options;
     const { id, term, lastIndex } = raft.status();
@@ -248,7 +279,7 @@ export class StartCheck {
 
   #isEnough(): boolean {
     const answers = [...this.#accepted.values()];
-    // This node may have been away while the cluster changed, and need fewer than it knows of.
+    // The cluster may have shrunk while this node was down, so use the smallest reported quorum.
     const needed = Math.max(1, Math.min(this.#othersNeeded(), ...answers.map(({ others }) => others)));
     if (!this.#options.record.founding) return answers.length >= needed;
     if (answers.filter(({ remembers }) => remembers).length >= needed) return true;
@@ -283,7 +314,7 @@ export class StartCheck {
   }
 }
 
-/** How many others make a majority with `id`, in each of the lists that decide. */
+/** Returns how many peers `id` needs for a majority, taking the larger number in a joint configuration. */
 function othersNeeded({ voters, votersOutgoing }: Configuration, id: NodeId): number {
   const lists = votersOutgoing.length > 0 ? [voters, votersOutgoing] : [voters];
   return Math.max(...lists.map((list) => Math.floor(list.length / 2) + (list.includes(id) ? 0 : 1)));

@@ -2,7 +2,7 @@
 import { KvError } from '../../errors.ts';
 import { DiskError } from '../../storage/disk/disk.ts';
 
-/** A failure of the disk as the KvError to tell; anything else as it is. */
+/** Converts a DiskError to a KvError. Returns other errors unchanged. */
 export function asStorageError(error: unknown): unknown {
   if (!(error instanceof DiskError)) return error;
   const options = { cause: error, details: { file: error.path, diskError: error.code } };

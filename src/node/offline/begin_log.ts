@@ -1,4 +1,4 @@
-/** The log of a cluster that begins with a state from elsewhere. */
+/** Creates the Raft log for a new cluster that starts from existing state. */
 import type { StorageConfig } from '../../config.ts';
 import type { Ports } from '../../ports.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
@@ -12,7 +12,7 @@ export interface NewLogOptions {
   readonly config: StorageConfig;
 }
 
-/** Makes an empty log that goes on after entry `index` of `term`. */
+/** Creates an empty log that continues after the entry at `index` and `term`. */
 export async function beginLog(options: NewLogOptions, index: number, term: number): Promise<void> {
   const { disk, path, ports, config } = options;
   const { relaxedFlushMs, segmentSizeBytes, preallocateBytes, logCacheBytes: cacheBytes } = config;
@@ -29,7 +29,7 @@ export async function beginLog(options: NewLogOptions, index: number, term: numb
   });
   try {
     await log.reset(index, term);
-    // Nobody may take part in a term from before.
+    // Persist the term, so that the node never participates in an earlier one.
     await log.append({ term, vote: 0, commit: index }, [], true);
   } finally {
     await log.close();

@@ -1,7 +1,9 @@
 /**
- * Verifies a node's data directory that no node has open: every checksum, order and length of the log, the tree and the snapshots.
+ * Verifies a data directory offline: all checksums, ordering and lengths in the log, tree and snapshots.
  *
- * Invariants: nothing is changed; every damage is reported with its file and offset, not only the first.
+ * Invariants:
+ * - The check modifies nothing.
+ * - It reports every corruption with its file and offset, not only the first.
  */
 import { isDamage, KvError, messageOf } from '../../errors.ts';
 import type { KeyRange } from '../../record.ts';
@@ -25,19 +27,25 @@ export interface Damage {
   readonly file: string;
   readonly offset: number | undefined;
   readonly problem: string;
-  /** The keys (as stored: a space byte, then the key) whose records may be gone or wrong, where that is known; `end` is not among them. */
+  /**
+   * The range of stored keys whose records may be lost or wrong, if known. Keys include the keyspace byte,
+   * and `end` is exclusive.
+   */
   readonly keyRange?: KeyRange;
 }
 export interface CheckReport {
   readonly node: { readonly nodeId: number; readonly clusterId: string; readonly tree: string };
-  /** Files looked at. */
+  /** Number of files checked. */
   readonly files: number;
   readonly damages: readonly Damage[];
-  /** What is no damage but worth knowing: an unfinished write at the log's end, files that this does not look into. */
+  /** Informational findings, such as a torn write at the end of the log or files that were not checked. */
   readonly notes: readonly Damage[];
 }
 
-/** @throws KvError LOCKED when a node has it open, NOT_FOUND when there is no node in the directory, CORRUPT when node.json is damaged, UNSUPPORTED_VERSION when a later release wrote the directory. */
+/**
+ * @throws KvError LOCKED if a node has the directory open, NOT_FOUND if it holds no node, CORRUPT if
+ * node.json is damaged, UNSUPPORTED_VERSION if a later release wrote it
+ */
 export async function checkDirectory(
   disk: Disk,
   path: string,
@@ -80,7 +88,7 @@ export async function checkDirectory(
     done += tables.length;
     for (const file of snapshots) {
       progress(done++, total);
-      // Files that were not finished are removed when the node opens: they hold nothing that counts.
+      // Skip incomplete snapshot files. The node deletes them at startup.
       if (!file.endsWith('.kvsnap')) continue;
       damages.push(...(await verifyStateFile(disk, file)));
     }
@@ -110,7 +118,7 @@ async function checkEpochs(
   }
 }
 
-/** Gives the index before the log's first entry; 0 where there is no log that can be read. */
+/** Verifies the log. Returns the index before its first entry, or 0 if there is no readable log. */
 async function checkLog(disk: Disk, path: string, damages: Damage[], notes: Damage[]): Promise<number> {
   const lost = await lostLog(disk, path);
   if (lost !== undefined) {

@@ -1,7 +1,7 @@
 /**
- * A second tree of tables with the same content, beside the first: its tables are second names of the same files, so it takes next to no room.
+ * Clones an LSM tree by hard-linking its table files, which takes almost no disk space.
  *
- * Invariant: the first tree stays as it is. Tables are never changed, only removed, and each tree removes its own names.
+ * Invariant: the source tree is unaffected. Tables are immutable, and each tree removes only its own links.
  */
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
@@ -11,7 +11,10 @@ import { TABLES_DIRECTORY } from '../../storage/tables/table_store.ts';
 
 const CHUNK_BYTES = 1024 * 1024;
 
-/** REQUIRES: nobody has `from` open, and `to` is missing. @throws DiskError */
+/**
+ * REQUIRES: `from` is not open, and `to` does not exist.
+ * @throws DiskError
+ */
 export async function linkTree(disk: Disk, from: string, to: string): Promise<void> {
   const [tables, newTables] = [`${from}/${TABLES_DIRECTORY}`, `${to}/${TABLES_DIRECTORY}`];
   await makeDurableDirectory(disk, newTables);
@@ -24,7 +27,7 @@ export async function linkTree(disk: Disk, from: string, to: string): Promise<vo
   await disk.syncDirectory(to);
 }
 
-/** Some file systems have no second names. */
+/** Falls back to copying on file systems without hard links. */
 async function linkOrCopy(disk: Disk, from: string, to: string): Promise<void> {
   try {
     await disk.link(from, to);

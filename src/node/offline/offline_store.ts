@@ -1,9 +1,13 @@
 /**
- * A tree and its state machine without a node: for tools that build a data directory from old data and log entries.
+ * A tree and state machine without a node, for tools that build a data directory from existing data and log
+ * entries.
  *
- * Entries run through the same state machine as on a node, so the result is what a node would have.
+ * It uses the same state machine as a node, so the result is identical.
  *
- * Invariants: entries come in log order without a gap; memory is bounded by the memtables; a full disk ends the work with NO_SPACE, where a node would wait for room.
+ * Invariants:
+ * - Entries are applied in log order without gaps.
+ * - The memtables bound memory use.
+ * - A full disk fails with NO_SPACE, whereas a node would wait for free space.
  */
 import type { Config } from '../../config.ts';
 import { KvError } from '../../errors.ts';
@@ -26,15 +30,15 @@ const ROOM_CHECK_MS = 200;
 
 export interface OfflineStoreOptions {
   readonly disk: Disk;
-  /** The tree's directory. Nobody else uses it. */
+  /** The tree's directory, for this store's exclusive use. */
   readonly path: string;
   readonly ports: Ports;
   readonly config: Config;
-  /** Of the directory's first members; a tree that holds something knows better. */
+  /** The initial membership. A configuration stored in the tree overrides it. */
   readonly configuration: Configuration;
 }
 
-/** Where the log of the new cluster begins. */
+/** The start position of the new cluster's log. */
 export interface Begun {
   readonly index: number;
   readonly term: number;
@@ -62,7 +66,10 @@ export class OfflineStore {
     if (engine.durable !== undefined) this.#adopt(engine.durable);
   }
 
-  /** Opens the tree, or begins an empty one. @throws KvError CORRUPT, TREE_UNAVAILABLE; DiskError */
+  /**
+   * Opens the tree or creates an empty one.
+   * @throws KvError CORRUPT, TREE_UNAVAILABLE; DiskError
+   */
   static async open(options: OfflineStoreOptions): Promise<OfflineStore> {
     const { disk, path, ports, config } = options;
     await makeDurableDirectory(disk, path);
@@ -70,11 +77,11 @@ export class OfflineStore {
     return new OfflineStore(options, new StorageEngine({ config: config.storage, tree, ports }));
   }
 
-  /** For reads. */
+  /** The storage engine, exposed for reads only. */
   get engine(): StorageEngine {
     return this.#engine;
   }
-  /** The last entry that was applied. */
+  /** Index of the last applied entry. */
   get index(): number {
     return this.#index;
   }
@@ -89,15 +96,16 @@ export class OfflineStore {
     return this.#stateMachine.timeMs;
   }
 
-  /** Replaces everything by the content of a snapshot. */
+  /** Replaces the store's contents with a snapshot. */
   async install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void> {
     await this.#engine.install(applied, records);
     this.#adopt(applied);
   }
 
   /**
-   * Applies an entry, or its commands up to the one that brings the store to `lastRevision`. Then an entry may end in its middle, and no other may follow.
-   * @throws KvError CORRUPT when entries are missing before it; NO_SPACE, STORAGE_FAILED
+   * Applies an entry's commands until the store reaches `lastRevision`. If that happens mid-entry, no further
+   * entry may be applied.
+   * @throws KvError CORRUPT if earlier entries are missing; NO_SPACE, STORAGE_FAILED
    */
   async apply(entry: Entry, lastRevision = Number.POSITIVE_INFINITY): Promise<void> {
     const { index, term, kind, data } = entry;
@@ -116,8 +124,10 @@ export class OfflineStore {
   }
 
   /**
-   * Ends the work with the state with which a new cluster begins: `change` makes it from the present one. It stands for one more entry, in `term`, after which the new cluster's log begins (begin_log.ts).
-   * @throws KvError NO_SPACE, STORAGE_FAILED; what `change` throws
+   * Checkpoints the new cluster's initial state and closes the store. `change` derives that state from the
+   * current one. The checkpoint counts as one more entry in `term`, and the new log starts after it
+   * (begin_log.ts).
+   * @throws KvError NO_SPACE, STORAGE_FAILED, or any error from `change`
    */
   async finish(
     configuration: Configuration,
@@ -162,7 +172,10 @@ export class OfflineStore {
     while (this.#engine.behind && this.#failure === undefined) await this.#engine.caughtUp();
   }
 
-  /** The engine waits for room as long as it takes; nobody makes any while a tool runs. */
+  /**
+   * Awaits `work`, but rejects on a full disk. The engine would wait forever, because nothing frees space
+   * offline.
+   */
   async #unlessFull(work: Promise<void>): Promise<void> {
     const { ports, path } = this.#options;
     let timer: TimerHandle | undefined;
@@ -172,7 +185,7 @@ export class OfflineStore {
           reject(new KvError('NO_SPACE', `${path}: the disk has no room for the new directory`));
       });
     });
-    // On a full disk it ends when the engine is closed, and nobody waits for it any more.
+    // On a full disk, `work` rejects only when the engine closes. Avoid an unhandled rejection.
     work.catch(() => undefined);
     try {
       await Promise.race([work, full]);

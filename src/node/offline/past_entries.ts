@@ -1,4 +1,4 @@
-/** The keys of a prefix in a store without a node, in order, a page at a time. */
+/** Iterates over the keys under a prefix in an offline store, in key order, reading one page at a time. */
 import { prefixEnd, storedKey, USER_SPACE_END, userKey } from '../../kv/model/keyspace.ts';
 import { keyAfter } from '../../record.ts';
 import type { OfflineStore } from './offline_store.ts';

@@ -1,7 +1,10 @@
 /**
- * The store as it was at a moment, built from a snapshot and the log entries after it.
+ * Rebuilds the store at a point in time from a snapshot and the log entries after it.
  *
- * Invariants: memory is bounded by the memtables and by a few entries; the snapshot's file is checked as a whole before anything is taken from it, and lies beside the tree only until it was read.
+ * Invariants:
+ * - Memory use is bounded by the memtables and a few entries.
+ * - The whole snapshot file is verified before any of it is installed. The temporary copy is deleted once
+ *   read.
  */
 import type { Entry } from '../../raft/types.ts';
 import { saveSnapshot } from '../../storage/snapshot/save_snapshot.ts';
@@ -14,13 +17,17 @@ const NOBODY = { voters: [], votersOutgoing: [], learners: [], members: [], last
 export interface Past {
   /** A snapshot file, with or without a trailer (storage/snapshot/trailer.ts). */
   readonly snapshot: { readonly sizeBytes: number; readonly chunks: AsyncIterable<Uint8Array> };
-  /** Those after the snapshot, in order, as far as the moment at least. */
+  /** The log entries after the snapshot, in order, at least up to `moment`. */
   readonly entries: AsyncIterable<readonly Entry[]>;
   readonly moment: Moment;
   readonly onProgress?: ((progress: ReplayProgress) => void) | undefined;
 }
 
-/** `path`: a directory for the tree, which is missing; the snapshot lies beside it for a while. To be closed. @throws KvError as replayUntil; CORRUPT, NO_SPACE */
+/**
+ * Builds the store in the directory `path`, which must not exist yet. A temporary copy of the snapshot is
+ * saved next to it. The caller must close the store.
+ * @throws KvError as `replayUntil`; CORRUPT, NO_SPACE
+ */
 export async function openPast(
   options: Omit<OfflineStoreOptions, 'configuration'>,
   { snapshot, entries, moment, onProgress }: Past,

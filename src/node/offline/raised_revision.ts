@@ -1,17 +1,21 @@
 /**
- * The state with which a new cluster goes on from the data of an old one.
+ * Derives the initial state of a new cluster from the state of an old one.
  *
- * Invariant (known failure 26): no client that saw more of the old store than there is in the new one takes up something else: the revision is raised above all that it may have seen, and everything
- * below is compacted, so that whoever reads or watches from an old revision is told.
+ * Invariant: the revision never goes backwards for a client that saw writes which the new store lacks. It is
+ * raised above any revision that a client may have seen, and all earlier revisions are marked compacted. A
+ * read or watch at an old revision then fails instead of returning different data.
  */
 import { KvError } from '../../errors.ts';
 import type { KvState } from '../../kv/state_machine.ts';
 
-/** More than a store writes between two backups. */
+/** Exceeds the number of revisions that a store writes between two backups. */
 export const DEFAULT_BUMP_REVISION = 1_000_000_000;
 const MAX_REVISION = 2 ** 52;
 
-/** Sessions and alarms end; users, leases and quotas stay. @throws KvError INVALID_ARGUMENT */
+/**
+ * Bumps the revision and drops sessions and alarms. Users, leases and quotas are kept.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function withRaisedRevision(kv: KvState, bumpRevision: number): KvState {
   const revision = kv.revision + bumpRevision;
   if (!Number.isSafeInteger(bumpRevision) || bumpRevision < 0 || revision > MAX_REVISION) {
@@ -20,7 +24,7 @@ export function withRaisedRevision(kv: KvState, bumpRevision: number): KvState {
   }
   const { alarms: _alarms, times: _times, auth, quotas, ...rest } = kv;
   const users = auth === undefined ? undefined : { ...auth, sessions: [] };
-  // What was still to be counted is counted as of now: nothing older can be read any more.
+  // Restart unfinished quota counts at the new revision, because older revisions are no longer readable.
   const counting = quotas?.map((quota) =>
     quota.countingFrom === 0 ? quota : { ...quota, countingFrom: revision, bytes: 0, keys: 0 },
   );

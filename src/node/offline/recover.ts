@@ -1,14 +1,19 @@
 /**
- * Makes a cluster of one from the data directory of a member whose cluster has lost its majority for good.
+ * Creates a single-node cluster from the data directory of a member whose cluster has permanently lost
+ * quorum.
  *
- *     tree.recovered/  log.recovered/   the new cluster's, while they are built
- *     recovery/node.json                the new cluster's: both are whole. From here on the recovery ends, if need be by asking again
- *     NAME.before-recovery-N            what the directory held before; nothing uses it, it may be removed
+ *     tree.recovered/  log.recovered/   the new tree and log while they are being built
+ *     recovery/node.json                the new identity; marks both complete, so a rerun only swaps
+ *     NAME.before-recovery-N            the previous contents; unused and safe to remove
  *
- * All entries that the log holds are kept, also those that the node did not know to be committed: a majority may have had them, and then they were acknowledged.
+ * Recovery keeps every log entry, even those that the node did not know to be committed: they may have
+ * reached a majority and been acknowledged.
  *
- * Invariants: nothing of the old directory is changed or deleted; after a crash at any point the same call ends what it began, and meanwhile no node starts from the directory (node_storage.ts); the
- * cluster has a new id, so the lost nodes cannot take part in it.
+ * Invariants:
+ * - No old file is modified or deleted.
+ * - After a crash at any point, repeating the call completes the recovery. Until then no node starts from the
+ *   directory (node_storage.ts).
+ * - The cluster gets a new id, so the lost nodes cannot rejoin it.
  */
 import type { Config } from '../../config.ts';
 import { KvError } from '../../errors.ts';
@@ -29,7 +34,7 @@ import { withRaisedRevision } from './raised_revision.ts';
 import { noNodeIn, type Survivor, surveySurvivor } from './survivor.ts';
 
 const ASIDE = /\.before-recovery-(\d{1,6})(?:\.durable)?$/;
-/** Where a node without a known address would be; it puts its own on record when it starts. */
+/** Placeholders for a node whose addresses are unknown. The node records its real addresses at startup. */
 const NO_ADDRESSES = { peerAddress: '127.0.0.1:7401', clientAddress: '127.0.0.1:7400' };
 
 export interface RecoverOptions {
@@ -39,20 +44,24 @@ export interface RecoverOptions {
   readonly ports: Ports;
   readonly config: Config;
   readonly bumpRevision: number;
-  /** Asked before anything is written; not for a recovery that was cut off and goes on. */
+  /** Asks for confirmation before anything is written. Not called when an interrupted recovery resumes. */
   readonly confirm: (survivor: Survivor) => Promise<boolean>;
-  /** Entries of the log that were applied, and how many there are. */
+  /** Reports the number of log entries applied so far and the total. */
   readonly onProgress?: ((done: number, total: number) => void) | undefined;
 }
 
 export interface Recovered {
   readonly clusterId: string;
   readonly nodeId: number;
-  /** Where the old files are: NAME with this ending. */
+  /** The suffix appended to the names of the old files. */
   readonly setAside: string;
 }
 
-/** undefined: it was not confirmed. @throws KvError LOCKED, NOT_FOUND, INVALID_ARGUMENT (the node needs nobody else), UNSUPPORTED, CORRUPT, NO_SPACE, STORAGE_FAILED */
+/**
+ * Runs the recovery. Returns undefined if `confirm` declines it.
+ * @throws KvError LOCKED, NOT_FOUND, INVALID_ARGUMENT (already a single-node cluster), UNSUPPORTED, CORRUPT,
+ * NO_SPACE, STORAGE_FAILED
+ */
 export async function recoverDirectory(options: RecoverOptions): Promise<Recovered | undefined> {
   const { disk, path, confirm } = options;
   const isBuilt = (): Promise<boolean> => disk.exists(`${path}/${RECOVERY_DIRECTORY}/node.json`);
@@ -85,7 +94,7 @@ async function build(options: RecoverOptions, survivor: Survivor): Promise<void>
   const { disk, path, ports, config, bumpRevision, onProgress } = options;
   const { identity, configuration, lastIndex, term } = survivor;
   const [tree, log] = [`${path}/tree.recovered`, `${path}/log.recovered`];
-  // Of a run that was cut off.
+  // Remove the leftovers of an interrupted run.
   for (const leftover of [tree, log, `${path}/${RECOVERY_DIRECTORY}`]) await disk.removeTree(leftover);
   await removeFile(disk, markPath(log));
   await linkTree(disk, `${path}/tree`, tree);
@@ -104,7 +113,7 @@ async function build(options: RecoverOptions, survivor: Survivor): Promise<void>
       withRaisedRevision(state, bumpRevision),
     );
     await beginLog({ disk, path: log, ports, config: config.storage }, begun.index, begun.term);
-    // The next start writes one for the log in its place.
+    // The next startup writes a new durable mark at the log's final path.
     await removeFile(disk, markPath(log));
     await makeDurableDirectory(disk, `${path}/${RECOVERY_DIRECTORY}`);
     await disk.syncDirectory(path);
@@ -114,7 +123,7 @@ async function build(options: RecoverOptions, survivor: Survivor): Promise<void>
   }
 }
 
-/** Each step durable before the next. */
+/** Moves the old files aside and the recovered files into place. Each step is synced before the next. */
 async function swap(disk: Disk, path: string): Promise<Recovered> {
   const recovered = await readIdentity(disk, `${path}/${RECOVERY_DIRECTORY}`);
   if (recovered === undefined) throw new KvError('INTERNAL', 'the recovered node has no identity');
@@ -127,7 +136,7 @@ async function swap(disk: Disk, path: string): Promise<Recovered> {
   const newest = Math.max(0, ...numbers);
   const isOldThere = await disk.exists(`${path}/node.json`);
   const isDone = isOldThere && (await readIdentity(disk, path))?.clusterId === recovered.clusterId;
-  // The old node.json is the first that goes.
+  // The old node.json is moved first. If it is already gone, reuse the number of the interrupted run.
   const ending = `before-recovery-${isOldThere && !isDone ? newest + 1 : newest}`;
   if (!isDone) {
     for (const name of ['node.json', 'epochs.json', 'applied.state', 'snapshots'])

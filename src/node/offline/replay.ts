@@ -1,22 +1,23 @@
 /**
- * From a state and the log entries after it to the state at a moment.
+ * Replays log entries on top of a state, up to a target revision or time.
  *
- * Invariants: the result is what the store was at that moment, not a little before or after: a revision may lie in the middle of an entry, and then the rest of the entry is left out. A moment that the entries do not
- * reach is refused with what they do reach.
+ * Invariants:
+ * - The result is exactly the store at the target. If the target revision falls inside an entry, the rest of
+ *   that entry is skipped.
+ * - A target outside the available entries is rejected with an error that names the nearest reachable point.
  */
 import { KvError } from '../../errors.ts';
 import { ENTRY_COMMAND, type Entry } from '../../raft/types.ts';
 import { EntryReader } from '../../wire/commands/entry_codec.ts';
 import type { OfflineStore } from './offline_store.ts';
 
-/** One of them; none: after the last entry. */
+/** The replay target. Set at most one field. With neither, the replay runs through the last entry. */
 export interface Moment {
   readonly revision?: number | undefined;
-  /** After everything that was written up to then, by the store's clock. */
+  /** Include all writes up to this time, measured by the store clock. */
   readonly timeMs?: number | undefined;
 }
 
-/** Where a replay is. */
 export interface ReplayProgress {
   readonly entries: number;
   readonly revision: number;
@@ -26,8 +27,10 @@ export interface ReplayProgress {
 const ENTRIES_A_REPORT = 1_000;
 
 /**
- * Applies entries until the store is at the moment; those that it has are passed over. For a time, the caller knows how far the entries reach: when they end before it, nothing was written in between.
- * @throws KvError FUTURE_REVISION, COMPACTED: the moment lies after the last entry, or before the state that the replay begins with; CORRUPT: entries are missing
+ * Applies entries until the store reaches the target, skipping those already applied. For a time target, the
+ * caller must ensure that the entries cover it: if they end earlier, the replay assumes no writes in between.
+ * @throws KvError FUTURE_REVISION (target after the last entry), COMPACTED (target before the initial state),
+ * CORRUPT (missing entries)
  */
 export async function replayUntil(
   store: OfflineStore,

@@ -1,11 +1,17 @@
 /**
- * A new data directory from a snapshot: the store of a cluster that is gone, or a copy of one that goes on, under a new cluster id.
+ * Creates a data directory with a new cluster id from a snapshot, to replace a lost cluster or clone a live
+ * one.
  *
- * Everything is built in `PATH.restoring`, which gets its name when it is whole. Members are those given; sessions and alarms end; users, leases and quotas stay (a lease that has run out
- * meanwhile ends when the cluster starts).
+ * The directory is built as `PATH.restoring` and renamed when complete. The caller supplies the members.
+ * Sessions and alarms are dropped; users, leases and quotas are kept. A lease that has expired in the
+ * meantime is revoked when the cluster starts.
  *
- * Invariants (known failure 26): the revision never goes down for a client that saw more of the old store than the snapshot holds: it is raised by `bumpRevision`, and everything below is
- * compacted, so that whoever watches or reads from an old revision is told. Founders that restore one snapshot with the same members and numbers begin alike, and as one cluster.
+ * Invariants:
+ * - The revision never goes backwards for a client that saw writes newer than the snapshot. It is raised by
+ *   `bumpRevision` and all earlier revisions are marked compacted, so reads and watches at an old revision
+ *   fail.
+ * - Founding members that restore the same snapshot with the same members and revision bump start with
+ *   identical state and form one cluster.
  */
 import { createHash } from 'node:crypto';
 import type { Config } from '../../config.ts';
@@ -27,9 +33,9 @@ export interface NewDirectoryOptions {
   readonly disk: Disk;
   readonly ports: Ports;
   readonly config: Config;
-  /** The data directory: missing, or empty. */
+  /** The data directory. It must be empty or not exist. */
   readonly path: string;
-  /** Which of the members this node is. */
+  /** This node's id in `members`. */
   readonly nodeId: number;
   readonly members: readonly Member[];
   readonly bumpRevision: number;
@@ -42,12 +48,15 @@ export interface RestoreOptions extends NewDirectoryOptions {
 
 export interface Restored {
   readonly clusterId: string;
-  /** The store's revision, which is the compacted one as well. */
+  /** The revision of the restored store. Equals its compaction revision. */
   readonly revision: number;
   readonly records: number;
 }
 
-/** @throws KvError INVALID_ARGUMENT (the directory is not empty, a number makes no sense), CORRUPT, NOT_FOUND, NO_SPACE, STORAGE_FAILED */
+/**
+ * @throws KvError INVALID_ARGUMENT (non-empty directory or invalid number), CORRUPT, NOT_FOUND, NO_SPACE,
+ * STORAGE_FAILED
+ */
 export async function restoreDirectory(options: RestoreOptions): Promise<Restored> {
   const { disk, file } = options;
   return makeDirectory(options, async (building) => {
@@ -61,7 +70,7 @@ export async function restoreDirectory(options: RestoreOptions): Promise<Restore
   });
 }
 
-/** Lets `build` fill a directory, which gets its name when that has ended well. */
+/** Runs `build` in a temporary directory and renames that to `path` on success. */
 export async function makeDirectory<T>(
   { disk, path }: Pick<NewDirectoryOptions, 'disk' | 'path'>,
   build: (building: string) => Promise<T>,
@@ -99,7 +108,7 @@ async function build(options: RestoreOptions, path: string, reader: SnapshotRead
     const applied = { index, term, state: encodeNodeState({ configuration, kv }) };
     await storage.engine.install(applied, reader.records());
     await storage.log.reset(index, term);
-    // Nobody may take part in a term from before.
+    // Persist the snapshot's term, so that no node takes part in an earlier one.
     await storage.log.append({ term, vote: 0, commit: index }, [], true);
   } finally {
     await storage.close();
@@ -107,7 +116,10 @@ async function build(options: RestoreOptions, path: string, reader: SnapshotRead
   return { clusterId, revision: kv.revision, records: reader.recordCount };
 }
 
-/** What a new cluster's id is made of. Founders must agree on it without a word; a cluster of one has nobody to agree with. */
+/**
+ * Returns the seed of the new cluster id. It is deterministic, so that founding members agree without
+ * communicating. A single-node cluster uses a random seed.
+ */
 export function seedOf(
   { members, ports }: Pick<NewDirectoryOptions, 'members' | 'ports'>,
   { index, term, revision }: Begun,

@@ -1,4 +1,7 @@
-/** A new data directory with the store as it was at a moment (past_store.ts), under a new cluster id; otherwise as restore.ts. */
+/**
+ * Point-in-time restore: like restore.ts, but creates the data directory from the store at a given revision
+ * or time (past_store.ts). The cluster gets a new id.
+ */
 
 import { foundRestored } from '../directory/founding.ts';
 import { writeIdentity } from '../directory/identity.ts';
@@ -9,11 +12,13 @@ import { makeDirectory, type NewDirectoryOptions, seedOf } from './restore.ts';
 
 export interface RestoredPast {
   readonly clusterId: string;
-  /** The store's revision, which is the compacted one as well. */
+  /** The revision of the restored store. Equals its compaction revision. */
   readonly revision: number;
-  /** What the old store's revision was at the moment. Founders that are to be one cluster name it. */
+  /**
+   * The old store's revision at the restore point. All founding members of one cluster must restore to it.
+   */
   readonly pastRevision: number;
-  /** When the last entry was written that is in it, by the old store's clock. */
+  /** The timestamp of the last restored entry, by the old store's clock. */
   readonly pastTimeMs: number;
 }
 

@@ -1,12 +1,16 @@
 /**
- * Makes a store of one node open again whose log is damaged or has lost a part: with what its tree holds, and the entries that follow it and can still be read.
+ * Recovers a single-node store whose log is damaged or partly lost. Keeps the tree and the subsequent log
+ * entries that are still readable.
  *
- *     log.salvaging/  the new log while it is written
- *     log.salvaged/   the new log, whole; it takes the place of `log/`
- *     log.damaged-N/  the old log, as it was; nothing uses it, it may be removed
+ *     log.salvaging/  the new log while it is being written
+ *     log.salvaged/   the complete new log, which replaces `log/`
+ *     log.damaged-N/  the unmodified old log; unused and safe to remove
  *
- * Invariants: only where somebody asks for it, since what is missing was acknowledged; never for a member of a cluster, which would have forgotten its vote; nothing of the old log is deleted; after a crash at any
- * point the same call ends what it began.
+ * Invariants:
+ * - Salvage runs only on explicit request, because the missing entries were acknowledged.
+ * - It never runs on a member of a multi-node cluster, which would forget its vote.
+ * - No part of the old log is deleted.
+ * - After a crash at any point, repeating the call completes the salvage.
  */
 import type { StorageConfig } from '../../config.ts';
 import { KvError } from '../../errors.ts';
@@ -33,13 +37,16 @@ export interface SalvageOptions {
 }
 
 export interface Salvaged {
-  /** The last entry that the store has now. */
+  /** The index of the last log entry after the salvage. */
   readonly lastIndex: number;
-  /** Where the damaged log is. */
+  /** The path that the damaged log was moved to. */
   readonly setAside: string;
 }
 
-/** @throws KvError INVALID_ARGUMENT when the log is sound or others have the data; LOCKED, NOT_FOUND, CORRUPT (more than the log), NO_SPACE, STORAGE_FAILED */
+/**
+ * @throws KvError INVALID_ARGUMENT (the log is intact, or the node has peers), LOCKED, NOT_FOUND, CORRUPT
+ * (damage outside the log), NO_SPACE, STORAGE_FAILED
+ */
 export async function salvageLog(options: SalvageOptions): Promise<Salvaged> {
   const { disk, path } = options;
   if (!(await disk.exists(`${path}/node.json`))) throw new KvError('NOT_FOUND', `${path} holds no node`);
@@ -60,7 +67,7 @@ export async function salvageLog(options: SalvageOptions): Promise<Salvaged> {
 }
 
 async function checkUse({ disk, path }: SalvageOptions): Promise<void> {
-  // A log that is gone as a whole is an empty one.
+  // Treat a missing log directory as an empty log.
   if (!(await disk.exists(`${path}/log`))) await disk.makeDirectory(`${path}/log`);
   const identity = await readIdentity(disk, path);
   if (identity === undefined) throw new KvError('NOT_FOUND', `${path} holds no node`);
@@ -107,7 +114,7 @@ async function build(options: SalvageOptions): Promise<void> {
   } finally {
     await log.close();
   }
-  // The next start writes one for the log in its place.
+  // The next startup writes a new durable mark at the log's final path.
   await removeMark(disk, building);
   await disk.rename(building, `${path}/log.salvaged`);
   await disk.syncDirectory(path);
@@ -122,7 +129,10 @@ async function append(log: SegmentedLog, entries: readonly Entry[]): Promise<voi
   await log.append(undefined, entries, true);
 }
 
-/** Each step durable before the next. Gives the place of the old log. */
+/**
+ * Replaces the old log with the salvaged one, syncing each step before the next. Returns the old log's new
+ * path.
+ */
 async function swap(disk: Disk, path: string): Promise<string> {
   const numbers = (await disk.list(path)).map((name) => Number(LOG_ASIDE.exec(name)?.[1] ?? 0));
   const newest = Math.max(0, ...numbers);

@@ -1,7 +1,8 @@
 /**
- * What the data directory of a stopped member still holds, for a cluster that lost its majority: how far its log goes, and what is missing.
+ * Inspects the data directory of a stopped member after quorum loss: reports where its log ends and what is
+ * missing.
  *
- * Invariant: nothing is changed.
+ * Invariant: the inspection modifies nothing.
  */
 import { KvError } from '../../errors.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
@@ -29,20 +30,26 @@ export interface Survivor {
   readonly identity: Identity;
   /** The members as of the last entry. */
   readonly configuration: Configuration;
-  /** Of the last entry that can be read. The directory with the largest term holds the most; of those with one term, the one with the largest index. */
+  /**
+   * The term of the last readable entry. The most up-to-date directory has the highest term; ties go to the
+   * highest index.
+   */
   readonly lastTerm: number;
   readonly lastIndex: number;
-  /** Up to here the node knew that a majority had everything. */
+  /** The highest index that the node knew to be committed. */
   readonly committedIndex: number;
   /** The newest term that the node has seen. */
   readonly term: number;
-  /** When the newest entry was written, by the store's clock; 0: there is none. */
+  /** The timestamp of the newest entry, by the store clock, or 0 if there is no entry. */
   readonly timeMs: number;
-  /** What is missing or damaged in the log; empty: nothing. */
+  /** Descriptions of the missing or damaged parts of the log. Empty if the log is intact. */
   readonly damages: readonly string[];
 }
 
-/** As surveySurvivor, of a directory that nobody has locked. @throws KvError LOCKED: its node runs */
+/**
+ * Locks the directory and runs `surveySurvivor`.
+ * @throws KvError LOCKED if the node is running
+ */
 export async function surveyDirectory(disk: Disk, path: string): Promise<Survivor> {
   if (!(await disk.exists(`${path}/node.json`))) throw noNodeIn(path);
   const lock = await lockFor(disk, path);
@@ -58,10 +65,12 @@ export async function surveyDirectory(disk: Disk, path: string): Promise<Survivo
 export const noNodeIn = (path: string): KvError =>
   new KvError('NOT_FOUND', `${path} holds no node: there is no node.json in it`);
 
-/** REQUIRES: the directory is locked. @throws KvError NOT_FOUND, UNSUPPORTED, CORRUPT (the data itself is gone), UNSUPPORTED_VERSION; DiskError */
+/**
+ * REQUIRES: the directory is locked.
+ * @throws KvError NOT_FOUND, UNSUPPORTED, CORRUPT (the data itself is lost), UNSUPPORTED_VERSION; DiskError
+ */
 export async function surveySurvivor(disk: Disk, path: string): Promise<Survivor> {
   if (!(await disk.exists(`${path}/node.json`))) throw noNodeIn(path);
-  // A log that is gone as a whole is an empty one.
   const isLogThere = await disk.exists(`${path}/log`);
   const identity = isLogThere ? await readIdentity(disk, path) : undefined;
   if (identity === undefined) throw new KvError('CORRUPT', `${path}/log is missing`);
@@ -94,7 +103,7 @@ export async function surveySurvivor(disk: Disk, path: string): Promise<Survivor
   };
 }
 
-/** Which of two holds more. As in an election: the later term counts before the longer log. */
+/** Compares how up to date two logs are, as a Raft election does: by last term, then by last index. */
 export function compareSurvivors(a: Survivor, b: Survivor): number {
   return a.lastTerm - b.lastTerm || a.lastIndex - b.lastIndex;
 }
@@ -122,7 +131,7 @@ class LogEnd {
 const termOf = (hardState: HardState | undefined, { term }: LogEnd): number =>
   Math.max(term, hardState?.term ?? 0);
 
-/** @throws KvError CORRUPT where the log does not go on from what the tree holds */
+/** @throws KvError CORRUPT if there is a gap between the tree's applied index and the start of the log */
 async function damagesOf(disk: Disk, path: string, treeIndex: number): Promise<string[]> {
   const lost = await lostLog(disk, path);
   if (lost !== undefined) return [lost];
@@ -136,7 +145,7 @@ async function damagesOf(disk: Disk, path: string, treeIndex: number): Promise<s
       `${path}/tree holds entries up to ${treeIndex} only, and the log begins after entry ${start}: this node was waiting for its data from another one. Take another survivor`,
     );
   }
-  // An unfinished write at the end was never acknowledged.
+  // Ignore a torn tail: that write was never acknowledged.
   return findings
     .filter(({ severity }) => severity === 'damage')
     .map(({ file, offset, problem }) => `${file} at byte ${offset}: ${problem}`);

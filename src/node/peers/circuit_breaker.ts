@@ -1,9 +1,14 @@
 /**
- * Spares callers the wait for a peer that is connected and does not answer: after so many time-outs in a row it is not asked for a while, then by one call a second until it answers.
+ * Fails calls fast when a peer is connected but unresponsive. After `TIMEOUTS_IN_A_ROW` timeouts the circuit
+ * opens and allows one probe call per second until the peer responds.
  *
- * A peer that is not connected needs none of this: the transport says so at once (docs/decisions/0018_a_circuit_breaker_of_our_own.md).
+ * A disconnected peer needs no breaker, because the transport fails the send immediately
+ * (docs/decisions/0018_a_circuit_breaker_of_our_own.md).
  *
- * Invariants: any answer, an error or a late one too, closes the circuit at once, and so does the end of the connection; a call that is not admitted was not sent; peers are few, and so are circuits.
+ * Invariants:
+ * - Any response, even an error or a late one, closes the circuit immediately. So does a disconnect.
+ * - A rejected call is never sent.
+ * - There is at most one circuit per peer.
  */
 import type { NodeId } from '../../raft/types.ts';
 
@@ -12,13 +17,13 @@ const OPEN_MS = 1_000;
 
 interface Circuit {
   timeouts: number;
-  /** Until when nobody is admitted; from then on, one at a time. */
+  /** All calls are rejected until this time. After it, one probe at a time is allowed. */
   openUntilMs: number;
 }
 
 export class CircuitBreaker {
   readonly #nowMs: () => number;
-  /** Of peers that have not answered lately. */
+  /** Contains only peers that have timed out since their last response. */
   readonly #circuits = new Map<NodeId, Circuit>();
 
   constructor(nowMs: () => number) {
@@ -31,21 +36,25 @@ export class CircuitBreaker {
     if (circuit === undefined || circuit.timeouts < TIMEOUTS_IN_A_ROW) return true;
     const nowMs = this.#nowMs();
     if (nowMs < circuit.openUntilMs) return false;
-    // The one that finds out. It may wait for long; the next one tries when it has had no answer for a while.
+    // This call is the probe. Its timeout may be long, so allow another probe after `OPEN_MS` without a
+    // response.
     circuit.openUntilMs = nowMs + OPEN_MS;
     return true;
   }
 
-  /** A call to the peer had no answer in time. */
+  /** Records that a call to the peer timed out. */
   timedOut(peer: NodeId): void {
     const circuit = this.#circuits.get(peer) ?? { timeouts: 0, openUntilMs: 0 };
     circuit.timeouts++;
-    // Once: what was sent before goes on timing out, and must not keep everybody from trying.
+    // Open only once: earlier calls keep timing out and must not postpone the probe.
     if (circuit.timeouts === TIMEOUTS_IN_A_ROW) circuit.openUntilMs = this.#nowMs() + OPEN_MS;
     this.#circuits.set(peer, circuit);
   }
 
-  /** The peer has said something, however late; or its connection has ended, and the next call finds out by itself. */
+  /**
+   * Closes the circuit. Called on any response, however late, and on disconnect, which the next call detects
+   * itself.
+   */
   answered(peer: NodeId): void {
     if (this.#circuits.size > 0) this.#circuits.delete(peer);
   }

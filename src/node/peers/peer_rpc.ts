@@ -1,11 +1,14 @@
 /**
- * Requests between nodes over the transport: one frame there, one frame back, matched by id.
+ * RPC between nodes over the transport: one request frame and one response frame, matched by id.
  *
- * The transport knows peers, not lives: an answer to a request of this node's life before (it was killed and is back) arrives here like any other. So each life
- * begins its ids somewhere else, and an answer from before finds nobody.
+ * The transport does not distinguish process incarnations, so a response to a request sent before a restart
+ * can still arrive. Each incarnation therefore starts its ids at a random number, and a stale response
+ * matches no request.
  *
- * Invariants: every request settles once: with its answer, at its deadline, or when the connection to the peer is lost (an answer would not find its
- * way back). Frames may be lost, so an unanswered request that may write fails with `maybeApplied`.
+ * Invariants:
+ * - Every request settles exactly once: on its response, at its deadline, or when the connection to the peer
+ *   is lost, since no response could arrive then.
+ * - Frames may be lost, so an unanswered request that may write fails with `maybeApplied`.
  */
 
 import * as z from 'zod';
@@ -31,16 +34,16 @@ import {
 } from '../../wire/peer_codec.ts';
 import { CircuitBreaker } from './circuit_breaker.ts';
 
-/** Requests from one peer being worked on at once; more are refused. */
+/** The maximum number of incoming requests in progress, across all peers. Further requests are rejected. */
 const MAX_INCOMING = 65_536;
-/** Bytes of the number where a life's ids begin: with what is added to it an id stays a safe integer. */
+/** The size of the random initial request id. Small enough that incremented ids remain safe integers. */
 const ID_BYTES = 6;
 
 const STATUS_TIMEOUT_MS = 1_000;
 const NOTHING = new Uint8Array(0);
 const tracesSchema = z.object({ traces: z.literal(true) });
 
-/** What changes nothing on the other side that a repetition could change twice. */
+/** Operations that are safe to repeat, so their failures never carry `maybeApplied`. */
 const READS: ReadonlySet<PeerOperation> = new Set([
   PEER_STATUS,
   PEER_MEMBERS,
@@ -83,7 +86,10 @@ export class PeerRpc {
     this.#handle = handle;
   }
 
-  /** @throws KvError UNAVAILABLE when the peer can't be reached, TIMEOUT without an answer, or what the peer answered. */
+  /**
+   * @throws KvError UNAVAILABLE if the peer is unreachable, TIMEOUT if it does not respond, or the peer's own
+   * error
+   */
   call(peer: NodeId, operation: PeerOperation, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
     if (!this.#breaker.admits(peer))
       return Promise.reject(new KvError('UNAVAILABLE', `node ${peer} does not answer at the moment`));
@@ -117,7 +123,7 @@ export class PeerRpc {
 
   onAnswer(from: NodeId, payload: Uint8Array): void {
     const answer = decodeAnswer(payload);
-    // One that comes too late for its call, too, says that the peer answers.
+    // Even a response to a timed-out call shows that the peer is responsive.
     this.#breaker.answered(from);
     const pending = this.#pending.get(answer.id);
     if (pending === undefined || pending.peer !== from) return;
@@ -126,13 +132,16 @@ export class PeerRpc {
     else pending.reject(answer.error);
   }
 
-  /** Asks a peer that was just connected whether it traces: only such a one may be sent PEER_TRACED_WRITE. */
+  /**
+   * Asks a newly connected peer whether it has tracing enabled. Only such peers may be sent
+   * PEER_TRACED_WRITE.
+   */
   askWhetherTracing(peer: NodeId): void {
     this.call(peer, PEER_STATUS, NOTHING, STATUS_TIMEOUT_MS).then(
       (body) => {
         if (tracesSchema.safeParse(decodeJson(body)).success) this.#tracing.add(peer);
       },
-      // It gets writes without their traces.
+      // On failure, writes are forwarded to this peer without trace context.
       () => undefined,
     );
   }
@@ -142,7 +151,7 @@ export class PeerRpc {
   }
 
   disconnected(peer: NodeId): void {
-    // It may come back as an older release.
+    // The peer may reconnect running an older release.
     this.#tracing.delete(peer);
     this.#breaker.answered(peer);
     for (const [id, pending] of this.#pending) {

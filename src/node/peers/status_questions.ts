@@ -1,9 +1,11 @@
 /**
- * Questions of one node to another that are younger than release 0.1.0. They go in the body of a status request, which that release ignores: it answers with its status.
+ * Peer queries added after release 0.1.0. They travel in the body of a status request. Release 0.1.0 ignores
+ * that body and responds with its status.
  *
  *     question := { NAME: ... }          answer := { NAME: ... }          JSON
  *
- * So a new call between nodes needs no new operation: whoever asks tells by the missing NAME that the other node does not know the question.
+ * A new peer call therefore needs no new operation code. If the response lacks NAME, the caller knows that
+ * the peer does not support the query.
  */
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
@@ -11,7 +13,10 @@ import { decodeJson } from '../../wire/peer_codec.ts';
 
 const questionSchema = z.record(z.string(), z.unknown());
 
-/** Hands a question to who answers its name. @throws KvError PROTOCOL */
+/**
+ * Dispatches a query to the function registered under its name.
+ * @throws KvError PROTOCOL
+ */
 export async function answerQuestion(
   body: Uint8Array,
   answers: Readonly<Record<string, (body: Uint8Array) => Promise<Uint8Array>>>,

@@ -1,10 +1,13 @@
 /**
- * Feeds committed entries to the state machine, in order, exactly once.
+ * Applies committed entries to the state machine, in order, exactly once.
  *
- * An entry's reads are loaded first (at once, unless a tree must go to disk), then the whole entry is applied without waiting. Long backlogs (a replay at
- * start-up) are applied in slices, so that the event loop stays free.
+ * The applier first loads the keys that an entry reads, which is synchronous unless the tree needs disk I/O.
+ * It then applies the whole entry synchronously. Long backlogs, such as the replay at startup, are applied in
+ * time slices to keep the event loop responsive.
  *
- * Invariants: entries are applied in index order with no gap; a failure here ends the node, since an entry can't be skipped.
+ * Invariants:
+ * - Entries are applied in index order with no gap.
+ * - An entry cannot be skipped, so corrupt data pauses the applier and any other failure stops the node.
  */
 import { isDamage } from '../../errors.ts';
 import type { ApplyContext, Command, CommandResult } from '../../kv/model/command.ts';
@@ -22,7 +25,7 @@ import type { Proposals } from './proposals.ts';
 
 const SLICE_MS = 10;
 const ENTRIES_BETWEEN_CLOCK_READS = 16;
-/** From 0.1 ms to 0.4 s. */
+/** Histogram buckets from 0.1 ms to 0.4 s. */
 const APPLY_BOUNDS = exponentialBounds(0.0001, 4, 7);
 
 export interface ApplierOptions {
@@ -34,13 +37,13 @@ export interface ApplierOptions {
   readonly appliedIndex: number;
   readonly appliedTerm: number;
   readonly appliedConfiguration: Configuration;
-  /** State to go with a flush (node_state.ts). */
+  /** Serializes the node state that is stored with a flush (node_state.ts). */
   readonly captureState: (configuration: Configuration) => Uint8Array;
-  /** Called after a run of entries, with the new applied index. */
+  /** Called with the new applied index after each batch of entries. */
   readonly onApplied: (index: number) => void;
   readonly onConfiguration: (configuration: Configuration, before: Configuration) => void;
   readonly onFailure: (error: unknown) => void;
-  /** Applying stopped at damaged data; `resume` with a snapshot's position goes on. */
+  /** Called when the applier pauses on corrupt data. Call `resume` with a snapshot's position to continue. */
   readonly onDamage: (error: unknown) => void;
 }
 
@@ -53,14 +56,14 @@ export class Applier {
   #busy = false;
   #paused = false;
   #failed = false;
-  /** Entries that a snapshot had covered when their turn came. */
+  /** The number of queued entries skipped because a snapshot already covered them. */
   #dropped = 0;
   #index: number;
   #term: number;
   #configuration: Configuration;
   readonly #capture: () => Uint8Array;
   #idleWaiters: (() => void)[] = [];
-  /** How long runs of entries took that were applied without waiting. */
+  /** The duration of each synchronously applied batch of entries. */
   readonly runSeconds = new Histogram(APPLY_BOUNDS);
 
   constructor(options: ApplierOptions) {
@@ -80,7 +83,7 @@ export class Applier {
   get appliedConfiguration(): Configuration {
     return this.#configuration;
   }
-  /** Bytes of committed entries that wait here. */
+  /** Bytes of committed entries waiting to be applied. */
   get backlogBytes(): number {
     return this.#backlogBytes;
   }
@@ -88,7 +91,7 @@ export class Applier {
   get appliedBytes(): number {
     return this.#appliedBytes;
   }
-  /** The state as of the applied index. */
+  /** A function that serializes the node state as of the applied index. */
   get capture(): () => Uint8Array {
     return this.#capture;
   }
@@ -113,9 +116,12 @@ export class Applier {
   }
 
   /**
-   * Applies an entry of one command in this call. `entry.data` and what `command` views need be valid for this call only. undefined: the command's reads must
-   * come from the disk first; the entry, with a copy of its data, is applied when they are there, and its results go to the proposals.
-   * REQUIRES: `idle`; the entry is the next one, and names `limits`.
+   * Applies a single-command entry synchronously. `entry.data` and the buffers behind `command` only need to
+   * stay valid during the call.
+   *
+   * Returns undefined if the command's reads need disk I/O. The entry is then copied and applied once they
+   * are loaded, and its results go to `Proposals`.
+   * REQUIRES: `idle`; the entry is the next in the log and carries `limits`.
    */
   applyAtOnce(
     entry: Entry,
@@ -148,20 +154,22 @@ export class Applier {
     }
   }
 
-  /** Stops after the entry being applied; resolves when nothing is under way. `resume` goes on. */
+  /** Pauses after the current entry, until `resume` is called. Resolves when no entry is in progress. */
   pause(): Promise<void> {
     this.#paused = true;
     if (!this.#busy) return Promise.resolve();
     return new Promise((resolve) => this.#idleWaiters.push(resolve));
   }
 
-  /** Goes on, possibly from a snapshot's position: entries at or below it are dropped. */
+  /**
+   * Resumes applying, optionally from a snapshot's position. Entries that the snapshot covers are dropped.
+   */
   resume(snapshot?: { index: number; term: number; configuration: Configuration }): void {
     if (snapshot !== undefined) {
       this.#index = snapshot.index;
       this.#term = snapshot.term;
       this.#configuration = snapshot.configuration;
-      // Nothing may be left to apply: whoever waits for this index would wait for the next entry.
+      // Notify now: if the queue is empty, waiters for this index would otherwise block until the next entry.
       this.#options.onApplied(snapshot.index);
     }
     this.#paused = false;
@@ -191,7 +199,7 @@ export class Applier {
     if (this.#index !== before || this.#dropped !== dropped) this.#options.onApplied(this.#index);
   }
 
-  /** Damaged data may come back from other nodes; anything else ends the node. */
+  /** Pauses on corrupt data, which peers may be able to repair. Any other error stops the node. */
   #stop(error: unknown): void {
     if (isDamage(error)) {
       this.#paused = true;
@@ -235,13 +243,14 @@ export class Applier {
       () => {
         this.#busy = false;
         for (const resolve of this.#idleWaiters.splice(0)) resolve();
-        // #finish may have advanced the index inside the promise: tell before the next slice compares.
+        // `#finish` may have advanced the index inside the promise. Report it now: `#run` reports only its
+        // own progress.
         this.#options.onApplied(this.#index);
         this.#run();
       },
       (error) => {
         this.#busy = false;
-        // Whoever waits to stop this must not wait for ever.
+        // Resolve pending `pause` calls on failure too, or they would hang.
         for (const resolve of this.#idleWaiters.splice(0)) resolve();
         this.#stop(error);
       },

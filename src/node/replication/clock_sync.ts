@@ -1,6 +1,7 @@
 /**
- * Tells the store's time between nodes (store_clock.ts): the leader several times a second to all, and every node that knows it to whom it is connected with, who may have
- * just been started and lead before a leader has told it.
+ * Distributes the store time (store_clock.ts) between nodes. The leader broadcasts it several times a second.
+ * Any node that knows the time also sends it to a newly connected peer, which may have just started and could
+ * win an election before it hears from a leader.
  */
 import type { Transport } from '../../../transports/transport.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
@@ -18,7 +19,11 @@ export class ClockSync {
     this.#clock = clock;
   }
 
-  /** REQUIRES: this node leads. Called as soon as it does, so that the others know its time before an entry of it, and several times a second. */
+  /**
+   * Sends the store time to all peers. Called several times a second, and right after winning an election, so
+   * that followers learn the leader's time before its first entry.
+   * REQUIRES: this node is the leader.
+   */
   tellAll(): void {
     const raft = this.#raft;
     this.#clock.adjust();
@@ -27,7 +32,7 @@ export class ClockSync {
       if (id !== raft.id) this.#transport.send(id, [frame]);
   }
 
-  /** To a node that the connection to has just been made. */
+  /** Sends the store time, if known, to a newly connected peer. */
   tell(to: NodeId): void {
     if (!this.#clock.known) return;
     const term = this.#raft.role === 'leader' ? this.#raft.term : 0;

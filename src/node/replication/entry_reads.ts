@@ -1,4 +1,6 @@
-/** What must be loaded before an entry of the log is applied: the reads of all its commands together. */
+/**
+ * Collects the reads of all commands in a log entry, so that they can be loaded before the entry is applied.
+ */
 import type { Command } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Entry } from '../../raft/types.ts';

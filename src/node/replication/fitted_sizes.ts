@@ -1,10 +1,11 @@
 /**
- * Fits the pieces in which a store takes and gives back room to the size of its disk.
+ * Scales the memtable, table and log segment sizes down to fit a small disk.
  *
- * The log is cut by whole segments, a memtable is flushed and a table rewritten as a whole. To work itself free on a full disk the store needs room for a few of them
- * (docs/decisions/0019_room_to_work_free.md), so on a small disk they have to be small. Settings are upper bounds: where the disk has room for PIECES pieces they hold as they are.
+ * The store truncates, flushes and compacts in these whole units. Reclaiming space on a full disk takes free
+ * space for a few of them (docs/decisions/0019_room_to_work_free.md), so a small disk needs small units. The
+ * configured sizes are upper bounds and apply unchanged if the disk can hold `PIECES` units.
  *
- * Invariant: no piece is larger than what was configured, nor smaller than MIN_PIECE_BYTES unless it was configured so.
+ * Invariant: no unit is larger than configured, or smaller than `MIN_PIECE_BYTES` unless configured so.
  */
 import type { Config, StorageConfig } from '../../config.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
@@ -14,7 +15,9 @@ const PIECES = 32;
 const MIN_PIECE_BYTES = MIB;
 const DATA_DIRECTORIES = ['log', 'tree/tables', 'snapshots'];
 
-/** Settings as they suit the disk, from what is free there and what the data directory holds. */
+/**
+ * Returns the config with sizes scaled to the usable capacity: free space plus the store's existing files.
+ */
 export async function fitToDisk(disk: Disk, path: string, config: Config): Promise<Config> {
   const { storage } = config;
   const enoughBytes = PIECES * largestPiece(storage);
@@ -23,7 +26,7 @@ export async function fitToDisk(disk: Disk, path: string, config: Config): Promi
   return bytes >= enoughBytes ? config : { ...config, storage: fitSizes(storage, bytes) };
 }
 
-/** `diskBytes`: what the store could take at most. */
+/** @param diskBytes The maximum disk space available to the store. */
 export function fitSizes(storage: StorageConfig, diskBytes: number): StorageConfig {
   const piece = Math.max(MIN_PIECE_BYTES, Math.floor(diskBytes / PIECES));
   return {
@@ -41,14 +44,14 @@ export function largestPiece(storage: StorageConfig): number {
   return Math.max(storage.memtableSizeBytes, storage.tableSizeBytes, storage.segmentSizeBytes);
 }
 
-/** Free bytes on the disk on which a directory lies, or will lie. */
+/** Returns the free bytes on the file system of `path`, which need not exist yet. */
 async function spaceAt(disk: Disk, path: string): Promise<number> {
   for (let at = path; ; at = parentOf(at)) {
     try {
       return await disk.spaceLeftBytes(at);
     } catch (error) {
       if (!(error instanceof DiskError)) throw error;
-      // Whatever else is wrong with the directory is said by whoever opens it.
+      // Other problems with the directory are reported when the store opens it.
       if (error.code !== 'NOT_FOUND' || at === parentOf(at)) return Number.POSITIVE_INFINITY;
     }
   }
@@ -59,7 +62,7 @@ function parentOf(path: string): string {
   return end > 0 ? path.slice(0, end) : end === 0 ? '/' : '.';
 }
 
-/** Bytes of the files of a store; counting ends at `enoughBytes`. */
+/** Returns the total size of the store's files. Stops counting at `enoughBytes`. */
 async function bytesIn(disk: Disk, path: string, enoughBytes: number): Promise<number> {
   let bytes = await fileBytes(disk, `${path}/reserve`);
   for (const directory of DATA_DIRECTORIES) {
@@ -82,7 +85,7 @@ async function fileBytes(disk: Disk, path: string): Promise<number> {
       await file.close();
     }
   } catch (error) {
-    // Missing, or not to be read: opening the store says what is wrong.
+    // The file is missing or unreadable. Opening the store reports any real problem.
     if (error instanceof DiskError) return 0;
     throw error;
   }

@@ -1,14 +1,15 @@
 /**
- * Revisions that somebody is still reading in pieces (a scan between two pages): automatic compaction spares them for a while.
+ * Temporarily protects revisions from automatic compaction while a paginated read, such as a scan, uses them.
  *
- * Invariants: a pin lapses by itself `PIN_MS` after its last use, so that nobody can hold history for ever; at most MAX_PINS revisions are
- * pinned (past that the oldest pin goes).
+ * Invariants:
+ * - A pin expires `PIN_MS` after its last use, so an abandoned scan cannot retain history forever.
+ * - At most `MAX_PINS` revisions are pinned. Beyond that, the least recently used pin is evicted.
  */
 const PIN_MS = 30_000;
 const MAX_PINS = 10_000;
 
 export class PinnedRevisions {
-  /** Insertion order is the order of use, oldest first. */
+  /** Maps each pinned revision to its expiry time, least recently used first. */
   readonly #lapses = new Map<number, number>();
   readonly #nowMs: () => number;
 

@@ -1,10 +1,11 @@
 /**
- * Looks whether what a write will read before it is applied can be read.
+ * Checks, before a write is logged, that the data it will read is readable.
  *
- * A node that is its whole cluster could do nothing about an entry in its log that it cannot apply, at this start or any other: so it reads first, and refuses the write.
- * What was found in order may still fail when the entry is applied (the disk dies in between); then the node ends.
+ * A single-node cluster cannot recover from a logged entry that it cannot apply, even by restarting. It
+ * therefore reads first and rejects the write on failure. If the disk fails between the check and the apply,
+ * the node stops.
  *
- * Invariant: reads at least the blocks that `Engine.load` of the same request reads.
+ * Invariant: the check reads at least the blocks that `Engine.load` reads for the same request.
  */
 
 import { keyAfter, type MaybePromise, type ScanPage } from '../../record.ts';
@@ -14,7 +15,8 @@ const PAGE_RECORDS = 1_024;
 const PAGE_BYTES = 1024 * 1024;
 
 /**
- * undefined: all of it can be read, and at once; else a promise of that. `revision`: the store's.
+ * Returns undefined if the check passed synchronously, otherwise a promise that resolves when it passes.
+ * @param revision The store's current revision.
  * @throws (or rejects with) KvError CORRUPT
  */
 export function checkReadable(
@@ -33,20 +35,20 @@ export function checkReadable(
     for (const key of keys) wait(engine.checkReadable(key));
     for (const { key, revision: at } of older ?? []) wait(engine.get(key, at));
     for (const range of ranges) {
-      // A page that comes later must not depend on the command's bytes, which may be another one's by then.
+      // Copy the bounds: the command's buffer may be reused before a later page is read.
       const [start, end] = [range.start.slice(), range.end?.slice()];
       wait(checkRange(engine, start, end, range.revision === 0 ? revision : range.revision));
     }
     for (const rows of naming ?? []) wait(checkNamed(engine, rows, revision));
   } catch (error) {
-    // The first error is told; nobody asks any more what comes of the others.
+    // Only the first error is reported. Prevent unhandled rejections from the remaining reads.
     for (const answer of waits) answer.catch(() => undefined);
     throw error;
   }
   return waits.length === 0 ? undefined : Promise.all(waits).then(() => undefined);
 }
 
-/** Reads a range page after page, at once for as long as the pages come at once. */
+/** Reads a range page by page. Stays synchronous as long as the engine returns pages synchronously. */
 function checkRange(
   engine: Engine,
   start: Uint8Array,
@@ -77,7 +79,7 @@ function checkRange(
   }
 }
 
-/** Reads index rows and the keys that they name. */
+/** Reads index rows and the keys that they refer to. */
 async function checkNamed(engine: Engine, rows: NamingRows, revision: number): Promise<void> {
   let start: Uint8Array | undefined = rows.start;
   while (start !== undefined) {

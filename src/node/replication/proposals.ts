@@ -1,11 +1,14 @@
 /**
- * Commands on their way into the log, and the callers that wait for their results.
+ * Batches commands into Raft proposals and tracks the callers waiting for their results.
  *
- * Commands that arrive in one turn of the event loop become one log entry (or several, where they exceed `maxEntryBytes`). A waiter belongs to a position in an entry
- * and is answered when that entry is applied; when an entry of another term is applied at its index, the command was lost before it was committed and
- * surely did not take effect.
+ * Commands that arrive in one event loop turn become one log entry, or several if they exceed
+ * `maxEntryBytes`. Each waiter is tied to a position in an entry and resolves when that entry is applied. If
+ * an entry of another term is applied at that index, the command was never committed and definitely had no
+ * effect.
  *
- * Invariants: every waiter is settled exactly once; bytes queued and not yet answered stay below `maxPendingBytes`.
+ * Invariants:
+ * - Every waiter is settled exactly once.
+ * - Queued and in-flight bytes stay below `maxPendingBytes`.
  */
 
 import { KvError } from '../../errors.ts';
@@ -26,10 +29,10 @@ interface Waiter {
   readonly resolve: (result: CommandResult) => void;
   readonly reject: (error: KvError) => void;
   readonly deadlineMs: number;
-  /** As the service was called; for what is told of a slow write. */
+  /** The options of the originating service call, used to report slow writes. */
   readonly call: CallOptions | undefined;
   readonly queuedMs: number;
-  /** Its deadline has passed, and its caller was told. */
+  /** True once the deadline has passed and the caller has received TIMEOUT. */
   overdue: boolean;
 }
 
@@ -38,28 +41,31 @@ interface Batch {
   readonly waiters: Waiter[];
   readonly bytes: number;
   readonly proposedMs: number;
-  /** 0: not yet. */
+  /** When the entry became durable in the local log, or 0 until then. */
   loggedMs: number;
   committedMs: number;
-  /** Of a batch with a traced write: when other nodes had it. */
+  /** When each peer acknowledged the entry. Set only if the batch contains a traced write. */
   readonly acknowledged: Acknowledgement[] | undefined;
 }
 
-/** Stands for a command that is in the log already. */
+/** Placeholder for a command that is already in the log. */
 const NO_COMMAND = new Uint8Array(0);
 
 export interface ProposalsOptions {
   readonly maxEntryBytes: number;
   readonly maxPendingBytes: number;
-  /** Named in the entries whose commands depend on them. */
+  /** Encoded into each entry that contains a command which depends on these limits. */
   readonly limits: StateMachineLimits;
   /** Puts entries into the Raft log. */
   readonly propose: (entries: readonly Uint8Array[]) => ProposeResult;
-  /** Whether the log has room for so many bytes without new disk space. */
+  /** Returns whether the log can take this many bytes without allocating disk space. */
   readonly hasRoom: (bytes: number) => boolean;
-  /** True while the engine wants no more writes, or room for so many bytes is still being made: commands wait. */
+  /**
+   * Returns true while the engine stalls writes or the log is still allocating space for this many bytes.
+   * Commands stay queued meanwhile.
+   */
   readonly held: (bytes: number) => boolean;
-  /** Monotonic. */
+  /** Reads the monotonic clock. */
   readonly nowMs: () => number;
   readonly slowWrites: SlowWrites;
 }
@@ -73,15 +79,17 @@ export class Proposals {
   /** Keyed by log index, oldest first. */
   readonly #inFlight = new PendingMap<number, Batch>();
   #inFlightBytes = 0;
-  /** A traced write is queued. */
+  /** True if the queue contains a traced write. */
   #tracedQueued = false;
-  /** Batches in flight that hold one. */
+  /** The number of in-flight batches that contain a traced write. */
   #tracedBatches = 0;
   readonly #builder = new EntryBuilder();
-  /** Commands whose entries were applied, and those that were refused or timed out, since the start. */
+  /**
+   * Command counters since startup: `committed` counts applied commands, `failed` rejected or timed-out ones.
+   */
   committed = 0;
   failed = 0;
-  /** Of the entries that are proposed here, and their bytes (entry_limits.ts). */
+  /** The limits attached to entries that this node proposes, and their encoding (entry_limits.ts). */
   readonly limits: StateMachineLimits;
   readonly encodedLimits: Uint8Array;
 
@@ -99,7 +107,7 @@ export class Proposals {
     return this.#queue.length > 0 || this.#inFlight.size > 0;
   }
 
-  /** Commands whose callers wait. */
+  /** The number of commands whose callers are still waiting. */
   get pendingCount(): number {
     let count = this.#queue.length;
     for (const { waiters } of this.#inFlight.values())
@@ -108,8 +116,9 @@ export class Proposals {
   }
 
   /**
-   * Queues a command for the next `flush`. With `decoded`, the bytes must stay unchanged until they are applied.
-   * @throws KvError OVERLOADED when too many bytes wait already.
+   * Queues a command for the next `flush`. If `decoded` is passed, the bytes must not change until they are
+   * applied.
+   * @throws KvError OVERLOADED if too many bytes are already pending
    */
   add(
     command: Uint8Array,
@@ -132,7 +141,7 @@ export class Proposals {
     });
   }
 
-  /** Waits for the result of an entry of one command that is in the log already, and decided. */
+  /** Waits for the result of a single-command entry that is already logged and committed. */
   resultOf(index: number, term: number, bytes: number, deadlineMs: number): Promise<CommandResult> {
     const nowMs = this.#options.nowMs();
     return new Promise((resolve, reject) => {
@@ -159,7 +168,10 @@ export class Proposals {
     return this.#queue.length > 0;
   }
 
-  /** Turns what is queued into log entries. REQUIRES: this node leads (else everything queued is refused as not applied). */
+  /**
+   * Proposes the queued commands as log entries.
+   * REQUIRES: this node is the leader. Otherwise all queued commands are rejected as not applied.
+   */
   flush(timeMs: number): void {
     this.#turnMs = 0;
     if (this.#queue.length === 0 || this.#options.held(this.#queuedBytes)) return;
@@ -171,7 +183,10 @@ export class Proposals {
     this.#tracedQueued = false;
   }
 
-  /** Proposes one entry from the front of `queue`; gives the position after the last command taken. */
+  /**
+   * Proposes one entry with the commands starting at `queue[from]`. Returns the position of the first command
+   * left over.
+   */
   #proposeSome(queue: Waiter[], from: number, timeMs: number): number {
     const { maxEntryBytes, hasRoom, propose } = this.#options;
     let to = from;
@@ -216,7 +231,7 @@ export class Proposals {
     return to;
   }
 
-  /** These entries are durable in this node's log. */
+  /** Records the time at which these entries became durable in the local log. */
   logged(entries: readonly Entry[]): void {
     if (this.#inFlight.size === 0) return;
     const nowMs = this.#options.nowMs();
@@ -226,7 +241,7 @@ export class Proposals {
     }
   }
 
-  /** Another node has all entries up to `index` in its log. */
+  /** Records, for tracing, that a peer has acknowledged all entries up to `index`. */
   acknowledged(node: number, index: number): void {
     if (this.#tracedBatches === 0) return;
     const atMs = this.#options.nowMs();
@@ -235,7 +250,7 @@ export class Proposals {
         acknowledged.push({ node, atMs });
   }
 
-  /** A majority has these entries. */
+  /** Records the time at which these entries were committed. */
   noteCommitted(entries: readonly Entry[]): void {
     if (this.#inFlight.size === 0) return;
     const nowMs = this.#options.nowMs();
@@ -245,7 +260,10 @@ export class Proposals {
     }
   }
 
-  /** Whether somebody here waits for the entry's results; drops waiters whose entry lost its place to another term's. */
+  /**
+   * Returns whether local callers wait for this entry's results. Rejects waiters whose entry was overwritten
+   * by one from another term.
+   */
   expects(index: number, term: number): boolean {
     const batch = this.#inFlight.get(index);
     if (batch === undefined) return false;
@@ -264,7 +282,7 @@ export class Proposals {
     return batch?.term === term ? batch.waiters : [];
   }
 
-  /** Answers the waiters of an applied entry; results stand in the order of its commands. */
+  /** Resolves the waiters of an applied entry. `results` is in command order. */
   applied(index: number, results: readonly CommandResult[]): void {
     const batch = this.#inFlight.get(index);
     if (batch === undefined) return;
@@ -293,10 +311,13 @@ export class Proposals {
     slowWrites.ended(call, stages, endedMs);
   }
 
-  /** Entries up to `index` came in by a snapshot: whether the writes among them were ours is not known. */
+  /**
+   * Called after a snapshot up to `index` is installed. Rejects the proposals it covers, because their
+   * outcome is unknown.
+   */
   skippedTo(index: number): void {
     for (const [at, batch] of this.#inFlight) {
-      // Not in order: what lost its place keeps its position in the map.
+      // The map is not sorted by index: overwritten batches keep their position in it.
       if (at > index) continue;
       this.#take(at, batch);
       this.#refuse(
@@ -322,7 +343,8 @@ export class Proposals {
     if (kept !== undefined) this.#queue = kept;
     for (const [index, batch] of this.#inFlight) {
       for (const waiter of batch.waiters) {
-        // The waiter stays in its place, since results are matched by position; settling it twice does nothing.
+        // Keep the waiter in the batch, because results are matched by position. Settling it twice is a
+        // no-op.
         if (waiter.deadlineMs <= nowMs && !waiter.overdue) {
           waiter.overdue = true;
           this.failed++;
@@ -335,7 +357,7 @@ export class Proposals {
     }
   }
 
-  /** Refuses what has not been proposed yet: it surely does not take effect. */
+  /** Rejects the commands that have not been proposed yet. They definitely have no effect. */
   refuseQueued(error: KvError): void {
     const queue = this.#queue;
     this.#queue = [];
@@ -343,7 +365,7 @@ export class Proposals {
     this.#refuse(queue, error);
   }
 
-  /** The node ends: nobody will be answered any more. */
+  /** Rejects all queued and in-flight commands when the node stops. */
   close(reason = STOPPING): void {
     this.refuseQueued(reason(false));
     for (const [index, batch] of this.#inFlight) {
@@ -352,7 +374,10 @@ export class Proposals {
     }
   }
 
-  /** An entry of an earlier term of ours gave way in this log; another node may still bring it back. */
+  /**
+   * Rejects a batch that this node proposed at `index` in an earlier term. Its entry was overwritten locally,
+   * but another node may still commit it.
+   */
   #replaced(index: number): void {
     const batch = this.#inFlight.get(index);
     if (batch === undefined) return;

@@ -1,7 +1,8 @@
 /**
  * Sends Raft messages, and delays the commit notice of a large batch until the next append carries it.
  *
- * Under load a follower then applies one batch while its disk syncs the next, instead of making that one wait.
+ * Under load a follower then applies one batch while its disk syncs the next, instead of making that one
+ * wait.
  *
  * Invariants: to Raft this is a network that delays or loses an empty append. Messages to a peer keep their
  * order. A peer that forwards calls gets its notices at once, because its callers wait for them.

@@ -1,11 +1,13 @@
 /**
- * Linearizable reads without the log: the read index of the Raft thesis, section 6.4.
+ * Linearizable reads that bypass the log, using ReadIndex (Raft thesis, section 6.4).
  *
- * Reads that arrive together share one round: they wait until the leader has confirmed, by a round of heartbeats that began after they arrived, that it still
- * leads, and until this node has applied the commit index of that moment.
+ * Concurrent reads share one round. They wait until the leader confirms its leadership with heartbeats sent
+ * after the reads arrived, and then until this node has applied the resulting read index.
  *
- * Invariants: a read joins only a round that has not begun; at most MAX_ROUNDS rounds are under way; every waiter is settled once, at
- * its deadline at the latest.
+ * Invariants:
+ * - A read only joins a round that has not started.
+ * - At most `MAX_ROUNDS` rounds are in flight.
+ * - Every waiter is settled once, no later than its deadline.
  */
 import { KvError } from '../../errors.ts';
 import type { ReadState } from '../../raft/types.ts';
@@ -18,18 +20,18 @@ interface Round {
   readonly resolve: () => void;
   readonly reject: (error: KvError) => void;
   readonly deadlineMs: number;
-  /** When it was last asked; 0: not yet. */
+  /** When the read index was last requested, or 0 if it has not been yet. */
   askedMs: number;
-  /** The applied index it waits for; 0: not known yet. */
+  /** The read index that must be applied, or 0 while it is unknown. */
   index: number;
 }
 
 export interface ReadBarrierOptions {
-  /** Asks Raft for a read index; false when there is no leader to ask. */
+  /** Requests a read index from Raft. Returns false if there is no leader. */
   readonly readIndex: (context: number) => boolean;
   readonly nowMs: () => number;
   readonly timeoutMs: number;
-  /** An answer that takes longer than this was lost: asked again. */
+  /** A request with no response after this long is considered lost and is retried. */
   readonly retryMs: number;
 }
 
@@ -38,7 +40,7 @@ export class ReadBarrier {
   #collecting: Round | undefined;
   readonly #asked = new Map<number, Round>();
   readonly #confirmed: Round[] = [];
-  /** Lost rounds whose readers wait for a later one, each with its own deadline. */
+  /** Rounds whose request was lost and that now wait for a later round. Each keeps its own deadline. */
   readonly #joined = new Set<Round>();
   #lastContext = 0;
 
@@ -46,7 +48,10 @@ export class ReadBarrier {
     this.#options = options;
   }
 
-  /** Resolves when a read begun now may be served from the applied state. Shared by all who call in the same turn. */
+  /**
+   * Resolves when a read that starts now may be served from the applied state. Callers in the same event loop
+   * turn share one promise.
+   */
   wait(): Promise<void> {
     this.#collecting ??= newRound(this.#options.nowMs() + this.#options.timeoutMs);
     return this.#collecting.promise;
@@ -56,7 +61,7 @@ export class ReadBarrier {
     return this.#collecting !== undefined && this.#asked.size < MAX_ROUNDS;
   }
 
-  /** Begins a round for those who wait, if one may begin. */
+  /** Starts a round for the waiting reads, unless too many rounds are in flight or there is no leader. */
   poll(): void {
     if (!this.waiting) return;
     const round = this.#collecting!;
@@ -91,10 +96,10 @@ export class ReadBarrier {
     }
   }
 
-  /** Gives up on rounds past their deadline and asks lost ones again. */
+  /** Rejects rounds that are past their deadline and retries those whose request was lost. */
   sweep(): void {
     const nowMs = this.#options.nowMs();
-    // Made only when somebody is late: a sweep mostly finds nobody.
+    // Create the error lazily: most sweeps find no expired round.
     const late = (): KvError => new KvError('TIMEOUT', 'no quorum confirmed the read in time');
     if (this.#collecting !== undefined && this.#collecting.deadlineMs <= nowMs) {
       this.#collecting.reject(new KvError('NO_LEADER', 'no leader was found in time to confirm the read'));
@@ -132,7 +137,7 @@ export class ReadBarrier {
     this.#confirmed.length = 0;
   }
 
-  /** A lost round's readers join the next one; their own deadline stays. */
+  /** Retries a lost round by attaching its reads to the next round. They keep their original deadline. */
   #askAgain(round: Round): void {
     const next = this.#collecting;
     if (next === undefined) {
@@ -161,7 +166,7 @@ function newRound(deadlineMs: number): Round {
     resolve = ok;
     reject = fail;
   });
-  // Whoever waits sees the failure; a round that nobody waits for any more must not count as unhandled.
+  // Waiters still see the rejection. This only prevents an unhandled rejection when none is left.
   promise.catch(() => undefined);
   return { promise, resolve, reject, deadlineMs, askedMs: 0, index: 0 };
 }

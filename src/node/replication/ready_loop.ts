@@ -1,12 +1,14 @@
 /**
- * The ready loop: runs the pure Raft core over the real log, transport and state machine.
+ * The ready loop: drives the pure Raft core with the real log, transport and state machine.
  *
- * What happens in a turn of the event loop (messages, proposals, reads) is collected and worked off together: one log entry for all proposals, one round for all
- * reads, one gathered write to the log and to each peer.
+ * The messages, proposals and reads of one event loop turn are processed as a batch: one log entry for all
+ * proposals, one ReadIndex round for all reads, and one vectored write to the log and to each peer.
  *
- * Invariants (the contract of `Ready`, raft/types.ts): entries and hard state go to the log in order; messages that depend on them wait until they are
- * durable; committed entries go to the applier in order. Any failure of the log or of apply ends the replica: `onFailure` is called once
- * and nothing is sent, appended or applied any more.
+ * Invariants (the contract of `Ready`, raft/types.ts):
+ * - Entries and hard state are logged in order. Messages that depend on them wait until they are durable.
+ * - Committed entries reach the applier in order.
+ * - A log or apply failure stops the loop: `onFailure` is called once, and nothing more is sent, appended or
+ *   applied.
  */
 
 import type { Transport } from '../../../transports/transport.ts';
@@ -36,16 +38,19 @@ import type { ReadBarrier } from './read_barrier.ts';
 import type { Snapshots } from './snapshots.ts';
 import type { StoreClock } from './store_clock.ts';
 
-/** After so many turns in a row without I/O being polled, the loop lets I/O happen: a caller that awaits each put must not starve timers. */
+/**
+ * The loop yields to I/O after this many consecutive turns, so that a caller awaiting puts in a loop cannot
+ * starve timers.
+ */
 const TURNS_BETWEEN_IO = 64;
-/** The same for a caller that awaits read after read. */
+/** Reads yield to I/O after this many in a row, for the same reason. */
 const READS_BETWEEN_IO = 512;
 const FORGET_PEER_MS = 5_000;
-/** Peers that are known by their own word only, at most. */
+/** The maximum number of peers known only from their introduction, not from the configuration. */
 const MAX_STRANGERS = 64;
 /** Appends from the leader are dropped while more committed bytes than this wait to be applied. */
 const MAX_BACKLOG_BYTES = 64 * 1024 * 1024;
-/** What a log record takes besides its data, generously. */
+/** An upper bound on the size of a log record excluding its data. */
 const RECORD_OVERHEAD_BYTES = 64;
 
 export interface ReadyLoopOptions {
@@ -60,7 +65,10 @@ export interface ReadyLoopOptions {
   readonly clock: Clock;
   readonly storeClock: StoreClock;
   readonly timers: Timers;
-  /** 'turn': work starts at the end of the current turn (lowest latency for one caller). 'io': after all pending I/O was read (largest batches). */
+  /**
+   * When the loop runs. 'turn': at the end of the current turn (lowest latency for one caller). 'io': after
+   * polling I/O (largest batches).
+   */
   readonly batching: 'turn' | 'io';
   readonly restore: (state: NodeState) => void;
   readonly onRoleChange: () => void;
@@ -82,10 +90,10 @@ export class ReadyLoop {
   #stopped = false;
   #role = '';
   #leader = -1;
-  /** How often the node has seen another leader, or the same one again after there was none. */
+  /** The number of leader changes seen, including a re-election after a period without a leader. */
   leaderChanges = 0;
   readonly #knownPeers = new Map<NodeId, string>();
-  /** Peers that have introduced themselves and that no configuration here names yet. */
+  /** Peers that have introduced themselves but are not yet in the local configuration. */
   readonly #strangers = new Set<NodeId>();
   #lastTickMs: number;
 
@@ -97,7 +105,7 @@ export class ReadyLoop {
     this.usePeersOf(this.#raft.status().configuration);
   }
 
-  /** Milliseconds since Raft was last told of time: large after the process was stopped and woken. */
+  /** Milliseconds since the last Raft tick. Large after the process was suspended. */
   get sinceTickMs(): number {
     return this.#options.clock.monotonicMs() - this.#lastTickMs;
   }
@@ -118,23 +126,26 @@ export class ReadyLoop {
     return result;
   }
 
-  /** True when nothing is under way here, so that a write may be carried out in its own call (single_node_writer.ts); counts as a turn. */
+  /**
+   * Returns true, and counts a turn, if the loop is idle and a write may take the synchronous fast path
+   * (single_node_writer.ts).
+   */
   beginTurn(): boolean {
     if (this.#running || this.#failed || this.#stopped || this.#appendsUnderWay > 0) return false;
-    // The ordinary way then lets I/O happen.
+    // At the turn limit, fall back to the normal path, which yields to I/O.
     if (this.#options.batching !== 'turn' || this.#turns >= TURNS_BETWEEN_IO) return false;
     this.#turns++;
     return true;
   }
 
-  /** True when reads have been served for so long without I/O that the next one should wait for it; else one more is counted. */
+  /** Returns true if the next read should yield to I/O first. Otherwise counts the read. */
   owesTurn(): boolean {
     if (this.#reads >= READS_BETWEEN_IO && this.#options.batching === 'turn') return true;
     this.#reads++;
     return false;
   }
 
-  /** undefined, or the end of pending I/O when a turn is owed. */
+  /** If a read must yield, returns a promise that resolves after pending I/O. Otherwise returns undefined. */
   turnOwed(): Promise<void> | undefined {
     if (!this.owesTurn()) return undefined;
     this.#reads = 0;
@@ -149,7 +160,10 @@ export class ReadyLoop {
 
   readonly #tickRaft = (): void => this.#raft.tick();
 
-  /** A Raft message from a peer, without its prefix byte. Garbage from a peer is dropped by the caller (KvError PROTOCOL). */
+  /**
+   * Handles a Raft message from a peer, without its prefix byte.
+   * @throws KvError PROTOCOL for an invalid message, which the caller drops
+   */
   onMessage(from: NodeId, payload: Uint8Array): void {
     const message = decodeMessage(payload);
     if (message.from !== from)
@@ -161,7 +175,9 @@ export class ReadyLoop {
     this.scheduleIfNeeded();
   }
 
-  /** What can't be taken in now is treated like a lost message: the leader sends it again. */
+  /**
+   * Returns true for an append that this node cannot accept now. The leader resends it like a lost message.
+   */
   #mustDrop(message: Message): boolean {
     if (message.type !== 'appendRequest' || message.entries.length === 0) return false;
     const { snapshots, applier, log } = this.#options;
@@ -171,7 +187,7 @@ export class ReadyLoop {
     return !log.hasRoom(bytes);
   }
 
-  /** Schedules a turn if one would find something to do: most ticks, and many answers of peers, leave nothing behind. */
+  /** Schedules a turn only if there is work. Most ticks and many peer responses produce none. */
   scheduleIfNeeded(): void {
     if (this.#scheduled || this.#running || this.#failed || this.#stopped) return;
     const { proposals, reads } = this.#options;
@@ -183,7 +199,7 @@ export class ReadyLoop {
 
   /** Schedules a turn of the ready loop. */
   schedule(): void {
-    // What comes up while the loop runs is worked off by the loop.
+    // Work that arrives while the loop is running is handled by that run.
     if (this.#scheduled || this.#running || this.#failed || this.#stopped) return;
     this.#scheduled = true;
     const { timers, batching } = this.#options;
@@ -212,7 +228,7 @@ export class ReadyLoop {
     }
     reads.poll();
     while (this.#raft.hasReady() && !this.#failed) this.#process(this.#raft.ready());
-    // Reads that waited for a round to end may begin theirs now.
+    // Reads that were blocked by the limit on in-flight rounds can start their round now.
     if (reads.waiting) {
       reads.poll();
       while (this.#raft.hasReady() && !this.#failed) this.#process(this.#raft.ready());
@@ -221,7 +237,7 @@ export class ReadyLoop {
     this.#noticeRole();
   };
 
-  /** Proposals wait for the engine to catch up with its flushes, or for the log to make room. */
+  /** Schedules a turn once the engine has caught up with its flushes or the log has allocated space. */
   #scheduleWhenWritable(): void {
     if (this.#waitsForRoom) return;
     this.#waitsForRoom = true;
@@ -238,7 +254,7 @@ export class ReadyLoop {
   #process(ready: Ready): void {
     const { snapshots, applier, reads, proposals } = this.#options;
     this.outbox.sendReady(ready);
-    // Followers write the entries while the leader does.
+    // Send before appending, so that followers write the entries in parallel with the leader.
     if (ready.entries.length > 0) this.#options.transport.flush();
     this.#append(ready);
     if (ready.snapshotWanted > 0) snapshots.want(applier);
@@ -269,7 +285,7 @@ export class ReadyLoop {
 
   #afterAppend(done: Promise<void>, ready: Ready): void {
     this.#appendsUnderWay++;
-    // Chained on the one before: acknowledgements keep the order of the Readys.
+    // Chain on the previous append, so that acknowledgements stay in `Ready` order.
     this.#lastAppend = Promise.all([this.#lastAppend, done]).then(
       () => {
         this.#appendsUnderWay--;
@@ -298,7 +314,7 @@ export class ReadyLoop {
     this.#options.transport.send(message.to, [RAFT_PREFIX, ...encodeMessage(message)]);
   }
 
-  /** The applier has moved on. */
+  /** Called when the applied index advances. */
   onApplied(index: number): void {
     this.#guard(() => this.#raft.applied(index));
     this.#options.log.releaseCached(Math.min(index, this.#raft.replicatedIndex));
@@ -306,19 +322,19 @@ export class ReadyLoop {
     this.scheduleIfNeeded();
   }
 
-  /** The state machine takes over a snapshot's state. */
+  /** Restores the state machine from a snapshot's state. */
   readonly restore = (state: NodeState): void => {
     this.#options.restore(state);
     this.usePeersOf(this.#raft.status().configuration);
     this.schedule();
   };
 
-  /** Points the transport at the members of a configuration. */
+  /** Updates the transport's peers to match a configuration. */
   usePeersOf(configuration: Configuration): void {
     const { transport } = this.#options;
     const present = new Set<NodeId>();
     for (const id of this.#strangers) {
-      // Ids are given in order and once: this one was a member's, and is nobody's any more.
+      // Ids are sequential and never reused, so a non-member id up to `lastId` belongs to a removed member.
       if (id > configuration.lastId || configuration.members.some((member) => member.id === id)) continue;
       this.#strangers.delete(id);
       transport.removePeer(id);
@@ -334,25 +350,25 @@ export class ReadyLoop {
     for (const id of this.#knownPeers.keys()) if (!present.has(id)) this.#forgetLater(id);
   }
 
-  /** Where this node is reached, as its configuration says; undefined when it is no member. */
+  /** This node's peer address in the current configuration, or undefined if it is not a member. */
   get ownAddress(): string | undefined {
     const { members } = this.#raft.status().configuration;
     return members.find(({ id }) => id === this.#raft.id)?.peerAddress;
   }
 
   /**
-   * A peer says where it is. It may have joined, and even lead, by entries that this node, which was away, does not have: without an address to answer to, it would
-   * never be sent them.
+   * Registers the address that a peer announces. The peer may have joined, and even become leader, while this
+   * node was offline. Without an address to respond to, this node would never catch up.
    */
   introduced(id: NodeId, address: string): void {
-    // Where the configuration names the peer, it is believed.
+    // An address from the configuration takes precedence.
     if (this.#stopped || id === this.#raft.id || this.#knownPeers.has(id)) return;
     if (!this.#strangers.has(id) && this.#strangers.size >= MAX_STRANGERS) return;
     this.#strangers.add(id);
     this.#options.transport.setPeer(id, address);
   }
 
-  /** A removed member can be reached for a while: it has to be told. */
+  /** Drops a removed member from the transport after a delay, so that it can still learn of its removal. */
   #forgetLater(id: NodeId): void {
     const { timers, transport } = this.#options;
     timers.after(FORGET_PEER_MS, () => {
@@ -379,7 +395,9 @@ export class ReadyLoop {
     }
   }
 
-  /** Ends the replica: what is on disk is the only truth left, and only a restart may read it. */
+  /**
+   * Stops the loop permanently. In-memory state can no longer be trusted; only a restart recovers from disk.
+   */
   fail(error: unknown): void {
     if (this.#failed) return;
     this.#failed = true;
@@ -392,14 +410,14 @@ export class ReadyLoop {
     this.#options.onFailure(withFile(failure));
   }
 
-  /** Nothing is started or reported any more. */
+  /** Stops the loop immediately and suppresses further failure reports. */
   halt(): void {
     this.outbox.close();
     this.#stopped = true;
     this.#failed = true;
   }
 
-  /** Nothing is started any more; resolves when appends under way have ended. */
+  /** Stops the loop. Resolves when in-flight appends have finished. */
   async stop(): Promise<void> {
     this.#stopped = true;
     this.outbox.close();

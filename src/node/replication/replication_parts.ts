@@ -1,7 +1,9 @@
 /**
- * The replicating half of a node, put together: Raft, the ready loop, what feeds it and what it feeds.
+ * Wires together a node's replication components: Raft, the ready loop, proposals, reads, snapshots and the
+ * applier.
  *
- * The parts are built in the order in which they depend on each other; what closes a circle is a function that is first called when all of them are there.
+ * Components are constructed in dependency order. Circular dependencies use callbacks that run only after all
+ * components exist.
  */
 import type { KvError } from '../../errors.ts';
 import { BoundedWarnings } from '../../observability/bounded_warnings.ts';
@@ -22,19 +24,19 @@ import { SlowWrites } from './slow_writes.ts';
 import { Snapshots } from './snapshots.ts';
 import { StoreClock } from './store_clock.ts';
 
-/** What an entry has besides its commands, generously. */
+/** An upper bound on the size of an entry excluding its commands. */
 const ENTRY_OVERHEAD_BYTES = 64 * 1024;
 
-/** What the node is told. */
+/** Callbacks from the replication components to the node. */
 export interface ReplicationHooks {
   readonly configurationApplied: (configuration: Configuration, before: Configuration) => void;
   readonly roleChanged: () => void;
-  /** The state machine is about to take over a snapshot. */
+  /** Called just before the state machine is restored from a snapshot. */
   readonly beforeRestore: () => void;
   readonly failed: (error: KvError) => void;
-  /** Damaged data was met; `stuck`: by the entry after the applied index, which cannot be applied. */
+  /** Called when corrupt data is found. `stuck` is true if it prevents the next entry from being applied. */
   readonly damaged: (error: unknown, stuck: boolean) => void;
-  /** False while damage keeps the state from being whole (repair.ts). */
+  /** Returns false while corruption leaves the local state incomplete (repair.ts). */
   readonly isWhole: () => boolean;
 }
 
@@ -108,7 +110,7 @@ export class ReplicationParts {
       propose: (entries) => this.raft.propose(entries),
       hasRoom: (bytes) => this.health.hasRoom(bytes),
       held: (bytes) =>
-        // On a full disk they are refused instead.
+        // On a full disk, proposals are rejected instead of stalled.
         (engine.behind && !engine.noSpace) ||
         (!log.diskFull && !log.hasRoom(Math.min(bytes, largestEntry) + ENTRY_OVERHEAD_BYTES)),
       nowMs,

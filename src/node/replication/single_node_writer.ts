@@ -1,11 +1,15 @@
 /**
- * The short way of a write on a node that is its whole cluster: into the log, decided, applied and answered within the call, without a promise, a queue or a
- * copy on the JavaScript heap. It is what the ready loop (ready_loop.ts) would do, one step after the other.
+ * The synchronous write fast path of a single-node cluster. It logs, commits and applies a write within the
+ * call, without a promise, a queue or a copy on the JavaScript heap. The steps are those of the ready loop
+ * (ready_loop.ts).
  *
- * Invariants: taken only when nothing else is under way, so the order of writes is that of the calls; the entry is in the log, as durable as the mode asks
- * (`fsync` cannot be satisfied at once), before it is decided, and decided before it is applied; after a failed write to the log nothing is applied. Whatever
- * is not plain goes the ordinary way, where it may wait. Now and then that is asked for as well, so that a caller who awaits each write does not
- * starve timers and I/O.
+ * Invariants:
+ * - The fast path runs only when nothing else is in flight, so writes keep their call order.
+ * - An entry is logged with the configured durability, then committed, then applied. The `fsync` mode cannot
+ *   complete synchronously and never uses this path.
+ * - Nothing is applied after a failed log write.
+ * - A write that may have to wait takes the normal path. So does an occasional other write, so that a caller
+ *   awaiting writes in a loop cannot starve timers and I/O.
  */
 import type { Command, CommandResult, PutOp, WriteCommand } from '../../kv/model/command.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
@@ -27,7 +31,7 @@ import type { Proposals } from './proposals.ts';
 import type { ReadyLoop } from './ready_loop.ts';
 import type { StoreClock } from './store_clock.ts';
 
-/** Larger entries gain nothing here. */
+/** Larger entries do not benefit from the fast path. */
 const MAX_ENTRY_BYTES = 256 * 1024;
 
 export interface SingleNodeWriterOptions {
@@ -49,12 +53,12 @@ type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 export class SingleNodeWriter {
   readonly #options: SingleNodeWriterOptions;
   readonly #entry = new SingleEntry(MAX_ENTRY_BYTES);
-  /** The command of a put, filled anew for each. */
+  /** The operation object, reused for every put. */
   readonly #operation: Mutable<PutOp>;
   readonly #command: WriteCommand;
   #keyAt = 0;
   #valueAt = 0;
-  /** Closed for good where every write has to wait for the disk; else while one is being carried out. */
+  /** Disables the fast path: permanently if appends must wait for the disk, otherwise during a write. */
   #closed: boolean;
 
   constructor(options: SingleNodeWriterOptions) {
@@ -67,8 +71,10 @@ export class SingleNodeWriter {
   }
 
   /**
-   * A put of a user's key, which was checked against the limits. undefined: it must go the ordinary way.
-   * @throws KvError UNAVAILABLE (maybeApplied) when the node has come to its end; CORRUPT when the key's present version is damaged
+   * Puts a user key. The caller has already checked the size limits. Returns undefined if the write must take
+   * the normal path.
+   * @throws KvError UNAVAILABLE (maybeApplied) if the node has failed; CORRUPT if the key's current version
+   * is damaged
    */
   put(
     key: Uint8Array | string,
@@ -87,7 +93,7 @@ export class SingleNodeWriter {
     const operation = this.#operation;
     const keyAt = start + 5 + varintBytes(keyBytes);
     const valueAt = end - valueBytes;
-    // Puts of the same sizes, one after the other, find their views made.
+    // Consecutive puts with the same key and value sizes reuse the buffer views.
     if (operation.key.length !== keyBytes || this.#keyAt !== keyAt) {
       operation.key = entry.viewOf(keyAt, keyBytes);
       this.#keyAt = keyAt;
@@ -99,14 +105,17 @@ export class SingleNodeWriter {
     operation.ttlMs = ttlMs;
     const waits = this.#options.engine.checkReadable(operation.key);
     if (waits !== undefined) {
-      // The ordinary way waits for the same read, and tells what comes of it.
+      // The normal path awaits the same read and reports any error.
       waits.catch(() => undefined);
       return undefined;
     }
     return this.#write(entry.end(end), timeMs, this.#command, undefined, timeoutMs);
   }
 
-  /** Any command of a client, which was checked. undefined: it must go the ordinary way. @throws as `put` */
+  /**
+   * Executes an already validated client command. Returns undefined if it must take the normal path.
+   * @throws as `put`
+   */
   write(encoded: Uint8Array, command: Command, timeoutMs: number): MaybePromise<CommandResult> | undefined {
     if (!this.#ready()) return undefined;
     const timeMs = this.#options.storeClock.nowMs();
@@ -137,7 +146,7 @@ export class SingleNodeWriter {
     const { raft, log, readyLoop } = this.#options;
     const entry = raft.appendSingleNode(data);
     if (entry === undefined) return undefined;
-    // What is applied may call watchers, and they this.
+    // Block re-entry: applying notifies watchers, which may issue another write.
     this.#closed = true;
     try {
       if (!log.appendAtOnce(entry)) return undefined;
@@ -145,7 +154,7 @@ export class SingleNodeWriter {
       return this.#apply(entry, timeMs, command, limits, timeoutMs);
     } catch (error) {
       readyLoop.fail(error);
-      // As for every write that the end of the node cuts short.
+      // Throw the same error as for any other write interrupted by a node failure.
       throw this.#options.health.endReason(true);
     } finally {
       this.#closed = false;

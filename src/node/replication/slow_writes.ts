@@ -1,7 +1,9 @@
 /**
- * Where the time of a write went. Every write carries the plain numbers of its stages (proposals.ts); an object is made of them only for a write that was slow, or that is traced.
+ * Reports per-stage timings of slow or traced writes. Every write records its timestamps as plain numbers
+ * (proposals.ts). A `WriteStages` object is allocated only if the write is slow or traced.
  *
- * Invariant: the door that took a write tells of it (server/slow_calls.ts); what came from another node, from the program around an embedded store, or from the cluster itself is told here.
+ * Invariant: a slow write that arrived through a door is logged by that door (server/slow_calls.ts).
+ * Forwarded, embedded and internal writes are logged here.
  */
 import type { BoundedWarnings } from '../../observability/bounded_warnings.ts';
 import type { CallOptions } from '../../service/service.ts';
@@ -11,19 +13,19 @@ export class SlowWrites {
   readonly #slowMs: number;
   readonly #warnings: BoundedWarnings;
 
-  /** @param slowMs from how many milliseconds on a write is slow; 0: never */
+  /** @param slowMs The duration at which a write counts as slow. 0 disables the check. */
   constructor(slowMs: number, warnings: BoundedWarnings) {
     this.#slowMs = slowMs === 0 ? Number.POSITIVE_INFINITY : slowMs;
     this.#warnings = warnings;
   }
 
-  /** Whether somebody wants to know the stages of a write that is over. */
+  /** Returns whether a finished write was slow or traced, so that its stage timings are needed. */
   wants(call: CallOptions | undefined, queuedMs: number, endedMs: number): boolean {
     return endedMs - queuedMs >= this.#slowMs || call?.request?.span !== undefined;
   }
 
   ended(call: CallOptions | undefined, stages: WriteStages, endedMs: number): void {
-    // Without a caller or a trace the options may be shared by many calls.
+    // Options without a caller or request context may be shared by many calls, so do not mutate them.
     if (call?.caller !== undefined || call?.request !== undefined) call.stages = stages;
     if (call?.caller !== undefined || endedMs - stages.queuedMs < this.#slowMs) return;
     this.#warnings.warn('a write was slow', {

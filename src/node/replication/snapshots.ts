@@ -1,12 +1,21 @@
 /**
- * Snapshots between nodes: made when a follower needs what the log no longer has, sent by the Raft core in chunks, received into a file, and installed.
+ * Creates, receives and installs Raft snapshots. A snapshot is created when a follower needs entries that the
+ * log no longer has. The Raft core sends it in chunks, and the follower writes them to a file.
  *
- * The order of an install, each step durable before the next: the received file is verified and named; the engine takes its content (atomically); the log
- * starts anew after it; only then does Raft learn of it. A crash in between leaves a tree that is ahead of the log, which opening the node
- * recognises and mends by resetting the log (node_storage.ts).
+ * An install has these steps, each durable before the next:
+ * - The received file is verified and renamed.
+ * - The engine atomically replaces its contents.
+ * - The log is reset to the snapshot's index.
+ * - Raft is notified.
  *
- * Invariants: one snapshot is made and one installed at a time; nothing is applied and no append is taken in while one is being installed; nothing is read
- * between the engine's change to the new content and the state machine's (`replaced`): the two would not fit each other.
+ * A crash in between leaves the tree ahead of the log. Startup detects this and resets the log
+ * (node_storage.ts).
+ *
+ * Invariants:
+ * - At most one snapshot is being created, and at most one installed, at a time.
+ * - During an install, no entry is applied and no append is accepted.
+ * - Reads are blocked while the engine has switched to the new contents and the state machine has not
+ *   (`replaced`).
  */
 import { isDamage, KvError } from '../../errors.ts';
 import type { TimerHandle, Timers } from '../../ports.ts';
@@ -18,7 +27,7 @@ import type { SnapshotClaim, SnapshotFile, SnapshotStore } from '../../storage/s
 import { decodeNodeState, type NodeState } from '../node_state.ts';
 import type { Applier } from './applier.ts';
 
-/** A chunk for which there was no room, or no time while a repair was under way, is not asked for again before. */
+/** The delay before retrying a chunk that was rejected because the disk was full or a repair was running. */
 const RETRY_MS = 1_000;
 
 export interface SnapshotsOptions {
@@ -26,12 +35,12 @@ export interface SnapshotsOptions {
   readonly engine: Engine;
   readonly log: SegmentedLog;
   readonly timers: Timers;
-  /** Everything up to an index is now in place that did not come through the log. */
+  /** Called after a snapshot covering all entries up to `index` is installed. */
   readonly onInstalled: (index: number) => void;
   readonly onFailure: (error: unknown) => void;
-  /** A snapshot could not be made of what the disk has damaged. */
+  /** Called when snapshot creation fails because of corrupt data on disk. */
   readonly onDamage: (error: unknown) => void;
-  /** False while the state here is not whole: no snapshot can be made of it. */
+  /** Returns false while the local state is incomplete and must not be snapshotted. */
   readonly isWhole: () => boolean;
   readonly info: (message: string, facts: Record<string, number>) => void;
   readonly warn: (message: string, error: unknown) => void;
@@ -41,13 +50,13 @@ export class Snapshots implements SnapshotSource {
   readonly #options: SnapshotsOptions;
   #making: Promise<void> | undefined;
   #installing = false;
-  /** Snapshots that were put in place since the start. */
+  /** The number of snapshots installed since startup. */
   installed = 0;
   #meta: SnapshotMeta | undefined;
   #replaced: { readonly over: Promise<void>; readonly end: () => void } | undefined;
   #retry: TimerHandle | undefined;
   #closed = false;
-  /** Ends the wait for room, while there is one. */
+  /** Interrupts the wait for disk space in `#resetLog`. Set only during that wait. */
   #wake: (() => void) | undefined;
 
   constructor(options: SnapshotsOptions) {
@@ -61,12 +70,15 @@ export class Snapshots implements SnapshotSource {
     return this.#installing;
   }
 
-  /** While engine and state machine may show different states: resolves when they agree again, or when the node has failed. */
+  /**
+   * Set while the engine and the state machine may be inconsistent. Resolves when they agree again or the
+   * node fails.
+   */
   get replaced(): Promise<void> | undefined {
     return this.#replaced?.over;
   }
 
-  /** Nothing is begun any more by itself. */
+  /** Cancels pending retries. */
   close(): void {
     this.#closed = true;
     this.#retry?.cancel();
@@ -87,17 +99,17 @@ export class Snapshots implements SnapshotSource {
     return this.#options.store.readSync(index, offset, maxBytes);
   }
 
-  /** For a reader in this process: a snapshot that `create` gave. */
+  /** Claims a snapshot returned by `create`, for a reader in this process. */
   claim(index: number): SnapshotClaim | undefined {
     return this.#options.store.claim(index);
   }
 
-  /** Once a second: snapshots that nobody reads go. */
+  /** Deletes snapshots that are no longer being read. Called once a second. */
   sweep(roomIsShort: boolean): void {
     this.#options.store.sweep(roomIsShort);
   }
 
-  /** A follower needs a snapshot: makes one as of now, unless one is being made. */
+  /** Starts creating a snapshot of the current state for a follower, unless one is already in progress. */
   want(applier: Applier): void {
     if (this.#making !== undefined || this.#installing || !this.#options.isWhole()) return;
     this.#making = this.#make(applier).then(
@@ -106,7 +118,7 @@ export class Snapshots implements SnapshotSource {
       },
       (error) => {
         this.#making = undefined;
-        // Without room the follower has to wait: the next wish tries again.
+        // On a full disk the follower has to wait. The next snapshot request retries.
         if (error instanceof KvError && error.code === 'NO_SPACE') return;
         if (isDamage(error)) this.#options.onDamage(error);
         else this.#options.onFailure(error);
@@ -114,7 +126,10 @@ export class Snapshots implements SnapshotSource {
     );
   }
 
-  /** A snapshot as of now, or of what one that is being made shows. @throws KvError UNAVAILABLE while the state here is not whole; NO_SPACE, CORRUPT */
+  /**
+   * Creates a snapshot of the current state, or waits for the one already in progress.
+   * @throws KvError UNAVAILABLE while the local state is incomplete; NO_SPACE, CORRUPT
+   */
   async create(applier: Applier): Promise<SnapshotFile> {
     const { store, isWhole, onDamage } = this.#options;
     if (this.#making === undefined) {
@@ -147,7 +162,9 @@ export class Snapshots implements SnapshotSource {
     }
   }
 
-  /** Takes chunks in; `restore` is told the state of a snapshot that has been installed. */
+  /**
+   * Stores incoming chunks and installs the snapshot once complete. Calls `restore` with the installed state.
+   */
   receive(
     chunks: readonly SnapshotChunk[],
     raft: RaftCore,
@@ -157,7 +174,7 @@ export class Snapshots implements SnapshotSource {
     for (const chunk of chunks) {
       const { index, term, sizeBytes } = chunk.snapshot;
       if (this.#installing) {
-        // By a repair. Raft takes nothing more until this chunk is answered: it must not be dropped.
+        // A repair is installing a snapshot. Respond anyway: Raft accepts no other chunk until then.
         this.#askAgainLater(index, raft);
         return;
       }
@@ -174,7 +191,7 @@ export class Snapshots implements SnapshotSource {
     }
   }
 
-  /** The leader is told to begin anew, a while later. Until then Raft waits for this answer and takes no other chunk. */
+  /** Asks the leader, after a delay, to restart the transfer. Until then Raft accepts no other chunk. */
   #askAgainLater(index: number, raft: RaftCore): void {
     this.#retry?.cancel();
     this.#retry = this.#options.timers.after(RETRY_MS, () => raft.snapshotChunkStored(index, 0));
@@ -205,7 +222,7 @@ export class Snapshots implements SnapshotSource {
     );
   }
 
-  /** Goes on with the state that was here before, if that can be gone on with (repair.ts). */
+  /** Resumes applying on the previous state, provided that it is intact (repair.ts). */
   #resume(applier: Applier): void {
     if (this.#options.isWhole()) applier.resume();
   }
@@ -223,7 +240,10 @@ export class Snapshots implements SnapshotSource {
     this.#replaced = undefined;
   }
 
-  /** The records, noting when the last of them has been taken: from then on the engine may show them. */
+  /**
+   * Yields the records and blocks reads after the last one, because the engine may then switch to the new
+   * contents.
+   */
   async *#lastNoted(records: AsyncIterable<StoredRecord[]>): AsyncGenerator<StoredRecord[]> {
     yield* records;
     this.#beginReplaced();
@@ -251,10 +271,12 @@ export class Snapshots implements SnapshotSource {
   }
 
   /**
-   * Puts a finished snapshot of the store in place of what is here, whose disk has lost some of it (repair.ts). `raft.commitIndex` has reached it, or the log ends before
-   * it: a log that goes further stays, since others may count on it.
-   * @throws KvError UNAVAILABLE, with nothing changed, while another one is being installed or when the log has moved meanwhile; NO_SPACE and CORRUPT (the
-   * snapshot) with nothing changed but the applier paused; whatever else it throws has ended the node.
+   * Replaces damaged local state with a complete snapshot file (repair.ts). Either `raft.commitIndex` must
+   * have reached the snapshot, or the log must end before it. A longer log is kept, because other nodes may
+   * rely on its entries.
+   * @throws KvError UNAVAILABLE if another install is running or the log has advanced; nothing is changed
+   * @throws KvError NO_SPACE, or CORRUPT for a damaged snapshot; nothing is changed, but the applier stays
+   * paused. Any other error has stopped the node.
    */
   async repairWith(
     file: SnapshotFile,
@@ -286,7 +308,10 @@ export class Snapshots implements SnapshotSource {
     }
   }
 
-  /** The engine holds the snapshot already, so the log has to follow: on a full disk as soon as there is room. */
+  /**
+   * Resets the log to the snapshot's position. The engine has already switched, so on a full disk this
+   * retries until space is free.
+   */
   async #resetLog(index: number, term: number): Promise<void> {
     const { log, timers, warn } = this.#options;
     for (;;) {
@@ -307,7 +332,7 @@ export class Snapshots implements SnapshotSource {
     }
   }
 
-  /** Engine, log, state machine and applier, in this order, take over a snapshot. */
+  /** Switches the engine, the log, the state machine and the applier to a snapshot, in that order. */
   async #replace(
     file: SnapshotFile,
     applier: Applier,
@@ -333,12 +358,15 @@ export class Snapshots implements SnapshotSource {
   }
 }
 
-/** Whether an install that failed has changed nothing. Once the engine shows the new content there is no way back: the next start goes on from there. */
+/**
+ * Returns whether a failed install changed nothing and can be retried. Once the engine has switched there is
+ * no rollback: the next startup continues from the new contents.
+ */
 function canBeRepeated(error: unknown): boolean {
   return error instanceof KvError && (error.code === 'CORRUPT' || error.code === 'NO_SPACE');
 }
 
-/** The log could not follow the engine. */
+/** The engine installed the snapshot, but resetting the log failed. */
 class HalfInstalled extends Error {
   constructor(cause: unknown) {
     super('the log could not be begun anew after a snapshot', { cause });

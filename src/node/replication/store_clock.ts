@@ -1,23 +1,28 @@
 /**
- * The time that a leader writes into log entries: what everything with a time to live goes by.
+ * The store clock: the time that the leader stamps on log entries, and the basis of all TTLs.
  *
- * It must not follow the wall clock of whichever node happens to lead: one that is set wrong would end leases early, or keep them for ever. So the store's time runs on
- * monotonic clocks. The leader tells its time to the others several times a second; each remembers how far it is from its own monotonic clock, and goes on from there
- * when it leads. The leader's time leans towards its wall clock, by one part in a hundred at most, so that the store's time is the time of day to those who look at
- * it. Only a node that has not heard the time since its start begins with its wall clock, and never before the store's time.
+ * It must not follow the current leader's wall clock, because a wrong one would expire leases early or never.
+ * Store time therefore runs on monotonic clocks. The leader broadcasts its time several times a second. Each
+ * follower keeps the offset from its own monotonic clock and continues from it if elected. The leader slews
+ * towards its wall clock by at most 1%, so store time stays close to the time of day. Only a node that has
+ * received no time since startup begins from its wall clock, and never earlier than the applied store time.
  *
- * Invariants: `nowMs` never goes back while a node leads and is never before the store's applied time; between two nodes that lead after one another it may go back by as much as a
- * message takes, which apply evens out (the store's time is the largest entry time so far); it runs at most SLEW faster or slower than the monotonic clock.
+ * Invariants:
+ * - `nowMs` never decreases while a node is leader, and is never earlier than the applied store time.
+ * - Across a leader change it may step back by up to one message delay. The state machine hides this by using
+ *   the largest entry time so far.
+ * - Its rate differs from the monotonic clock's by at most `SLEW`.
  */
 import type { Clock } from '../../ports.ts';
 
 /** How much faster or slower than its monotonic clock a leader's time may run. */
 export const SLEW = 0.01;
-/** A small error is made up for in about this time. */
+/** A small offset from the wall clock is corrected in about this time. */
 const SETTLE_MS = 1_000;
 /**
- * A message that took long shows a time that has passed; among those of such a stretch, and of the one before, the fastest counts. It is short because of a leader whose
- * monotonic clock is slow: what it told a while ago is ahead of what it tells now.
+ * The length of a sampling window. A delayed message carries a stale time, so the least delayed sample of the
+ * current and previous windows is used. The window is short because old samples overestimate the time of a
+ * leader with a slow monotonic clock.
  */
 export const WINDOW_MS = 1_000;
 
@@ -25,52 +30,62 @@ export class StoreClock {
   readonly #clock: Clock;
   readonly #appliedMs: () => number;
   #known = false;
-  /** The time is monotonic clock + offset + what has run too fast since. */
+  /** Store time = monotonic clock + this offset + the slew accumulated since `#sinceMs`. */
   #offsetMs = 0;
   #sinceMs = 0;
   #rate = 1;
-  /** How far it is from the wall clock: it leans by that and no more, even where nobody adjusts it for a while (a process that was stopped). */
+  /**
+   * The distance from the wall clock. It caps the accumulated slew, in case `adjust` is not called for a
+   * while, as in a suspended process.
+   */
   #errorMs = 0;
   #lastMs = 0;
-  /** The largest offset heard in this stretch and in the one before, as they would be now had the leader run as slowly as it may since. */
+  /**
+   * The start of the current sampling window. `#best` and `#bestBefore` hold the largest offsets of this
+   * window and the previous one, aged as if the leader had run at its slowest rate since.
+   */
   #windowMs = 0;
   #heardMs = 0;
   #heardTerm = 0;
   #best = Number.NEGATIVE_INFINITY;
   #bestBefore = Number.NEGATIVE_INFINITY;
 
-  /** @param appliedMs the store's time as of what this node has applied */
+  /** @param appliedMs Returns the store time as of this node's applied index. */
   constructor(clock: Clock, appliedMs: () => number) {
     this.#clock = clock;
     this.#appliedMs = appliedMs;
   }
 
-  /** Whether this node knows the time from a leader, or has led. */
+  /** True once this node has received the time from a peer or has been leader. */
   get known(): boolean {
     return this.#known;
   }
 
-  /** The store's time for the entries of a leader. Whole milliseconds. */
+  /** Returns the store time, in whole milliseconds, for the leader to stamp on entries. */
   nowMs(): number {
     const monotonicMs = this.#clock.monotonicMs();
     if (!this.#known) this.#set(Math.max(this.#clock.wallMs(), this.#appliedMs()), monotonicMs);
     const nowMs = Math.floor(this.#at(monotonicMs));
     const appliedMs = this.#appliedMs();
     if (appliedMs > nowMs) {
-      // Entries of a leader that was not heard; or the store has seen a clock that was far ahead.
+      // Jump forward. The applied entries came from a leader whose time this node never received, or from a
+      // clock that was far ahead.
       this.#set(appliedMs, monotonicMs);
       this.#lastMs = appliedMs;
     } else if (nowMs > this.#lastMs) this.#lastMs = nowMs;
     return this.#lastMs;
   }
 
-  /** The same for those who only look: without it counting as known. */
+  /** Estimates the store time without side effects. Unlike `nowMs`, it does not mark the time as known. */
   estimateMs(): number {
     const nowMs = this.#known ? this.#at(this.#clock.monotonicMs()) : this.#clock.wallMs();
     return Math.floor(Math.max(nowMs, this.#appliedMs()));
   }
 
-  /** The leader of a term has told its time. What a leader before it told counts no more: this one may be behind it, and gives times to live out by its own time. */
+  /**
+   * Records a time sample from the leader of `term`. Samples from earlier terms are discarded: the new leader
+   * may be behind them, and it grants TTLs by its own time.
+   */
   heard(timeMs: number, term: number): void {
     const monotonicMs = this.#clock.monotonicMs();
     if (term !== this.#heardTerm) this.#forgetHeard();
@@ -80,7 +95,8 @@ export class StoreClock {
       this.#best = Number.NEGATIVE_INFINITY;
       this.#windowMs = monotonicMs;
     }
-    // The leader may be leaning back: what it told a while ago holds only less so, or this node would lead with a time that is ahead of it, and end leases early.
+    // Age older samples, because the leader may be slowing its clock. Otherwise this node could take over
+    // with a time that is ahead and expire leases early.
     const agedMs = SLEW * (monotonicMs - this.#heardMs);
     this.#best = Math.max(this.#best - agedMs, timeMs - monotonicMs);
     this.#bestBefore -= agedMs;
@@ -92,12 +108,12 @@ export class StoreClock {
     this.#known = true;
   }
 
-  /** Somebody who is no leader has told the time: better than the wall clock, where nothing else is known. */
+  /** Adopts a time sent by a non-leader if none is known yet. It is more reliable than the wall clock. */
   hint(timeMs: number): void {
     if (!this.#known) this.#set(timeMs, this.#clock.monotonicMs());
   }
 
-  /** Leans towards the wall clock. Called several times a second by the leader. */
+  /** Slews the store time towards the wall clock. The leader calls this several times a second. */
   adjust(): void {
     const nowMs = this.nowMs();
     const monotonicMs = this.#clock.monotonicMs();

@@ -1,11 +1,15 @@
 /**
- * Keeps what earlier releases cannot handle from being used while members run them.
+ * Blocks new features while any member runs a release that cannot handle them.
  *
- * Whoever is about to use such a thing calls `require` with its row of features.ts. The level in force says what is used (level_record.ts). It is raised by `finish`, once every member knows the new
- * level; from then on members that do not know it are refused (guarded_transport.ts). Nobody needs to call `finish` for a node that is alone, or a cluster whose members have all begun with a release that
- * knows the level: the first use raises it. So nothing is written, and one can go back, until something new is used.
+ * Code calls `require` with a feature from features.ts before using it. The cluster's active feature level
+ * (level_record.ts) determines what is allowed. `finish` raises the level once every member supports it, and
+ * older members are rejected from then on (guarded_transport.ts). On a single node, or if every member was
+ * created by a release that supports the level, the first use raises it automatically. Until then nothing is
+ * written, so a downgrade remains possible.
  *
- * Invariants: the level in force never falls; the leader raises it, and only to what it knows itself.
+ * Invariants:
+ * - The active level never decreases.
+ * - Only the leader raises it, and only to a level that the leader itself supports.
  */
 import * as z from 'zod';
 import { KvError, messageOf } from '../../errors.ts';
@@ -27,7 +31,10 @@ import { type MemberRelease, MemberReleases, type ReleaseFacts } from './member_
 const FINISH = 'run "kvorum upgrade finish"';
 
 const whole = z.number().int().min(0);
-/** `raise` is missing where a node asks only what this one runs. `firstUse`: of what; missing: somebody finishes the upgrade. */
+/**
+ * Without `raise`, the peer only queries this node's release. `firstUse` describes the feature that triggers
+ * the raise, and is absent when an operator finishes the upgrade.
+ */
 const questionSchema = z.object({
   upgrade: z.object({ raise: whole.optional(), firstUse: z.string().max(200).optional() }),
 });
@@ -48,9 +55,12 @@ export interface FeatureGateOptions {
   readonly own: ReleaseFacts;
   readonly finish: 'automatic' | 'manual';
   readonly requestTimeoutMs: number;
-  /** While a snapshot is being put in place: a promise of its end. */
+  /** While a snapshot is being installed, returns a promise that resolves when the install ends. */
   readonly replaced: () => Promise<void> | undefined;
-  /** Puts a command of the cluster's own into the log. REQUIRES: this node leads. */
+  /**
+   * Proposes an internal command.
+   * REQUIRES: this node is the leader.
+   */
   readonly propose: (
     command: Command & { readonly type: 'write' },
     deadlineMs: number,
@@ -60,10 +70,10 @@ export interface FeatureGateOptions {
 export class FeatureGate {
   readonly #options: FeatureGateOptions;
   readonly #releases: MemberReleases;
-  /** The highest level that this node has seen in force. */
+  /** The highest active feature level that this node has seen. */
   #level = 0;
   #lastRaise: Promise<unknown> = Promise.resolve();
-  /** Peers that have told their release since they connected. */
+  /** Peers whose release has been queried since they connected. */
   readonly #asked = new Set<NodeId>();
 
   constructor(options: FeatureGateOptions) {
@@ -72,8 +82,10 @@ export class FeatureGate {
   }
 
   /**
-   * Resolves when a feature may be used. To be awaited before a command or a call that members of earlier releases cannot handle is sent.
-   * @throws KvError UNSUPPORTED naming the members that are too old, or the command that finishes the upgrade; NO_LEADER, UNAVAILABLE, TIMEOUT
+   * Resolves if the feature may be used. Await this before sending a command or call that older releases
+   * cannot handle.
+   * @throws KvError UNSUPPORTED, naming the outdated members or the command that finishes the upgrade;
+   * NO_LEADER, UNAVAILABLE, TIMEOUT
    */
   async require(feature: Feature): Promise<void> {
     const { since, what, isStored } = rowOf(feature);
@@ -82,7 +94,10 @@ export class FeatureGate {
     else refuseOlder(await this.#releases.all(), since, what, false);
   }
 
-  /** Raises the level to what this node knows. Gives the level in force. @throws KvError as `require` */
+  /**
+   * Raises the feature level to the highest that this node supports. Returns the active level.
+   * @throws KvError as `require`
+   */
   async finish(): Promise<number> {
     return (await this.#inForce()) >= KNOWN_LEVEL ? this.#level : this.#raiseOnLeader(KNOWN_LEVEL, undefined);
   }
@@ -104,7 +119,10 @@ export class FeatureGate {
     };
   }
 
-  /** Answers another node. @throws KvError PROTOCOL, and as `require` */
+  /**
+   * Handles a peer's upgrade query.
+   * @throws KvError PROTOCOL, and as `require`
+   */
   async answer(body: Uint8Array): Promise<Uint8Array> {
     const { success, data } = questionSchema.safeParse(decodeJson(body));
     if (!success) throw new KvError('PROTOCOL', 'a node asks about an upgrade what no release asks');
@@ -113,12 +131,15 @@ export class FeatureGate {
     return encodeJson({ upgrade: { inForce: await this.#raise(raise, firstUse) } });
   }
 
-  /** To be called when a connection to a peer has ended: it may come back with another release. */
+  /** Marks a disconnected peer for another check, because it may reconnect with a different release. */
   disconnected(peer: NodeId): void {
     this.#asked.delete(peer);
   }
 
-  /** To be called now and then: asks peers that have connected, and refuses those that are too old for the level in force. */
+  /**
+   * Queries the release of newly connected peers and rejects those too old for the active level. Call
+   * periodically.
+   */
   run(): void {
     const { raft, logger } = this.#options;
     for (const { id } of raft.status().configuration.members) {
@@ -137,7 +158,7 @@ export class FeatureGate {
     const inForce = await this.#inForce();
     if (level >= inForce) return transport.admit(peer);
     const message = `this cluster uses what release ${release} does not know (level ${inForce}): its upgrade is finished, and node ${peer} needs a newer release`;
-    // It may be upgraded any moment.
+    // Query the peer again next time: it may be upgraded at any moment.
     this.#asked.delete(peer);
     if (transport.refuse(peer, { code: 'UNSUPPORTED_VERSION', message }))
       logger.warn(`node ${peer} is kept out: ${message}`, { peer, release });
@@ -169,11 +190,14 @@ export class FeatureGate {
     return this.#level;
   }
 
-  /** One at a time, so that the level is written once. REQUIRES: this node leads; otherwise NOT_LEADER. */
+  /**
+   * Serializes raises, so that the level is written only once.
+   * @throws KvError NOT_LEADER unless this node is the leader
+   */
   #raise(level: number, firstUse: string | undefined): Promise<number> {
     const raised = this.#lastRaise.then(() => this.#raiseNow(level, firstUse));
     this.#lastRaise = raised.catch(() => {
-      // Who asked for it is told.
+      // The caller receives the error through the returned promise.
     });
     return raised;
   }
@@ -198,7 +222,10 @@ export class FeatureGate {
     return this.#level;
   }
 
-  /** Whether the first use of something new finishes the upgrade: nobody here could want to go back to an earlier release. */
+  /**
+   * Returns whether the first use of a new feature finishes the upgrade automatically, because no member
+   * needs a rollback path to an earlier release.
+   */
   #isAutomatic(members: readonly MemberRelease[], level: number): boolean {
     if (this.#options.finish === 'manual') return false;
     return (
@@ -219,7 +246,8 @@ export class FeatureGate {
 }
 
 /**
- * @param isStrict a member that does not answer now counts as too old, whatever it said before
+ * Throws unless every member supports `level`.
+ * @param isStrict Also fail if a member is unreachable now, regardless of what it reported earlier.
  * @throws KvError UNSUPPORTED, UNAVAILABLE
  */
 function refuseOlder(

@@ -1,23 +1,24 @@
 /**
- * What earlier releases cannot handle, and since which level a release can.
+ * The features that older releases cannot handle, each with the feature level that introduced it.
  *
- * A level is a whole number; 0 is release 0.1.0, which tells none. Every release that adds a row here raises KNOWN_LEVEL by one. How a feature is held back until all members know it:
- * feature_gate.ts.
+ * Levels are integers. Release 0.1.0 reports none and counts as level 0. Every release that adds a feature
+ * here increments `KNOWN_LEVEL`. feature_gate.ts blocks a feature until all members support it.
  *
- * Invariants: a row is never removed, and never gets another level.
+ * Invariant: a feature is never removed from the table, and its level never changes.
  */
 
-/** What this release knows. */
+/** The highest feature level that this release supports. */
 export const KNOWN_LEVEL = 1;
 
 interface Row {
-  /** The first level that knows it. */
+  /** The first level that supports the feature. */
   readonly since: number;
-  /** For messages: "... needs nodes that know it". */
+  /** A description of the feature, used as the subject of error messages. */
   readonly what: string;
   /**
-   * true: commands or records that stay in the store, so that going back ends with the first use: the cluster's level must have been raised.
-   * false: only calls between nodes, which need no more than that every member answers them.
+   * True if the feature persists commands or records. Its first use then rules out a downgrade, so the
+   * cluster's level must be raised first. False if it only adds peer calls, which just need every member to
+   * support them.
    */
   readonly isStored: boolean;
 }

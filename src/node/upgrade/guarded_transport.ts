@@ -1,8 +1,9 @@
 /**
- * The transport of a node that keeps some of its peers out: those whose release is too old for what the cluster has in use.
+ * A transport wrapper that blocks peers whose release is too old for the cluster's feature level.
  *
- * A peer that is refused keeps its place among the members. No Raft message goes to it or comes from it, its connection is ended, and when it dials again, the handshake tells it why. After
- * REFUSED_MS it may connect, but still without Raft messages, so that it can say whether it has a newer release by now: then it is admitted.
+ * A rejected peer remains a member, but no Raft messages are exchanged with it. Its connection is closed, and
+ * the handshake reports the reason when it redials. After `REFUSED_MS` it may connect again, still without
+ * Raft traffic, to report its release. It is admitted once it has been upgraded.
  */
 import type {
   PeerObjection,
@@ -30,7 +31,7 @@ export class GuardedTransport implements Transport {
     this.#timers = timers;
   }
 
-  /** Gives whether the peer took part until now. */
+  /** Blocks a peer. Returns true if it was not already excluded from Raft traffic. */
   refuse(peer: NodeId, objection: PeerObjection): boolean {
     const address = this.#addresses.get(peer);
     if (this.#closed || address === undefined || this.#refused.has(peer)) return false;
@@ -38,7 +39,7 @@ export class GuardedTransport implements Transport {
     this.#refused.set(peer, objection);
     this.#withoutRaft.add(peer);
     this.#timers.after(REFUSED_MS, () => this.#refused.delete(peer));
-    // Ends the connection that the peer has made, too.
+    // Removing the peer also closes its inbound connection.
     this.#inner.removePeer(peer);
     this.#inner.setPeer(peer, address);
     return tookPart;

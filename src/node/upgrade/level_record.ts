@@ -1,10 +1,11 @@
 /**
- * The level in force, as part of the replicated state: one key of the store's own space.
+ * Stores the active feature level in the replicated state, under one key in the system key space.
  *
  *     key   := 0x00 'v'
  *     value := level:varint
  *
- * It is written by an ordinary put, so every release applies it, copies it in snapshots and restores it; clients cannot name keys of that space. Missing: level 0.
+ * An ordinary put writes it, so every release can apply, snapshot and restore it. Clients cannot access this
+ * key space. A missing key means level 0.
  */
 import type { Command } from '../../kv/model/command.ts';
 import { SPACE_SYSTEM } from '../../kv/model/keyspace.ts';
@@ -20,7 +21,10 @@ export function levelCommand(level: number): Command & { readonly type: 'write' 
   return { type: 'write', id: NO_WRITE_ID, operation: { type: 'put', key: LEVEL_KEY, value, ...noOptions } };
 }
 
-/** The level at a revision of the store, as this node has it. @throws KvError CORRUPT, PROTOCOL */
+/**
+ * Reads the feature level at `revision` from the local store.
+ * @throws KvError CORRUPT, PROTOCOL
+ */
 export async function readLevel(engine: Pick<Engine, 'get'>, revision: number): Promise<number> {
   const record = await engine.get(LEVEL_KEY, revision);
   return record === undefined ? 0 : new ByteReader(record.value).varint();

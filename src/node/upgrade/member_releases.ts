@@ -1,9 +1,11 @@
 /**
- * Which release each member runs, and what it knows (features.ts): asked of the members, and remembered of those that are away.
+ * Queries each member's release and supported feature level (features.ts). Remembers the last response of
+ * members that are unreachable. The format follows status_questions.ts:
  *
- *     question := { "upgrade": {} }          answer := { "upgrade": { "release", "level", "firstLevel" } }          as status_questions.ts has it
+ *     question := { "upgrade": {} }
+ *     answer   := { "upgrade": { "release", "level", "firstLevel" } }
  *
- * Release 0.1.0 answers with its status: its `version`, and no level, which is level 0.
+ * Release 0.1.0 responds with its plain status, which has a `version` but no level. That counts as level 0.
  */
 import * as z from 'zod';
 import { messageOf } from '../../errors.ts';
@@ -21,21 +23,24 @@ const answerSchema = z.object({
   upgrade: z.object({ release, level, firstLevel: level }).optional(),
 });
 
-/** What a node says of itself. */
+/** The release information that a node reports about itself. */
 export interface ReleaseFacts {
   readonly release: string;
-  /** What the release knows. */
+  /** The highest feature level that the release supports. */
   readonly level: number;
-  /** What the release knew that made the node's data directory. Below `level`: the node was upgraded. */
+  /**
+   * The level of the release that created the node's data directory. Lower than `level` if the node was
+   * upgraded.
+   */
   readonly firstLevel: number;
 }
 
 export interface MemberRelease {
   readonly id: NodeId;
   readonly peerAddress: string;
-  /** undefined: never heard of since this node's start. */
+  /** Undefined if the member has not responded since this node started. */
   readonly facts: ReleaseFacts | undefined;
-  /** Why it did not answer this time; empty: it did. */
+  /** The error message of this query, or empty if the member responded. */
   readonly problem: string;
 }
 
@@ -53,7 +58,7 @@ export class MemberReleases {
     this.#options = options;
   }
 
-  /** Asks every member, learners too. */
+  /** Queries every member, including learners. */
   all(): Promise<MemberRelease[]> {
     const { raft, own } = this.#options;
     const { members } = raft.status().configuration;

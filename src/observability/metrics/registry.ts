@@ -1,11 +1,12 @@
 /**
- * The list of what a node measures. Each family has a name, a meaning, a type and a function that reads its values when somebody scrapes: measuring itself is
- * up to the room that knows (plain numbers, or instruments.ts).
+ * The registry of a node's metrics. Each family has a name, a help text, a type and a callback that reads its
+ * values on scrape. The owning module does the measuring, with plain numbers or instruments.ts.
  *
- * To add a family, call one of these where the parts are put together, and give it a row in docs/metrics.md (a test compares the two):
+ * To add a family, register it where the components are wired together, and add a row to docs/metrics.md (a
+ * test compares the two):
  *
- *     metrics.gauge('kvorum_backup_age_seconds', 'Time since the last backup ended.', () => backups.ageSeconds);
- *     metrics.counter('kvorum_backup_bytes_total', 'Bytes written to backups.', () => backups.bytesWritten);
+ *     metrics.gauge('kvorum_backup_age_seconds', 'Time since the last backup.', () => backups.ageSeconds);
+ *     metrics.counter('kvorum_backup_bytes_total', 'Bytes backed up.', () => backups.bytesWritten);
  *     metrics.counter('kvorum_backups_total', 'Backups by result.', () => [
  *       { labels: { result: 'ok' }, value: backups.succeeded },
  *       { labels: { result: 'failed' }, value: backups.failed },
@@ -13,8 +14,10 @@
  *     const duration = new Histogram(exponentialBounds(0.1, 4, 8));
  *     metrics.histogram('kvorum_backup_duration_seconds', 'How long a backup takes.', duration);
  *
- * Invariants: names are unique and end in their unit, `_seconds` or `_bytes` where they have one; counters end in `_total`; a label has few values, all known to us: never a key, a user or a client's address. A family that can't be
- * read is left out of the scrape and counted; the others are there.
+ * Invariants:
+ * - Names are unique and end in their unit (`_seconds`, `_bytes`) if they have one. Counters end in `_total`.
+ * - A label has a small, known set of values: never a key, a user or a client address.
+ * - A family whose callback throws is omitted from the scrape and counted. Other families are unaffected.
  */
 import type { Histogram } from './instruments.ts';
 
@@ -26,27 +29,30 @@ export interface Sample<Value> {
   readonly value: Value;
 }
 
-/** One value, several with labels, or undefined: there is none now. */
+/** A single value, several labelled samples, or undefined if there is currently no value. */
 export type Reading<Value> = Value | Iterable<Sample<Value>> | undefined;
 
 export interface Family {
   readonly name: string;
-  /** One sentence for people. */
+  /** A one-sentence description. */
   readonly help: string;
   readonly type: MetricType;
   readonly samples: readonly Sample<number | Histogram>[];
 }
 
-/** What other rooms need to add families. */
+/** The interface through which other modules register metric families. */
 export interface Metrics {
   /** A value that goes up and down. */
   gauge(name: string, help: string, read: () => Reading<number>): void;
   /** A value that only grows while the process runs. `name` ends in `_total`. */
   counter(name: string, help: string, read: () => Reading<number>): void;
   histogram(name: string, help: string, read: Histogram | (() => Reading<Histogram>)): void;
-  /** Gives the family `name` under the name of an earlier release, too: as a gauge, which all values were then. */
+  /**
+   * Also exports the family `name` under its name from an earlier release. The alias is a gauge, as all
+   * metrics were in that release.
+   */
   alias(oldName: string, name: string): void;
-  /** For families that are read from one costly object: `make` is called once a scrape. */
+  /** Memoizes `make` for one scrape, so that several families can share an expensive value. */
   perScrape<Value>(make: () => Value): () => Value;
 }
 
@@ -58,7 +64,7 @@ interface Definition {
 }
 
 const NAME = /^[a-z][a-z0-9_]*$/;
-/** A family with more samples than this is cut off. */
+/** A family is truncated to this many samples. */
 const MAX_SAMPLES = 1_000;
 const NO_LABELS: Labels = {};
 
@@ -68,7 +74,7 @@ export class MetricsRegistry implements Metrics {
   #unreadable = 0;
   #scrape = 0;
 
-  /** `failed` is told of families that can't be read, for the log. */
+  /** @param failed Called when reading a family throws, so that the error can be logged. */
   constructor(failed: (name: string, error: unknown) => void = () => undefined) {
     this.#failed = failed;
     const help = 'Metrics that were left out of a scrape because reading them failed.';
@@ -106,7 +112,7 @@ export class MetricsRegistry implements Metrics {
     };
   }
 
-  /** Reads everything, in the order of the names. */
+  /** Reads all families, sorted by name. */
   collect(): Family[] {
     this.#scrape++;
     const definitions = [...this.#definitions.values()].toSorted((a, b) => (a.name < b.name ? -1 : 1));

@@ -1,14 +1,15 @@
 /**
- * Metrics in the text format of Prometheus, version 0.0.4, as etcd answers as well.
+ * Renders metrics in the Prometheus text format 0.0.4, as etcd does.
  *
- * OpenMetrics is not offered: Prometheus would ask for it, and there the name of a counter without `_total` is taken by the counter, where we have names of earlier releases.
+ * OpenMetrics is not offered. Prometheus would prefer it, but it reserves each counter's name without
+ * `_total`, which collides with the aliases kept from earlier releases.
  */
 import type { Histogram } from './instruments.ts';
 import type { Family, Labels } from './registry.ts';
 
 export const PROMETHEUS_TYPE = 'text/plain; version=0.0.4; charset=utf-8';
 
-/** Families without a value are listed, too: so their names and meanings can be found. */
+/** Also lists families without samples, so that their names and help texts are discoverable. */
 export function prometheusText(families: readonly Family[]): string {
   const lines: string[] = [];
   for (const { name, help, type, samples } of families) {

@@ -1,8 +1,10 @@
 /**
- * The tracer port over OpenTelemetry. It is given the API instead of importing it: the program that traces decides which copy there is, since two copies of different releases lose spans.
+ * Implements `Tracer` with OpenTelemetry. The API is injected instead of imported, so that the application's
+ * copy is used: two copies of different versions lose spans.
  *
- * Invariants: a span of a trace that is not sampled is none, so its context is never sent on; spans of one process lie within each other as their work did, since all of them have their times from one
- * clock.
+ * Invariants:
+ * - An unsampled trace yields no span, so its context is never propagated.
+ * - All spans of a process take their times from one clock, so they nest as their work did.
  */
 import type * as Api from '@opentelemetry/api';
 import { VERSION } from '../../foundation/version.ts';
@@ -14,21 +16,24 @@ export type OpenTelemetry = Pick<
   'context' | 'createTraceState' | 'isSpanContextValid' | 'ROOT_CONTEXT' | 'trace'
 >;
 
-/** Numbers of the API, which is not loaded here. */
+/** OpenTelemetry enum values, duplicated because this file does not load the API. */
 const KINDS = { internal: 0, server: 1, client: 2 } as const;
 const STATUS_ERROR = 2;
 const SAMPLED = 1;
-/** The wall clock may be set, and runs at another speed. */
+/**
+ * How often the clock offset is measured again. The wall clock can be stepped, and drifts from the monotonic
+ * clock.
+ */
 const COMPARE_EVERY_MS = 10_000;
 
 export interface OtelTracerOptions {
-  /** Where spans go. Default: the provider that the program registers with OpenTelemetry. */
+  /** The provider that receives the spans. Default: the globally registered OpenTelemetry provider. */
   readonly tracerProvider?: Api.TracerProvider | undefined;
-  /** Whether spans of clients name the keys that they ask for. Default: no. */
+  /** Whether client spans include the requested keys. Default: false. */
   readonly keys?: boolean | undefined;
 }
 
-/** @param processClock that of the process: its monotonic times are those that spans are given */
+/** @param processClock The process clock. Span start and end times are on its monotonic scale. */
 export function otelTracer(
   api: OpenTelemetry,
   processClock: Clock,
@@ -50,7 +55,7 @@ export function otelTracer(
   };
 }
 
-/** Wall-clock times of monotonic ones. */
+/** Converts monotonic times to wall-clock times. */
 class SpanClock {
   readonly #clock: Clock;
   #offsetMs = 0;
@@ -65,7 +70,7 @@ class SpanClock {
     const nowMs = this.#clock.monotonicMs();
     if (nowMs - this.#comparedMs >= COMPARE_EVERY_MS) {
       this.#comparedMs = nowMs;
-      // Between the two clocks the process may have had to wait, which makes the difference smaller.
+      // Take the largest of three samples: a pause between the two clock reads makes the offset too small.
       const offsets = [0, 1, 2].map(() => this.#clock.wallMs() - this.#clock.monotonicMs());
       this.#offsetMs = Math.max(...offsets);
     }

@@ -1,7 +1,9 @@
 /**
- * The W3C Trace Context of a request, as headers and frames carry it: `00-TRACE-SPAN-FLAGS`, and a list of what other tracing systems add.
+ * Parses the W3C Trace Context from headers and frames: `traceparent` (`00-TRACE-SPAN-FLAGS`) and the
+ * vendor-specific `tracestate` list.
  *
- * Invariant: only a well-formed, sampled context comes out. Anything else is no context: the request is served all the same, and costs nothing more.
+ * Invariant: only a well-formed, sampled context is returned. Any other request is served normally, without
+ * tracing overhead.
  */
 import type { TraceContext } from './tracer.ts';
 
@@ -9,15 +11,18 @@ export const TRACEPARENT = 'traceparent';
 export const TRACESTATE = 'tracestate';
 
 const PARENT = /^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-[\x21-\x7e]{0,128})?$/;
-/** Only later versions may add fields at the end. */
+/** Version 00 allows no trailing fields. Later versions may add some. */
 const FIRST_VERSION = '00';
 const NOTHING = /^0+$/;
 const SAMPLED = 1;
-/** What receivers must be able to pass on; a longer list is left out, as the specification allows. */
+/**
+ * The `tracestate` length that receivers must propagate. A longer one is dropped, as the specification
+ * allows.
+ */
 const MAX_STATE_LENGTH = 512;
 const STATE = /^[\x20-\x7e]+$/;
 
-/** undefined: not sampled, malformed, or not there. */
+/** Returns the trace context, or undefined if it is absent, malformed or not sampled. */
 export function sampledContext(
   traceparent: string | undefined,
   tracestate?: string | undefined,

@@ -1,40 +1,49 @@
 /**
- * How the store tells a tracing library what it did, and for whom. otel_tracer.ts does it over OpenTelemetry; the rest of the store knows only these types.
+ * The store's tracing interface. otel_tracer.ts implements it with OpenTelemetry; the rest of the store
+ * depends only on these types.
  *
- * Invariants: without a tracer nothing here is called and no object is made; a server starts spans only below a sampled context that came with the request.
+ * Invariants:
+ * - Without a tracer, tracing makes no calls and no allocations.
+ * - A server starts spans only for requests that carry a sampled context.
  */
 
-/** A span's place in a trace, as it travels between processes (W3C Trace Context). */
+/** Identifies a span within a trace, in the form propagated between processes (W3C Trace Context). */
 export interface TraceContext {
   readonly traceparent: string;
   readonly tracestate?: string | undefined;
 }
 
-/** client: a call that leaves this process. server: a call that has come in. internal: work on behalf of one of them. */
+/** `client` is an outgoing call, `server` an incoming call, and `internal` work done on behalf of either. */
 export type SpanKind = 'client' | 'server' | 'internal';
 
 export type Attributes = Readonly<Record<string, string | number | boolean>>;
 
 export interface SpanOptions {
   readonly kind: SpanKind;
-  /** What caused this span. Missing: whatever runs at the moment, as the tracing library knows it. */
+  /** The parent span. Default: the tracing library's active context. */
   readonly parent?: TraceContext | undefined;
-  /** When the work began, on the monotonic clock of the process. Missing: now. */
+  /** The start time on the process's monotonic clock. Default: now. */
   readonly startMs?: number | undefined;
   readonly attributes?: Attributes | undefined;
 }
 
 export interface Span {
-  /** For spans that this one causes, here or in another process. */
+  /** The parent context for child spans, in this process or another. */
   readonly context: TraceContext;
   set(attributes: Attributes): void;
-  /** To be called once. `failure`: the code of the error that the work ended with. `endMs`: as `startMs`; missing: now. */
+  /**
+   * Ends the span. Call it once.
+   * @param failure The error code, if the work failed.
+   * @param endMs The end time, on the same clock as `startMs`. Default: now.
+   */
   end(failure?: string, endMs?: number): void;
 }
 
 export interface Tracer {
-  /** Spans of clients name the keys that they ask for. Default: no key leaves the store this way. */
+  /** Whether client spans include the requested keys. Default: false, so no key appears in traces. */
   readonly keys?: boolean | undefined;
-  /** undefined: the trace is not sampled, and nothing has to be told or sent on. */
+  /**
+   * Starts a span. Returns undefined if the trace is not sampled, so there is nothing to record or propagate.
+   */
   start(name: string, options: SpanOptions): Span | undefined;
 }

@@ -1,9 +1,12 @@
 /**
- * The configurations that still matter: the newest one known to be committed and those that follow it in the log.
+ * Tracks the latest committed configuration and any uncommitted ones after it, so that the log never has to
+ * be searched again.
  *
- * Invariants: never empty; ascending by index; only the first may lie at or below the commit index (older ones are dropped), so the list stays at one
- * to three elements. The last one is in force: a node uses a configuration as soon as it is in its log (Raft paper, section 6), and
- * falls back to the one before when the entry is truncated. Nothing is ever looked for in the log again.
+ * Invariants:
+ * - The list is never empty and is sorted by index.
+ * - Only the first element may be at or below the commit index, so the list has one to three elements.
+ * - The last element is active. A configuration takes effect once appended (Raft paper, section 6), and
+ *   truncating its entry reverts to the previous one.
  */
 import type { Configuration } from '../types.ts';
 
@@ -13,9 +16,9 @@ interface ConfigurationAt {
 }
 
 export class ConfigurationHistory {
-  /** The configuration in force. */
+  /** The active configuration. */
   current: Configuration;
-  /** Index of its entry, or of the log's start. */
+  /** The log index of the active configuration, or the log's base index if it predates the log. */
   currentIndex: number;
   readonly #list: ConfigurationAt[];
 
@@ -25,13 +28,18 @@ export class ConfigurationHistory {
     this.currentIndex = index;
   }
 
-  /** A configuration entry was appended at `index`. REQUIRES: above every index so far. */
+  /**
+   * Records a configuration entry appended at `index`.
+   * REQUIRES: `index` is above all recorded indexes.
+   */
   push(index: number, configuration: Configuration): void {
     this.#list.push({ index, configuration });
     this.#refresh();
   }
 
-  /** The log was cut: entries above `lastIndex` are gone. Returns true when the configuration in force changed. */
+  /**
+   * Drops configurations above `lastIndex` after a log truncation. Returns true if the active one changed.
+   */
   truncateAfter(lastIndex: number): boolean {
     if (this.currentIndex <= lastIndex) return false;
     while (this.#list.length > 1 && this.#list.at(-1)!.index > lastIndex) this.#list.pop();
@@ -39,17 +47,17 @@ export class ConfigurationHistory {
     return true;
   }
 
-  /** Everything up to `commitIndex` is decided: configurations that were replaced by then are forgotten. */
+  /** Drops configurations that were superseded at or below `commitIndex`. */
   committed(commitIndex: number): void {
     while (this.#list.length > 1 && this.#list[1]!.index <= commitIndex) this.#list.shift();
   }
 
-  /** The configuration before the one in force, while the latter is not known to be committed. */
+  /** Returns the previous configuration while the active one is uncommitted, otherwise undefined. */
   previous(): Configuration | undefined {
     return this.#list.at(-2)?.configuration;
   }
 
-  /** A snapshot took the log's place. */
+  /** Replaces the history with the configuration of an installed snapshot. */
   reset(index: number, configuration: Configuration): void {
     this.#list.length = 0;
     this.push(index, configuration);

@@ -1,11 +1,15 @@
 /**
- * What a leader knows about one follower, and the flow control that follows from it.
+ * The leader's replication progress and flow control for one follower.
  *
- * States: `probe` - where the logs agree is not known: one append at a time, until an answer or a heartbeat response comes; `replicate` - they agree up to
- * `match`: appends are pipelined, `next` runs ahead of the answers; `snapshot` - the follower needs entries that the
- * log no longer holds: chunks of a snapshot are sent instead, one at a time.
+ * States:
+ * - Probe: the match point is unknown. The leader sends one append, then waits for an append or heartbeat
+ *   response.
+ * - Replicate: the logs match up to `match`. Appends are pipelined, so `next` runs ahead of the responses.
+ * - Snapshot: the follower needs compacted entries. The leader sends snapshot chunks, one at a time.
  *
- * Invariants: match < next; entries sent in `replicate` and not acknowledged are at most maxInflightBytes, or one message.
+ * Invariants:
+ * - match < next.
+ * - In the replicate state, unacknowledged entries total at most `maxInflightBytes`, or one message.
  */
 import type { NodeId, SnapshotMeta } from '../types.ts';
 
@@ -15,7 +19,7 @@ export const SNAPSHOT = 2;
 export type ProgressState = typeof PROBE | typeof REPLICATE | typeof SNAPSHOT;
 export const PROGRESS_STATE_NAMES = ['probe', 'replicate', 'snapshot'] as const;
 
-/** Appends sent and not answered: their last indexes and sizes, oldest first. */
+/** The last index and size of each unacknowledged append, oldest first. */
 export class Inflight {
   sizeBytes = 0;
   readonly #lastIndexes: number[] = [];
@@ -28,7 +32,7 @@ export class Inflight {
     this.sizeBytes += sizeBytes;
   }
 
-  /** Everything up to `index` has been acknowledged. */
+  /** Releases the appends acknowledged up to `index`. */
   freeTo(index: number): void {
     while (this.#head < this.#lastIndexes.length && this.#lastIndexes[this.#head]! <= index) {
       this.sizeBytes -= this.#sizes[this.#head]!;
@@ -57,18 +61,21 @@ export class Progress {
   match = 0;
   /** The next index to send. */
   next: number;
-  /** Heard of since the last check of the quorum. */
+  /** True if the follower has responded since the last quorum check. */
   recentlyActive = true;
   readonly inflight = new Inflight();
-  /** Probe: an append is under way. */
+  /** True while a probe append is in flight. */
   probeSent = false;
-  /** The commit index that the follower was last told. */
+  /** The last commit index sent to the follower. */
   commitSent = 0;
   /** The newest read round that the follower has confirmed. */
   readRound = 0;
-  /** Answered since the last heartbeat was sent. */
+  /** True if the follower has responded since the last heartbeat was sent. */
   heard = false;
-  /** `match` when the last heartbeat was sent: no change until the next one hints at a lost message. */
+  /**
+   * The value of `match` at the last heartbeat. If it is unchanged at the next one, an append may have been
+   * lost.
+   */
   matchAtHeartbeat = 0;
   snapshot: SnapshotMeta | undefined = undefined;
   snapshotOffset = 0;
@@ -76,7 +83,7 @@ export class Progress {
   snapshotWaitTicks = -1;
   /** How often the chunk at `snapshotOffset` was sent. */
   snapshotAttempts = 0;
-  /** Above 0: removed from the configuration, kept so many ticks more so that it may learn of that. */
+  /** The ticks left for a removed member to learn of its removal. 0 for current members. */
   departingTicks = 0;
 
   constructor(id: NodeId, next: number) {
@@ -84,7 +91,7 @@ export class Progress {
     this.next = next;
   }
 
-  /** Back to one append at a time, from `next` on. */
+  /** Enters the probe state, starting at index `next`. */
   becomeProbe(next: number): void {
     this.state = PROBE;
     this.next = Math.max(next, this.match + 1);
@@ -110,7 +117,7 @@ export class Progress {
     this.snapshotAttempts = 0;
   }
 
-  /** The follower has everything up to `index`. Returns true when that is news. */
+  /** Records that the follower acknowledged all entries up to `index`. Returns true if `match` advanced. */
   acknowledged(index: number): boolean {
     if (index >= this.next) this.next = index + 1;
     if (this.state === REPLICATE) this.inflight.freeTo(index);

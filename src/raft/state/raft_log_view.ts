@@ -1,23 +1,28 @@
 /**
- * The log as the core sees it: a window of recent entries in memory in front of the RaftLog port, and the marks that move along it.
+ * The Raft core's view of the log: an in-memory window of recent entries over the `RaftLog` port, plus these
+ * indexes:
  *
- *     delivered <= min(commit, durable)      what was handed out to be applied
- *     commit    <= lastIndex                 decided by a quorum, as far as this node knows
- *     durable   <= handed <= lastIndex       on this node's stable storage / given to the shell in a Ready
+ *     delivered <= min(commit, durable)      returned in a Ready to be applied
+ *     commit    <= lastIndex                 known to be committed
+ *     durable   <= submitted <= lastIndex    on local disk / returned in a Ready to be persisted
  *
- * Invariants: the window covers every index in (min(durable, delivered), lastIndex], unless it grew past WINDOW_BYTES; it always covers (durable,
- * lastIndex], so the port is never asked for an entry that may not be on disk yet or is being replaced. Entries at or below commit never change.
+ * Invariants:
+ * - The window covers (min(durable, delivered), lastIndex], unless it has grown past `WINDOW_BYTES`.
+ * - It always covers (durable, lastIndex], so the port is never asked for an entry that is unsynced or being
+ *   overwritten.
+ * - Committed entries never change.
  *
- * Asynchronous appends (thesis 10.2.1) and the ABA race: a Ready's entries become durable some time after they were handed out; meanwhile a new leader
- * may have replaced them, even by the same entries again. So each outstanding append keeps how far its entries are still those
- * of the log (`intactTo`, lowered by each truncation), and its acknowledgement counts only up to there. Comparing terms
- * alone would not do: an entry that was truncated and written anew in between would be taken for durable.
+ * Asynchronous appends (thesis 10.2.1) have an ABA race: while a write is in flight, a new leader may
+ * overwrite its entries, even with identical ones. Each outstanding append therefore tracks the index up to
+ * which it is still valid (`intactTo`, lowered by each truncation), and its acknowledgement counts only that
+ * far. Comparing terms is not enough: an entry that was truncated and appended again would be mistaken for
+ * durable.
  */
 import type { Entry, RaftLog } from '../types.ts';
 
-/** What an entry costs besides its data, so that empty entries are bounded too. */
+/** The size charged per entry on top of its data, so that byte limits also bound empty entries. */
 export const ENTRY_OVERHEAD_BYTES = 16;
-/** Durable, committed entries are kept in memory until they are handed out, up to so many bytes. */
+/** The window keeps durable, committed entries until they are delivered, unless it exceeds this size. */
 const WINDOW_BYTES = 64 * 1024 * 1024;
 const NO_ENTRIES: readonly Entry[] = Object.freeze([]);
 
@@ -31,14 +36,14 @@ interface Delivery {
   readonly sizeBytes: number;
 }
 
-/** Bytes that an entry counts for in every bound. */
+/** Returns the size that an entry is charged against all byte limits. */
 export function entryBytes(entry: Entry): number {
   return entry.data.length + ENTRY_OVERHEAD_BYTES;
 }
 
 export class RaftLogView {
   readonly #log: RaftLog;
-  /** Bytes handed out and not yet reported as applied; past it nothing more is handed out. */
+  /** Delivery of committed entries pauses while this many delivered bytes are not yet applied. */
   readonly #maxUnappliedBytes: number;
   #window: Entry[] = [];
   /** Index of #window[0]. */
@@ -48,11 +53,11 @@ export class RaftLogView {
   readonly #outstanding: OutstandingAppend[] = [];
   readonly #deliveries: Delivery[] = [];
   #unappliedBytes = 0;
-  /** The last slice made: followers in step with each other are sent the same array. */
+  /** A cache of the last slice, so that followers at the same index share one array. */
   #sliceFrom = 0;
   #sliceMaxBytes = 0;
   #slice: readonly Entry[] = NO_ENTRIES;
-  /** Bytes of what `entriesFrom` returned last. */
+  /** The size of the last result of `entriesFrom`. */
   sliceBytes = 0;
   lastIndex: number;
   lastTerm: number;
@@ -70,7 +75,8 @@ export class RaftLogView {
     this.#offset = this.lastIndex + 1;
     this.#handedIndex = this.lastIndex;
     this.durableIndex = this.lastIndex;
-    // The hint may be older than what was applied, and must not claim more than the log holds.
+    // The persisted commit index is only a hint: raise it to the applied index and cap it at the end of the
+    // log.
     this.commitIndex = Math.min(Math.max(commitIndex, applied, log.firstIndex() - 1), this.lastIndex);
     this.deliveredIndex = Math.min(applied, this.commitIndex);
   }
@@ -80,24 +86,32 @@ export class RaftLogView {
     return Math.min(this.#log.firstIndex(), this.lastIndex + 1);
   }
 
-  /** Term of the entry at `index`; undefined when it was compacted away or is not there yet; 0 for index 0. */
+  /**
+   * Term of the entry at `index`; undefined when it was compacted away or is not there yet; 0 for index 0.
+   */
   term(index: number): number | undefined {
     if (index > this.lastIndex) return undefined;
     if (index >= this.#offset) return this.#window[index - this.#offset]!.term;
     return index === this.lastIndex ? this.lastTerm : this.#log.term(index);
   }
 
-  /** True when an entry with this index and term is in the log (or is what a snapshot ended with). */
+  /** Returns true if an entry with this index and term is in the log or is the snapshot's last entry. */
   matches(index: number, term: number): boolean {
     return index === this.lastIndex ? term === this.lastTerm : this.term(index) === term;
   }
 
-  /** Raft paper, section 5.4.1: is a log that ends so at least as up-to-date as this one? */
+  /**
+   * Returns whether a log with this last index and term is at least as up to date as this one (Raft paper,
+   * section 5.4.1).
+   */
   isUpToDate(lastIndex: number, lastTerm: number): boolean {
     return lastTerm > this.lastTerm || (lastTerm === this.lastTerm && lastIndex >= this.lastIndex);
   }
 
-  /** The largest index at or below `index` whose term is at most `term`; stops below the first entry there is. */
+  /**
+   * Returns the largest index at or below `index` whose term is at most `term`. The search stops at the
+   * compacted prefix.
+   */
   lastIndexWithTermAtMost(index: number, term: number): number {
     let at = Math.min(index, this.lastIndex);
     while (at > 0) {
@@ -119,7 +133,7 @@ export class RaftLogView {
     this.#slice = NO_ENTRIES;
   }
 
-  /** Every entry is durable, decided, handed out and applied. */
+  /** True if every entry is durable, committed, delivered and applied. */
   get settled(): boolean {
     const { lastIndex } = this;
     return (
@@ -132,7 +146,11 @@ export class RaftLogView {
     );
   }
 
-  /** An entry became durable and decided without having been here. REQUIRES: `settled`, and the entry is the next one. */
+  /**
+   * Advances all indexes past an entry that the single-node fast path persisted without going through the
+   * window.
+   * REQUIRES: `settled`, and the entry directly follows `lastIndex`.
+   */
   commitSingleNode(entry: Entry): void {
     const { index, term } = entry;
     if (index !== this.lastIndex + 1 || !this.settled)
@@ -169,7 +187,7 @@ export class RaftLogView {
     this.#slice = NO_ENTRIES;
   }
 
-  /** A snapshot took the place of everything: the log is empty and goes on after `index`. */
+  /** Resets the view after a snapshot install: the log is empty and continues after `index`. */
   restore(index: number, term: number): void {
     this.#window = [];
     this.#windowBytes = 0;
@@ -183,12 +201,17 @@ export class RaftLogView {
     this.uncommittedBytes = 0;
     this.#deliveries.length = 0;
     this.#unappliedBytes = 0;
-    // Not forgotten: a late acknowledgement must find its own append, not a newer one with the same term and index.
+    // Invalidate outstanding appends but keep them, so that a late acknowledgement cannot match a newer
+    // append with the same term and index.
     for (const append of this.#outstanding) append.intactTo = 0;
     this.#slice = NO_ENTRIES;
   }
 
-  /** Entries from `from` on, up to `maxBytes` but at least one. Shared between callers: never modified. REQUIRES: from <= lastIndex and readable. */
+  /**
+   * Returns entries starting at `from`, up to `maxBytes` but at least one. The array is shared and must not
+   * be modified.
+   * REQUIRES: from <= lastIndex, and that entry is not compacted.
+   */
   entriesFrom(from: number, maxBytes: number): readonly Entry[] {
     if (from === this.#sliceFrom && maxBytes === this.#sliceMaxBytes && this.#slice.length > 0)
       return this.#slice;
@@ -200,7 +223,10 @@ export class RaftLogView {
     return this.#slice;
   }
 
-  /** Entries [from, last], cut off before the one that would pass `maxBytes`, or where the window begins; at least one. */
+  /**
+   * Reads at least one entry of [from, last]. Stops before exceeding `maxBytes`, or on reaching the start of
+   * the window.
+   */
   #read(from: number, last: number, maxBytes: number): Entry[] {
     if (from < this.#offset) return this.#log.entries(from, Math.min(last + 1, this.#offset), maxBytes);
     const start = from - this.#offset;
@@ -214,7 +240,10 @@ export class RaftLogView {
     return this.#window.slice(start, end);
   }
 
-  /** Bytes of the entries [from, to]. Outside of the window (the tail found at a restart) they are read once more. */
+  /**
+   * Returns the size of the entries [from, to]. Entries before the window, such as the tail found at startup,
+   * are read from the log.
+   */
   #sizeOf(from: number, to: number): number {
     let bytes = 0;
     let index = from;
@@ -228,7 +257,10 @@ export class RaftLogView {
     return bytes;
   }
 
-  /** Everything up to `index` is decided. Returns false when that is no news. REQUIRES: index <= lastIndex. */
+  /**
+   * Advances the commit index to `index`. Returns false if it is already there or beyond.
+   * REQUIRES: index <= lastIndex.
+   */
   commitTo(index: number): boolean {
     if (index <= this.commitIndex) return false;
     this.uncommittedBytes -= this.#sizeOf(this.commitIndex + 1, index);
@@ -240,7 +272,10 @@ export class RaftLogView {
     return this.#handedIndex < this.lastIndex;
   }
 
-  /** The entries to append to the log, once each. `term` is the core's: it comes back with the acknowledgement. */
+  /**
+   * Returns the new entries to persist, each only once. `term` is the current term, which the acknowledgement
+   * must echo.
+   */
   takeEntries(term: number): readonly Entry[] {
     if (this.#handedIndex === this.lastIndex) return NO_ENTRIES;
     const entries = this.#window.slice(this.#handedIndex + 1 - this.#offset);
@@ -249,7 +284,10 @@ export class RaftLogView {
     return entries;
   }
 
-  /** An append handed out in `term` and ending at `index`, and all before it, are durable. Returns true when the durable index moved. */
+  /**
+   * Marks the append issued in `term` and ending at `index`, and all earlier appends, as durable. Returns
+   * true if the durable index advanced.
+   */
   appended(term: number, index: number): boolean {
     const outstanding = this.#outstanding;
     let durable = this.durableIndex;
@@ -278,7 +316,7 @@ export class RaftLogView {
     );
   }
 
-  /** The next decided entries, each once and in order, at most about `maxBytes`. */
+  /** Returns the next committed entries, in order and each only once, up to about `maxBytes`. */
   takeCommitted(maxBytes: number): readonly Entry[] {
     if (!this.hasCommittedToDeliver()) return NO_ENTRIES;
     const last = Math.min(this.commitIndex, this.durableIndex);
@@ -292,7 +330,7 @@ export class RaftLogView {
     return entries;
   }
 
-  /** The state machine has got to `index`. */
+  /** Records that the state machine has applied all entries up to `index`. */
   applied(index: number): void {
     let done = 0;
     while (done < this.#deliveries.length && this.#deliveries[done]!.lastIndex <= index) {
@@ -302,7 +340,10 @@ export class RaftLogView {
     if (done > 0) this.#deliveries.splice(0, done);
   }
 
-  /** Lets go of entries that are durable and handed out, or durable and decided once the window is too large. */
+  /**
+   * Evicts entries that are durable and delivered. An oversized window evicts all that are durable and
+   * committed.
+   */
   #shrink(): void {
     let keepFrom = Math.min(this.durableIndex, this.deliveredIndex) + 1;
     if (this.#windowBytes > WINDOW_BYTES) keepFrom = Math.min(this.durableIndex, this.commitIndex) + 1;

@@ -1,22 +1,24 @@
 /**
- * Linearizable reads without a log entry: read index (thesis 6.4).
+ * ReadIndex (thesis 6.4): linearizable reads without a log entry.
  *
- * Leader: a read waits for a round of heartbeats that was started after the read arrived; when a quorum has answered that round, this node was still
- * the leader then, and the commit index at the round's start covers every write acknowledged before the read. One round serves all
- * reads that wait; a few rounds may be under way. Nothing starts before an entry of the leader's own term is committed.
+ * On the leader, a read waits for a heartbeat round that starts after the read arrives. A quorum of responses
+ * proves that this node was still the leader, so the commit index at the round's start covers every write
+ * acknowledged before the read. One round serves all waiting reads, and several rounds may be in flight. No
+ * round starts before the leader has committed an entry of its own term.
  *
- * Follower: asks the leader. The context on the wire is one of its own, from a random start: an answer that was meant for the same node before a restart
- * must not be taken for the answer to a newer read. Asks that stay unanswered for an election timeout or two fail.
+ * A follower forwards the request to the leader. Its wire contexts start at a random number, so that a
+ * response from before a restart cannot match a newer read. Unanswered requests fail after one to two
+ * election timeouts.
  */
 import type { NodeId } from '../types.ts';
 
-/** Rounds under way at once; reads that come later share the next one. */
+/** The maximum number of rounds in flight. Further reads share the next round. */
 const MAX_ROUNDS = 4;
-/** Reads waiting at the leader; further ones are told to ask again. */
+/** The maximum number of reads waiting at the leader. Further reads are rejected and must be retried. */
 export const MAX_WAITING_READS = 65_536;
 
 export interface WaitingRead {
-  /** Who asked: this node itself or a follower. */
+  /** The requester: this node or a follower. */
   readonly from: NodeId;
   readonly context: number;
 }
@@ -27,14 +29,14 @@ interface ReadRound {
 }
 
 export class LeaderReads {
-  /** The newest round started; 0 while none was. */
+  /** The number of the latest round, or 0 before the first. */
   round = 0;
   #confirmed = 0;
   #size = 0;
   #waiting: WaitingRead[] = [];
   #rounds: ReadRound[] = [];
 
-  /** False when too many wait already. */
+  /** Queues a read. Returns false if the queue is full. */
   add(from: NodeId, context: number): boolean {
     if (this.#size >= MAX_WAITING_READS) return false;
     this.#size++;
@@ -51,7 +53,10 @@ export class LeaderReads {
     return this.#rounds.length > 0 ? this.round : 0;
   }
 
-  /** Opens a round for every read that waits. REQUIRES: `index` is the commit index, of the leader's own term. */
+  /**
+   * Starts one round for all waiting reads.
+   * REQUIRES: `index` is the commit index, and its entry is of the leader's own term.
+   */
   startRound(index: number): number {
     this.round++;
     this.#rounds.push({ round: this.round, index, reads: this.#waiting });
@@ -59,7 +64,9 @@ export class LeaderReads {
     return this.round;
   }
 
-  /** A quorum has answered `round`: hands each read that this confirms to `serve`, with its index. */
+  /**
+   * Called when a quorum has acknowledged `round`. Passes each confirmed read and its read index to `serve`.
+   */
   confirm(round: number, serve: (read: WaitingRead, index: number) => void): void {
     if (round <= this.#confirmed) return;
     this.#confirmed = round;
@@ -70,7 +77,7 @@ export class LeaderReads {
     }
   }
 
-  /** Leadership ends: gives up every read. */
+  /** Fails every pending read with index 0 when the leader steps down. */
   clear(serve: (read: WaitingRead, index: number) => void): void {
     const rounds = this.#rounds;
     const waiting = this.#waiting;
@@ -86,7 +93,7 @@ export class LeaderReads {
 
 export class ForwardedReads {
   #nextWireContext: number;
-  /** Wire context -> the caller's context; asked in this generation and in the one before. */
+  /** Map wire contexts to caller contexts, for the current and the previous generation of requests. */
   #young = new Map<number, number>();
   #old = new Map<number, number>();
   #generationTicks = 0;
@@ -102,7 +109,10 @@ export class ForwardedReads {
     return wireContext;
   }
 
-  /** The caller's context that an answer is for, once; undefined for an answer nobody waits for. */
+  /**
+   * Removes and returns the caller's context for a response, or returns undefined if no such request is
+   * pending.
+   */
   take(wireContext: number): number | undefined {
     const generation = this.#young.has(wireContext) ? this.#young : this.#old;
     const context = generation.get(wireContext);
@@ -110,7 +120,7 @@ export class ForwardedReads {
     return context;
   }
 
-  /** Every `lifeTicks` ticks, what was asked before the last such moment has failed. */
+  /** Rotates the generations every `lifeTicks` ticks and fails the requests of the older one. */
   tick(lifeTicks: number, fail: (context: number) => void): void {
     if (++this.#generationTicks < lifeTicks) return;
     this.#generationTicks = 0;

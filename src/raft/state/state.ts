@@ -1,9 +1,12 @@
 /**
- * Everything a Raft node remembers, and what it wants the shell to do next. The step functions (follower.ts, candidate.ts, leader.ts, election.ts,
- * replication.ts, ...) work on it; raft.ts is its face.
+ * The mutable state of a Raft node, including its pending output for the ready loop. The step functions
+ * (follower.ts, candidate.ts, leader.ts, election.ts, replication.ts, ...) operate on it; raft.ts is the
+ * entry point.
  *
- * Invariants: the term never falls; within a term the vote changes only from nobody to somebody; `progress` is filled on leaders only and then names every
- * other member (and, for a while, members that were removed).
+ * Invariants:
+ * - The term never decreases.
+ * - A vote, once cast, does not change within the term.
+ * - Only a leader fills `progress`. It holds every other member, plus recently removed ones.
  */
 import { decodeConfiguration } from '../configuration.ts';
 import {
@@ -23,13 +26,13 @@ import type { Progress } from './progress.ts';
 import { entryBytes, RaftLogView } from './raft_log_view.ts';
 import { ForwardedReads, LeaderReads } from './read_index.ts';
 
-/** Bytes read at a time when the log is looked through at construction. */
+/** The read size for the log scan at startup. */
 const SCAN_BYTES = 1024 * 1024;
 
-/** The chunk of an incoming snapshot that the shell is storing. One at a time. */
+/** The incoming snapshot chunk that the ready loop is storing. There is at most one at a time. */
 export interface IncomingChunk {
   readonly index: number;
-  /** The shell is putting the whole snapshot in place: the log must not change until it is done. */
+  /** True for the final chunk, which triggers the install. The log must not change until that finishes. */
   readonly last: boolean;
 }
 
@@ -43,33 +46,47 @@ export class RaftState {
   vote: NodeId;
   role: Role = 'follower';
   leader: NodeId = 0;
-  /** What the shell was last told to make durable. */
+  /** The last hard state returned in a `Ready` to be persisted. */
   handedHardState: HardState;
 
-  /** Ticks since the leader was heard of (follower), the election began (candidate), the quorum was checked (leader). */
+  /**
+   * Ticks since the last leader contact (follower), the start of the election (candidate), or the last quorum
+   * check (leader).
+   */
   electionElapsed = 0;
   heartbeatElapsed = 0;
   randomizedElectionTicks = 0;
-  /** Followers: the connection to the leader was lost, and a new one was refused, since the leader was last heard of. */
+  /**
+   * Follower only: true if, since the last leader contact, the connection dropped and a reconnect was
+   * refused.
+   */
   leaderUnreachable = false;
-  /** Above 0: the leader's process has ended and nobody follows it yet. So many ticks long this node asks for pre-votes again soon after it was refused. */
+  /**
+   * The ticks left in fast-election mode, which follows a detected leader crash and lasts at most until a new
+   * leader appears. In this mode the node retries rejected pre-votes quickly.
+   */
   hurryTicks = 0;
 
-  /** Candidates: answers so far. */
+  /** Candidate only: the vote responses received so far. */
   readonly votes = new Map<NodeId, boolean>();
 
-  /** Leaders: the others. `followers` holds the same objects for loops. */
+  /**
+   * Leader only: the replication progress of each peer. `followers` holds the same objects, for iteration.
+   */
   readonly progress = new Map<NodeId, Progress>();
   followers: Progress[] = [];
-  /** Leaders: an entry of the own term is committed (needed for reads and membership changes). */
+  /**
+   * Leader only: true once an entry of the current term is committed. Reads and membership changes require
+   * this.
+   */
   ownTermCommitted = false;
-  /** Leaders: index of the entry that opened the term. */
+  /** Leader only: the index of the first entry of the current term. */
   termStartIndex = 0;
-  /** Leaders: false while nobody but this node, which has not synced it yet, knows the term (see leader.ts). */
+  /** Leader only: false while a self-elected sole voter has not yet synced its new term (see leader.ts). */
   termDurable = false;
-  /** Leaders: something may be ready to be sent to followers. */
+  /** Leader only: true if there may be appends to send to followers. */
   replicationPending = false;
-  /** Leaders: who leadership is being handed to; 0 for nobody. */
+  /** Leader only: the target of the leadership transfer in progress, or 0. */
   transferee: NodeId = 0;
   transferElapsed = 0;
 
@@ -87,10 +104,10 @@ export class RaftState {
 
   /** Overwritten by quorum computations. */
   readonly scratch: number[] = [];
-  /** Leaders: how far each member's durable log is known to agree. The leader counts itself only up to what it has synced. */
+  /** Leader only: returns a member's match index. For the leader itself, this is its durable index. */
   readonly matchOf = (id: NodeId): number =>
     id === this.id ? this.view.durableIndex : (this.progress.get(id)?.match ?? 0);
-  /** Leaders: the newest read round that each member has confirmed. */
+  /** Leader only: returns the newest read round that a member has confirmed. */
   readonly confirmedRoundOf = (id: NodeId): number =>
     id === this.id ? this.reads.round : (this.progress.get(id)?.readRound ?? 0);
 
@@ -112,12 +129,12 @@ export class RaftState {
     return this.history.current;
   }
 
-  /** A snapshot is being put in place: nothing may be appended or committed meanwhile, and no election started. */
+  /** True during a snapshot install, when the node must not append, commit or campaign. */
   get installing(): boolean {
     return this.incoming?.last === true;
   }
 
-  /** Once, at start: finds the configurations in the log and the size of its uncommitted tail. */
+  /** Scans the log at startup for configuration entries and the size of the uncommitted tail. */
   #scanLog(): void {
     const { log } = this.options;
     for (let index = log.firstIndex(); index <= this.view.lastIndex; ) {
@@ -132,8 +149,10 @@ export class RaftState {
   }
 
   /**
-   * A new random timeout in [electionTicks, 2 * electionTicks), from now on (Raft paper, section 5.2). In a hurry a quarter of the lower bound at most, and one tick at
-   * least, in which the other followers notice the leader's end, too. Candidates always have the whole timeout: each of their attempts ends a term.
+   * Restarts the election timer with a random timeout in [electionTicks, 2 * electionTicks) (Raft paper,
+   * section 5.2). In fast-election mode the timeout is at most a quarter of `electionTicks`, but at least one
+   * tick, so that other followers detect the crash too. Candidates always use the full timeout, because each
+   * attempt consumes a term.
    */
   resetElectionTimer(): void {
     const { electionTicks, random } = this.options;
@@ -144,29 +163,29 @@ export class RaftState {
       : electionTicks + Math.floor(random() * electionTicks);
   }
 
-  /** May go out at once. */
+  /** Queues a message that may be sent immediately. */
   send(message: Message): void {
     this.messages.push(message);
   }
 
-  /** Says something that must be on this node's disk first. */
+  /** Queues a message that must wait until this node's entries and hard state are durable. */
   sendAfterAppend(message: Message): void {
     this.messagesAfterAppend.push(message);
   }
 
-  /** A leader's message: at once, for its term is known to be durable; see leader.ts for the exception. */
+  /** Queues a leader's message. It waits for the disk only if the term is not yet durable (see leader.ts). */
   sendAsLeader(message: Message): void {
     if (this.termDurable) this.messages.push(message);
     else this.messagesAfterAppend.push(message);
   }
 
-  /** An append response. Waits for this node's disk, because it vouches for entries or for the term. */
+  /** Queues an append response. It waits for the disk, because it acknowledges entries or the term. */
   respondToAppend(to: NodeId, rejected: boolean, index: number, hintIndex: number, hintTerm: number): void {
     const { id: from, term } = this;
     this.sendAfterAppend({ type: 'appendResponse', from, to, term, rejected, index, hintIndex, hintTerm });
   }
 
-  /** Moves the commit index, as far as the log goes. Returns true when it moved. */
+  /** Advances the commit index, capped at the last log index. Returns true if it advanced. */
   commitTo(index: number): boolean {
     if (!this.view.commitTo(Math.min(index, this.view.lastIndex))) return false;
     this.history.committed(this.view.commitIndex);

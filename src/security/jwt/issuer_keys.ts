@@ -1,8 +1,13 @@
 /**
- * The public keys of an outside issuer: a JSON Web Key Set in a file, which is watched, or behind a URL, which is fetched at need.
+ * The public keys of an external token issuer: a JSON Web Key Set, from a watched file or fetched on demand
+ * from a URL.
  *
- * Invariants: two fetches begin at least COOLDOWN_MS apart, whatever tokens come; all who need newer keys wait for the same fetch; keys stay in use until others were fetched, so that an issuer that
- * cannot be reached stops nobody whose key is known; after a fetch that failed everybody hears so until the next may begin.
+ * Invariants:
+ * - Fetches start at least `COOLDOWN_MS` apart, whatever tokens arrive.
+ * - All callers that need newer keys share one fetch.
+ * - Cached keys stay in use until a fetch succeeds, so an issuer outage does not affect tokens with known
+ *   keys.
+ * - After a failed fetch, callers receive the same error until the cooldown ends.
  */
 import { createLocalJWKSet, type LocalJWKSet } from 'jose';
 import { asError, KvError } from '../../errors.ts';
@@ -12,12 +17,15 @@ import type { Ports } from '../../ports.ts';
 import { isUrl } from '../../settings/auth_settings.ts';
 import { invalid, KeyFiles } from './key_files.ts';
 
-/** With the time-out no longer than a call takes. */
+/** The cooldown plus the fetch timeout must fit within a call's timeout. */
 const COOLDOWN_MS = 2_000;
 const FETCH_TIMEOUT_MS = 2_500;
-/** Keys that the issuer has withdrawn count for so long at most, while it can be reached and tokens are checked. */
+/**
+ * Keys older than this are refreshed on the next check. This bounds how long a revoked key is accepted while
+ * the issuer is reachable.
+ */
 const MAX_AGE_MS = 600_000;
-/** Checks that wait for newer keys; more are refused with the keys that are there. */
+/** The maximum number of checks waiting for a refresh. Further checks fail against the cached keys. */
 const MAX_WAITING = 250;
 const MAX_BYTES = 1024 * 1024;
 
@@ -41,7 +49,10 @@ export class IssuerKeys {
   #failure: KvError | undefined;
   readonly #closed = new AbortController();
 
-  /** Fetches nothing yet: a node starts without its issuer. @throws KvError CONFIG_INVALID for a file that holds no keys */
+  /**
+   * Does not fetch yet, so that a node can start while the issuer is down.
+   * @throws KvError CONFIG_INVALID if the file is not a key set
+   */
   static async open(options: IssuerKeysOptions): Promise<IssuerKeys> {
     const keys = new IssuerKeys(options);
     const { jwks: path } = options;
@@ -62,16 +73,22 @@ export class IssuerKeys {
     this.#closed.abort();
   }
 
-  /** The keys that are there. @throws KvError UNAVAILABLE */
+  /**
+   * Returns the cached keys, fetching them first if there are none.
+   * @throws KvError UNAVAILABLE
+   */
   async current(): Promise<LocalJWKSet> {
     if (this.#keys === undefined) await this.#fetched();
     else if (this.#files === undefined && this.#nowMs - this.#lastFetchMs > MAX_AGE_MS)
-      // Nobody waits for it: the keys that are there will do, and the log says that it failed.
+      // Refresh in the background. A failure is logged, and the cached keys stay in use.
       this.#fetched().catch(() => undefined);
     return this.#keys!;
   }
 
-  /** Keys that are newer than `known`, which did not do; undefined: there are none. @throws KvError UNAVAILABLE */
+  /**
+   * Refreshes the keys after `known` failed to verify a token. Returns undefined if there are no newer keys.
+   * @throws KvError UNAVAILABLE
+   */
   async newerThan(known: LocalJWKSet): Promise<LocalJWKSet | undefined> {
     if (this.#keys === known && this.#files === undefined && this.#waiting < MAX_WAITING)
       await this.#fetched();
@@ -82,7 +99,7 @@ export class IssuerKeys {
     return this.#options.ports.clock.monotonicMs();
   }
 
-  /** Until the next fetch may begin. */
+  /** The time until the next fetch may start. */
   get #pauseMs(): number {
     return this.#lastFetchMs + COOLDOWN_MS - this.#nowMs;
   }
@@ -121,7 +138,7 @@ export class IssuerKeys {
     }
   }
 
-  /** Until the next fetch may begin, or all is over. */
+  /** Waits until the cooldown ends or `close` is called. */
   async #pause(): Promise<void> {
     const { signal } = this.#closed;
     if (this.#pauseMs <= 0 || signal.aborted) return;
@@ -142,7 +159,7 @@ export class IssuerKeys {
     try {
       const signal = AbortSignal.any([late.signal, this.#closed.signal]);
       const headers = { accept: 'application/json, application/jwk-set+json' };
-      // Another address could be one that the setting would refuse.
+      // Do not follow redirects: the target could be a URL that the setting's validation would reject.
       const answer = await fetch(url, { signal, headers, redirect: 'error' });
       if (answer.status !== 200) throw new Error(`HTTP status ${answer.status}`);
       const chunks: Uint8Array[] = [];
@@ -172,7 +189,7 @@ export class IssuerKeys {
   }
 }
 
-/** fetch hides the reason one level down. */
+/** Describes a fetch error. `fetch` puts the underlying reason in `cause`. */
 function reasonOf(thrown: unknown): string {
   const error = asError(thrown);
   const { cause } = error;

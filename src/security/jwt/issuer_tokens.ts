@@ -1,4 +1,7 @@
-/** Tokens of an outside issuer: signed with one of its keys, for one of our audiences, and naming a user by a claim. */
+/**
+ * Verifies JWTs from an external issuer. A token must be signed with one of the issuer's keys, match a
+ * configured audience, and name a user in a claim.
+ */
 import {
   decodeProtectedHeader,
   errors,
@@ -48,7 +51,7 @@ export class IssuerTokens {
     const { userClaim, userPrefix, rolesClaim } = this.#settings;
     const user = claimOf(payload, userClaim);
     if (typeof user !== 'string' || user === '') throw refused(`it has no text in the claim ${userClaim}`);
-    // Many providers let people choose their names.
+    // Never map a token to root: many identity providers let users choose their own names.
     if (userPrefix + user === ROOT) throw refused('only a password makes somebody the user root');
     return {
       user: userPrefix + user,
@@ -64,7 +67,7 @@ export class IssuerTokens {
     try {
       return await this.#verified(token, keys);
     } catch (error) {
-      // A token that names no key may be signed with a new one, too.
+      // A bad signature on a token without `kid` may also mean that the issuer has rotated its keys.
       const isUnnamed = isWrongSignature(error) && decodeProtectedHeader(token).kid === undefined;
       if (!isUnknownKey(error) && !isUnnamed) throw error;
       const newer = await this.#keys.newerThan(keys);
@@ -91,7 +94,7 @@ export class IssuerTokens {
   }
 }
 
-/** By its name, or by the way to it: `realm_access.roles`. */
+/** Looks up a claim by name, or by a dotted path such as `realm_access.roles`. */
 function claimOf(payload: JWTPayload, name: string): unknown {
   if (Object.hasOwn(payload, name)) return payload[name];
   let value: unknown = payload;
@@ -102,7 +105,7 @@ function claimOf(payload: JWTPayload, name: string): unknown {
   return value;
 }
 
-/** A list, or a text with spaces between its words. */
+/** Parses a claim that is either an array or a space-separated string. */
 function namesIn(value: unknown): string[] {
   const names = typeof value === 'string' ? value.split(' ') : Array.isArray(value) ? value : [];
   return names.filter((name) => typeof name === 'string' && name !== '');

@@ -1,14 +1,20 @@
-/** What the node asks of JSON Web Tokens, so that it works without them where none are configured (jwt_tokens.ts has them). */
+/**
+ * The node's interface to JSON Web Tokens. It lets the node run without the implementation (jwt_tokens.ts)
+ * when JWTs are not configured.
+ */
 
-/** What a token says whose signature, times, issuer and audience were checked. */
+/** The claims of a token whose signature, validity period, issuer and audience have been verified. */
 export interface CheckedToken {
   readonly user: string;
-  /** The user's generation when a node issued the token: it ends with the password. undefined: the token names only a user. */
+  /**
+   * The user's generation when a node issued the token, so that a password change revokes it. Undefined if
+   * the token carries no generation.
+   */
   readonly generation: number | undefined;
   readonly expiresAtMs: number;
-  /** 0: it does not say. */
+  /** 0 if the token has no issue time. */
   readonly issuedAtMs: number;
-  /** What the issuer says that the user is; undefined: roles are the store's alone. */
+  /** The roles asserted by the issuer. Undefined if only the store's own roles apply. */
   readonly roles: readonly string[] | undefined;
 }
 
@@ -18,18 +24,21 @@ export interface IssuedToken {
 }
 
 export interface JwtTokens {
-  /** What this node gives for a password. */
+  /** The kind of token that this node issues after a password login. */
   readonly issues: 'jwt' | 'simple' | 'nothing';
-  /** REQUIRES: issues is jwt. `revision`: of users and roles, which etcd's tokens name. */
+  /**
+   * REQUIRES: `issues` is 'jwt'.
+   * @param revision The revision of users and roles, which etcd tokens carry as a claim.
+   */
   issue(user: string, generation: number, revision: number): Promise<IssuedToken>;
-  /** @throws KvError UNAUTHENTICATED; UNAVAILABLE: the keys of the issuer cannot be had at the moment */
+  /** @throws KvError UNAUTHENTICATED, or UNAVAILABLE if the issuer's keys cannot be fetched */
   check(token: string): Promise<CheckedToken>;
-  /** Grows whenever keys were replaced: what was checked before has to be checked again. */
+  /** Increases whenever the keys change, which invalidates cached verification results. */
   readonly keysVersion: number;
   close(): void;
 }
 
-/** Three parts, as no simple token has them (tokens.ts). */
+/** Recognizes a JWT by its three dot-separated parts. Simple tokens (tokens.ts) contain no dots. */
 export const isJwt = (token: string): boolean => {
   const first = token.indexOf('.');
   return first > 0 && token.indexOf('.', first + 1) > first;

@@ -1,4 +1,7 @@
-/** JSON Web Tokens as the settings have them: those of this cluster, those of an outside issuer, or both. Loaded only where they are configured. */
+/**
+ * Sets up JWT support from the settings: the cluster's own tokens, an external issuer's, or both. This module
+ * is loaded only if JWTs are configured.
+ */
 import { decodeJwt } from 'jose';
 import type { Logger } from '../../observability/logger.ts';
 import type { Ports } from '../../ports.ts';
@@ -9,7 +12,7 @@ import type { CheckedToken, IssuedToken, JwtTokens } from './jwt_port.ts';
 import { OwnTokens } from './own_tokens.ts';
 import { refuse, refused } from './refusals.ts';
 
-/** @throws KvError CONFIG_INVALID: a file is missing, or holds no key that fits */
+/** @throws KvError CONFIG_INVALID if a key file is missing or contains no suitable key */
 export async function openJwtTokens(
   settings: AuthSettings,
   ports: Ports,
@@ -40,7 +43,7 @@ export async function openJwtTokens(
       return own.issue(user, generation, revision);
     },
     async check(token): Promise<CheckedToken> {
-      // Tokens in etcd's form name no issuer.
+      // Tokens in etcd's format have no `iss` claim.
       const tokens = others !== undefined && (own === undefined || issuerOf(token) === issuer) ? others : own;
       if (tokens === undefined) throw refused('it is of a kind that is not configured');
       return tokens.check(token);
@@ -52,7 +55,10 @@ export async function openJwtTokens(
   };
 }
 
-/** Before anything is checked: only who is to check it follows from this. @throws KvError UNAUTHENTICATED */
+/**
+ * Reads the unverified `iss` claim. Use it only to select the verifier.
+ * @throws KvError UNAUTHENTICATED
+ */
 function issuerOf(token: string): string | undefined {
   try {
     return decodeJwt(token).iss;

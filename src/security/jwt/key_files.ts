@@ -1,7 +1,10 @@
 /**
- * Files with keys, read again every second: fs events do not tell of files on network drives, nor of those that Kubernetes replaces.
+ * Polls key files every second. File system events miss changes on network drives and files that Kubernetes
+ * replaces.
  *
- * Invariants: `take` sees all files together, and only when one has changed; what it refuses leaves everything as it was, and is logged once.
+ * Invariants:
+ * - The callback receives all files together, and only when one has changed.
+ * - If it rejects them, the previous keys stay in use and the error is logged once.
  */
 import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
@@ -11,16 +14,19 @@ import type { Logger } from '../../observability/logger.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
 
 const INTERVAL_MS = 1_000;
-/** No key is as long. */
+/** The maximum size of a key file, far above that of any real key. */
 const MAX_BYTES = 4 * 1024 * 1024;
 
 export interface KeyFilesOptions {
   readonly paths: readonly string[];
-  /** One of them that nobody else may read. */
+  /** The file among `paths` that other users must not be able to read. */
   readonly privatePath?: string | undefined;
   readonly ports: Ports;
   readonly logger: Logger;
-  /** Uses the contents, in the order of `paths`. What it throws refuses them; the error holds nothing of a key. */
+  /**
+   * Receives the file contents, in the order of `paths`. Throws to reject them; the error must not contain
+   * key material.
+   */
   readonly take: (contents: readonly Buffer[]) => void;
 }
 
@@ -30,7 +36,7 @@ export class KeyFiles {
   #seen: string;
   #reading = false;
 
-  /** @throws KvError CONFIG_INVALID for files that cannot be read, or that `take` refuses */
+  /** @throws KvError CONFIG_INVALID if a file cannot be read or the callback rejects its contents */
   static async open(options: KeyFilesOptions): Promise<KeyFiles> {
     const contents = await read(options);
     options.take(contents);
@@ -88,7 +94,7 @@ async function read({ paths, privatePath }: KeyFilesOptions): Promise<Buffer[]> 
   );
 }
 
-/** Tells contents apart without keeping them. */
+/** Hashes the contents, to detect changes without retaining key material. */
 const digestOf = (contents: readonly Buffer[]): string =>
   contents.map((bytes) => createHash('sha256').update(bytes).digest('base64')).join();
 

@@ -1,10 +1,13 @@
 /**
- * Tokens in etcd's form, signed with keys of files: issued by this node, by other nodes, or by whoever else has the key.
+ * Issues and verifies JWTs in etcd's format, using keys from files. A token may come from this node, another
+ * node, or any other holder of the key.
  *
  *     claims := username revision exp [generation]
  *
- * Invariants: all keys that are there verify, that of the signing key included, so that one can be replaced while both are in use; the private key and the public ones are
- * replaced together.
+ * Invariants:
+ * - Every configured public key, including the signing key's, is accepted, so old and new keys can overlap
+ *   during a rotation.
+ * - The private and public keys are reloaded together.
  */
 import { createPublicKey, type KeyObject } from 'node:crypto';
 import { jwtVerify, SignJWT } from 'jose';

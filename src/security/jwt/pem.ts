@@ -1,4 +1,7 @@
-/** Keys in files: PEM, of any system's editor, and whether a key fits the method that it is for. Errors name the file, never what is in it. */
+/**
+ * Parses PEM key files saved on any platform, and checks that each key suits the signing algorithm. Errors
+ * name the file but never reveal its contents.
+ */
 import { createPrivateKey, createPublicKey, type KeyObject } from 'node:crypto';
 import { type PemBlock, pemBlocks } from '../../certificates/pem.ts';
 import { savedText } from '../../foundation/text_file.ts';
@@ -13,7 +16,10 @@ const CURVES: Readonly<Record<string, string>> = {
   ES512: 'secp521r1',
 };
 
-/** All public keys of a file, those of certificates included. @throws KvError CONFIG_INVALID */
+/**
+ * Parses all public keys in a file, including those in certificates.
+ * @throws KvError CONFIG_INVALID
+ */
 export function publicKeysIn(path: string, bytes: Buffer, method: string): KeyObject[] {
   const blocks = blocksOf(bytes);
   if (blocks.some(({ label }) => label.endsWith('PRIVATE KEY')))
@@ -27,7 +33,7 @@ export function publicKeysIn(path: string, bytes: Buffer, method: string): KeyOb
 
 /** @throws KvError CONFIG_INVALID */
 export function privateKeyIn(path: string, bytes: Buffer, method: string): KeyObject {
-  // Tools write the parameters of a curve before the key.
+  // Skip other blocks: some tools write EC PARAMETERS before the key.
   const [block, ...more] = blocksOf(bytes).filter(({ label }) => label.endsWith('PRIVATE KEY'));
   if (block === undefined || more.length > 0) throw invalid(`${path} must hold one private key in PEM`);
   const key = parsed(path, () => createPrivateKey(block.pem));
@@ -35,7 +41,10 @@ export function privateKeyIn(path: string, bytes: Buffer, method: string): KeyOb
   return key;
 }
 
-/** As etcd reads it: all bytes of the file. @throws KvError CONFIG_INVALID */
+/**
+ * Returns the HMAC secret. As in etcd, it is the entire content of the file.
+ * @throws KvError CONFIG_INVALID
+ */
 export function secretIn(path: string, bytes: Buffer, method: string): Uint8Array {
   const least = Number(method.slice(2)) / 8;
   if (bytes.length < least) throw invalid(`${path} is too short for ${method}, which needs ${least} bytes`);
@@ -50,7 +59,7 @@ function parsed(path: string, parse: () => KeyObject): KeyObject {
   try {
     return parse();
   } catch {
-    // What OpenSSL says helps nobody, and might show a part of the key.
+    // Discard the OpenSSL error: it is unhelpful and might leak part of the key.
     throw invalid(`${path} holds a key that cannot be read: it is damaged, or has a passphrase`);
   }
 }

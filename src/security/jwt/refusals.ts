@@ -1,11 +1,11 @@
-/** Why a token is refused, in words that show nothing of it. */
+/** Errors for rejected tokens. The messages never reveal the token's contents. */
 import { errors } from 'jose';
 import { KvError } from '../../errors.ts';
 
-/** Clocks of two machines may differ by so much. */
+/** The tolerated clock skew between the issuing and the verifying machine. */
 export const CLOCK_TOLERANCE_SECONDS = 5;
 
-/** @throws KvError as it is; UNAUTHENTICATED in place of what jose and the cryptography below it throw */
+/** Rethrows a `KvError` unchanged. Converts errors from jose and the crypto layer to UNAUTHENTICATED. */
 export function refuse(error: unknown): never {
   if (error instanceof KvError) throw error;
   throw refused(error instanceof errors.JOSEError ? reasonOf(error) : 'its key cannot be used');

@@ -1,4 +1,4 @@
-/** Metrics of the ports for clients: connections, bytes, refusals, memory of answers. */
+/** Metrics for the client ports: connections, traffic, rejections and response memory. */
 import type { AnswerBudget } from '../../api/answer_budget.ts';
 import type { ClientTraffic } from '../../api/client_traffic.ts';
 import type { MetBounds } from '../../api/met_bounds.ts';

@@ -1,8 +1,10 @@
 /**
- * The names that dashboards and alert rules for etcd ask for, with etcd's meaning, types, labels and buckets.
+ * The metrics that etcd dashboards and alert rules expect, with etcd's names, semantics, types, labels and
+ * buckets.
  *
- * `etcd_server_quota_backend_bytes` is missing on purpose: there is no such limit, and with 0 the alert for a full database would fire. Both sizes of the database are the same, or
- * another alert would ask for a defragmentation, which has nothing to do here.
+ * `etcd_server_quota_backend_bytes` is omitted on purpose: there is no such limit, and reporting 0 would fire
+ * the database-full alert. The total and in-use database sizes are equal, so that no alert asks for a
+ * needless defragmentation.
  */
 
 import type { TrafficWithPeer } from '../../../transports/transport.ts';
@@ -125,7 +127,10 @@ function labelsOf({ type, service, method }: CountedMethod): Labels {
 
 const CODES = Object.values(CODE).map((code) => ({ code, name: goNameOf(code) }));
 
-/** All codes once a method was called: Prometheus sees an increase only from a 0 that it has seen. */
+/**
+ * Exports every status code once a method has been called, because Prometheus detects the first increase only
+ * if it has scraped the 0.
+ */
 function handledOf(method: CountedMethod): Sample<number>[] {
   const labels = labelsOf(method);
   return CODES.filter(({ code }) => code === CODE.OK || method.started > 0).map(({ code, name }) => ({

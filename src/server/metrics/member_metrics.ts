@@ -1,4 +1,4 @@
-/** Metrics of the members as the leader finds them: who is silent, who is about to be replaced, and by whom. */
+/** Metrics for the leader's view of the members: unresponsive members, pending replacements and spares. */
 import type { Metrics, Sample } from '../../observability/metrics/registry.ts';
 import { conditionOf, type MemberCondition, priorityOf } from '../../service/member_metrics.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';

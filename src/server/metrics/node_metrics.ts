@@ -1,4 +1,4 @@
-/** Metrics of a node as a whole: its health, what it stores, and the replicated state beside keys. */
+/** Node-level metrics: health, storage use, and state such as watches, leases, sessions and quotas. */
 import type { X509Certificate } from 'node:crypto';
 import type { AlarmType } from '../../kv/model/maintenance_command.ts';
 import type { NodeParts } from '../../node/node_parts.ts';
@@ -7,7 +7,7 @@ import type { NodeStatus } from '../../wire/messages/messages.ts';
 
 const ALARM_TYPES: readonly AlarmType[] = ['nospace', 'corrupt'];
 
-/** What a node's status tells. */
+/** Registers the metrics derived from `NodeStatus`. */
 export function addStatusMetrics(metrics: Metrics, status: () => NodeStatus): void {
   metrics.gauge('kvorum_up', '1: the node answers.', () => 1);
   metrics.gauge('kvorum_build_info', '1, with the version of Kvorum as a label.', () => [
@@ -83,7 +83,9 @@ export interface UsedQuota {
   readonly countingFrom: number;
 }
 
-/** undefined: no quota has a limit, or none is counted yet. */
+/**
+ * Returns the highest usage ratio of any quota, or undefined if no quota with a limit has been counted yet.
+ */
 export function highestUse(quotas: readonly UsedQuota[]): number | undefined {
   let highest: number | undefined;
   for (const { maxBytes, maxKeys, bytes, keys, countingFrom } of quotas) {
@@ -96,7 +98,7 @@ export function highestUse(quotas: readonly UsedQuota[]): number | undefined {
 
 export type CertificateSource = () => X509Certificate | undefined;
 
-/** `sources`: by what the certificates are for. */
+/** @param sources The certificates, keyed by the value of the `use` label. */
 export function addCertificateMetrics(
   metrics: Metrics,
   sources: Readonly<Record<string, CertificateSource | undefined>>,

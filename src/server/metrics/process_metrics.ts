@@ -1,7 +1,7 @@
 /**
- * Metrics of the process: memory, CPU, file descriptors, garbage collection, and how late the event loop is.
+ * Process metrics: memory, CPU, file descriptors, garbage collection and event loop delay.
  *
- * `process_*` are the names that programs of every kind give them.
+ * The `process_*` names are the standard Prometheus ones.
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import { constants, PerformanceObserver } from 'node:perf_hooks';
@@ -11,7 +11,7 @@ import type { Ports } from '../../ports.ts';
 
 const GC_BOUNDS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1];
 const DELAY_BOUNDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
-/** How often the event loop is looked at. */
+/** The sampling interval for event loop delay. */
 const LOOK_EVERY_MS = 100;
 
 const GC_KINDS: Readonly<Record<number, string>> = {
@@ -21,7 +21,7 @@ const GC_KINDS: Readonly<Record<number, string>> = {
   [constants.NODE_PERFORMANCE_GC_WEAKCB]: 'weak',
 };
 
-/** Gives what ends the measuring. */
+/** Registers the process metrics. Returns a function that stops collecting them. */
 export function addProcessMetrics(metrics: Metrics, ports: Ports): () => void {
   const startedAtSeconds = Date.now() / 1_000 - process.uptime();
   const memory = metrics.perScrape(() => process.memoryUsage());
@@ -65,7 +65,7 @@ function addGcMetrics(metrics: Metrics): () => void {
   return () => observer.disconnect();
 }
 
-/** The types of Node.js do not know that entries have details. */
+/** Checks `detail` at run time, because the Node.js typings do not declare it. */
 function kindOf(entry: object): string {
   const detail = 'detail' in entry ? entry.detail : undefined;
   const kind = typeof detail === 'object' && detail !== null && 'kind' in detail ? detail.kind : undefined;
@@ -89,7 +89,7 @@ function addDelayMetrics(metrics: Metrics, { clock, timers }: Ports): () => void
 }
 
 function openFiles(): number | undefined {
-  // Reading the folder opens it.
+  // Subtract the descriptor used to list the directory.
   return process.platform === 'linux' ? readdirSync('/proc/self/fd').length - 1 : undefined;
 }
 

@@ -1,4 +1,4 @@
-/** The metrics of a server: what each room has, put together. docs/metrics.md lists them. */
+/** Assembles a server's metrics from all modules. docs/metrics.md lists them. */
 import type { KvorumNode } from '../../node/node.ts';
 import { CallMetrics } from '../../observability/call_metrics.ts';
 import type { Logger } from '../../observability/logger.ts';
@@ -13,9 +13,9 @@ import { addPeerMetrics, addRaftMetrics } from './raft_metrics.ts';
 import { addStorageMetrics } from './storage_metrics.ts';
 
 export interface ServerMetrics {
-  /** Others add their families to it. */
+  /** Other components register their families here. */
   readonly registry: MetricsRegistry;
-  /** To be put around the service. */
+  /** Middleware to install in the service pipeline. */
   readonly calls: CallMetrics;
   close(): void;
 }

@@ -1,7 +1,7 @@
 /**
- * TLS of the ports for clients, as the section `tls` of the settings says.
+ * TLS for the client ports, configured by the `tls` section.
  *
- * Invariant: settings that would leave a port less protected than they look are refused.
+ * Invariant: settings that would leave a port less protected than they suggest are rejected.
  */
 import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
@@ -21,7 +21,7 @@ import { TlsCredentials } from '../../tls/tls_credentials.ts';
 import { HEAD_BYTES, refusalOf } from '../refusal.ts';
 
 const HANDSHAKE_TIMEOUT_MS = 5_000;
-/** gRPC clients insist on h2. Those of our own protocol ask for none. */
+/** The ALPN protocols. gRPC clients require h2; native clients request none. */
 const PROTOCOLS = ['h2', 'http/1.1'];
 
 export interface ClientTlsMode {
@@ -29,7 +29,10 @@ export interface ClientTlsMode {
   readonly clientCertificates: ClientCertificates;
 }
 
-/** Fills in what depends on other settings. @throws KvError CONFIG_INVALID */
+/**
+ * Resolves the defaults that depend on other settings, and validates the combination.
+ * @throws KvError CONFIG_INVALID
+ */
 export function clientTlsMode(tls: Config['tls']): ClientTlsMode {
   const { certFile, keyFile, trustedCaFile, crlFile } = tls;
   const hasCertificate = certFile !== undefined || keyFile !== undefined;
@@ -39,13 +42,13 @@ export function clientTlsMode(tls: Config['tls']): ClientTlsMode {
     new KvError('CONFIG_INVALID', `wrong configuration: ${problem}`, { details: { setting } });
   if (mode !== 'off' && !hasCertificate)
     throw wrong(`tls.mode is ${mode}, which needs tls.certFile and tls.keyFile`, 'tls.mode');
-  // Nobody would be asked for a certificate.
+  // Without TLS, client certificates would silently never be requested.
   if (tls.mode === undefined && mode === 'off' && clientCertificates !== 'no')
     throw wrong(
       "clients' certificates are checked over TLS only, which needs tls.certFile and tls.keyFile",
       tls.clientCertAuth === undefined ? 'tls.trustedCaFile' : 'tls.clientCertAuth',
     );
-  // Any public authority could issue one with the name of any user.
+  // Without an explicit CA, any public CA could issue a certificate in any user's name.
   if (mode !== 'off' && clientCertificates !== 'no' && trustedCaFile === undefined)
     throw wrong(
       `tls.clientCertAuth is ${clientCertificates}, which needs tls.trustedCaFile`,
@@ -63,11 +66,11 @@ export interface ClientTlsOptions {
 }
 
 export interface ClientTls {
-  /** Listens over TCP, for TLS and, where that is allowed, plain connections. */
+  /** Listens on TCP. Accepts TLS connections and, if allowed, plaintext ones. */
   readonly listen: Listen;
-  /** The one in use; undefined: there is none. */
+  /** Returns the current server certificate, or undefined if TLS is off. */
   certificate(): X509Certificate | undefined;
-  /** For all that refuses clients. */
+  /** Counts and logs client rejections. Shared by all components that reject clients. */
   readonly bounds: MetBounds;
   /** Calls `listener` after each change of certificates, authorities or revocation lists. */
   onChange(listener: () => void): void;
@@ -98,7 +101,7 @@ export function openClientTls({ config, ports, logger }: ClientTlsOptions): Clie
       const acceptor = new TlsAcceptor({
         credentials,
         clientCertificates: clientCertificates === 'no' ? 'no' : 'judged',
-        // Those that are not served are told why.
+        // Accept plaintext even if TLS is required, so that the client receives the reason for its rejection.
         takesPlain: true,
         handshakeTimeoutMs: HANDSHAKE_TIMEOUT_MS,
         protocols: PROTOCOLS,
@@ -146,11 +149,13 @@ function judgePlain(mode: ClientTlsMode['mode']): ShownCertificate {
   return { name: undefined, refusal };
 }
 
-/** It keeps its place among the connections that are waited for, which bounds its time. */
+/**
+ * Sends the rejection and closes the connection. It stays in `PendingConnections`, which enforces a timeout.
+ */
 function refuse(stream: Socket, refusal: KvError): void {
   stream.on('error', () => stream.destroy());
   peek(stream, HEAD_BYTES, (head) => {
-    // Closing while bytes wait to be read would take the answer back.
+    // Drain the input: closing with unread bytes resets the connection and discards the response.
     stream.resume();
     stream.end(refusalOf(head, refusal));
   });

@@ -1,4 +1,4 @@
-/** What protects a server, opened before the node starts: certificates, tokens. */
+/** Opens a server's security components (client TLS, peer TLS, JWT) before the node starts. */
 import type { Config } from '../../config.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Ports } from '../../ports.ts';
@@ -9,14 +9,14 @@ import { openPeerTls, type PeerTls } from './peer_tls.ts';
 
 export interface Guards {
   readonly tls: ClientTls;
-  /** undefined: nodes connect without TLS. */
+  /** Undefined if peers connect without TLS. */
   readonly peerTls: PeerTls | undefined;
-  /** undefined: tokens are the simple ones. */
+  /** Undefined if only simple tokens are used. */
   readonly jwt: JwtTokens | undefined;
   close(): void;
 }
 
-/** @throws KvError CONFIG_INVALID; nothing is open then */
+/** @throws KvError CONFIG_INVALID; nothing is left open */
 export async function openGuards(config: Config, ports: Ports, logger: Logger): Promise<Guards> {
   const opened: { close(): void }[] = [];
   const keep = <T extends { close(): void } | undefined>(guard: T): T => {

@@ -1,11 +1,14 @@
-/** Warns an operator whose clients or nodes connect from other machines without TLS: whoever can read the network reads passwords and data. */
+/**
+ * Warns if a client or peer port is reachable from other machines without TLS, which exposes passwords and
+ * data to eavesdroppers.
+ */
 
 import type { Config } from '../../config.ts';
 import { isLoopback } from '../../foundation/address.ts';
 import type { Logger } from '../../observability/logger.ts';
 import { clientTlsMode } from './client_tls.ts';
 
-/** Where the node listens in fact. */
+/** The addresses that the node actually listens on. */
 export interface ListenAddresses {
   readonly clientListen: string;
   readonly peerListen: string | undefined;

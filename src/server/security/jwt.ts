@@ -1,11 +1,14 @@
-/** JSON Web Tokens where the settings have any. Their library is loaded then, and only then. */
+/** Loads the JWT library lazily, only if JSON Web Tokens are configured. */
 import type { Config } from '../../config.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Ports } from '../../ports.ts';
 import type { JwtTokens } from '../../security/jwt/jwt_port.ts';
 import { readTokenWords } from '../../settings/token_words.ts';
 
-/** undefined: tokens are the simple ones. @throws KvError CONFIG_INVALID */
+/**
+ * Returns undefined if only simple tokens are configured.
+ * @throws KvError CONFIG_INVALID
+ */
 export async function openJwt(
   { auth }: Config,
   ports: Ports,

@@ -1,7 +1,8 @@
 /**
- * TLS between nodes, as the section `peerTls` of the settings says.
+ * Mutual TLS between nodes, configured by the `peerTls` section.
  *
- * Invariant: both ends always show certificates, and an authority of the operator's choice is needed: any public one would issue a certificate to anybody.
+ * Invariant: both ends always present certificates. The operator must name a CA, because a public CA would
+ * issue a certificate to anyone.
  */
 import type { X509Certificate } from 'node:crypto';
 import { certificateObjection, type PeerCertificateRules } from '../../../transports/peer_certificate.ts';
@@ -15,16 +16,22 @@ import type { NodeId } from '../../raft/types.ts';
 import { TlsCredentials } from '../../tls/tls_credentials.ts';
 
 export interface PeerTls {
-  /** For one transport. */
+  /** Creates the TLS socket layer for one transport. */
   sockets(): SocketLayer;
-  /** The one in use. */
+  /** Returns this node's current peer certificate. */
   certificate(): X509Certificate | undefined;
-  /** Logs an error when other nodes will refuse this node's own certificate, now and after each change. */
+  /**
+   * Logs an error if peers would reject this node's certificate. Checks now and after each certificate
+   * change.
+   */
   expectNode(id: NodeId): void;
   close(): void;
 }
 
-/** undefined: nodes connect without TLS. @throws KvError CONFIG_INVALID */
+/**
+ * Returns undefined if peer TLS is off.
+ * @throws KvError CONFIG_INVALID
+ */
 export function openPeerTls({ peerTls }: Config, ports: Ports, logger: Logger): PeerTls | undefined {
   const { certFile, keyFile, trustedCaFile: caFile, crlFile } = peerTls;
   const mode = peerTls.mode ?? (certFile === undefined && keyFile === undefined ? 'off' : 'require');

@@ -1,7 +1,8 @@
 /**
- * Names a data directory that other users of the machine can read, once when a node starts. The node uses it all the same.
+ * Warns at startup if other users of the machine can read the data directory. The node still uses it.
  *
- * Directories and files that a node makes are its user's alone. Windows has no such modes.
+ * Directories and files that the node creates are accessible only to their owner. Windows has no such mode
+ * bits.
  */
 import { statSync } from 'node:fs';
 import { shellWord } from '../../foundation/private_file.ts';

@@ -1,8 +1,9 @@
 /**
- * Limits the requests per second of each user and of each remote address, at this node.
+ * Limits the requests per second on this node, per user and per remote address.
  *
- * A request takes one token of its user and one of its address; where one has none left, the request is refused and takes none. Other nodes are not limited, nor are keep-alives of leases: a client
- * that asks too much must not lose its locks. A client finds its nodes by `status` and `clusterStatus`, which anybody may ask.
+ * A request takes one token from each of the two buckets. If either is empty, the request is rejected and
+ * takes none. Peer nodes are exempt. So are lease keep-alives, so that a throttled client keeps its locks,
+ * and `status` and `clusterStatus`, which clients need for node discovery.
  */
 import { KvError } from '../../errors.ts';
 import type { Middleware, ServiceCall } from '../pipeline.ts';
@@ -10,13 +11,13 @@ import { countedAddress } from './counted_address.ts';
 import { TokenBuckets } from './token_buckets.ts';
 
 export interface CallerRatesOptions {
-  /** 0: any number. */
+  /** 0 means unlimited. */
   readonly userRequestsPerSecond: number;
-  /** 0: any number. */
+  /** 0 means unlimited. */
   readonly addressRequestsPerSecond: number;
 }
 
-/** `auth.identify` comes with another call. */
+/** `auth.identify` is exempt because it always accompanies another call. */
 const UNLIMITED: ReadonlySet<string> = new Set([
   'auth.identify',
   'leases.keepAlive',
@@ -39,7 +40,7 @@ export class CallerRates implements Middleware {
     if (this.#users === undefined && this.#addresses === undefined) return;
     if (UNLIMITED.has(call.operation)) return;
     const user = call.identity?.user;
-    // Another node, which has limited its own caller.
+    // The call comes from a peer, which has already rate-limited its own client.
     if (user === '') return;
     const address = this.#addresses === undefined ? undefined : call.caller?.address;
     const network = address === undefined ? undefined : countedAddress(address);

@@ -1,4 +1,7 @@
-/** What a remote address counts as where addresses are limited: of IPv6 the first 64 bits, of which a customer of a network has one or a few. The rest an address may choose as it likes. */
+/**
+ * Normalizes a remote address for rate limiting. An IPv6 address counts as its /64 prefix, because a
+ * subscriber has only a few of those but can choose the remaining bits freely.
+ */
 
 const IPV4_IN_IPV6 = /^::ffff:(\d+\.\d+\.\d+\.\d+)$/i;
 const COUNTED_GROUPS = 4;

@@ -1,11 +1,15 @@
 /**
- * Slows those who guess passwords: a login is refused, before its password is hashed, when too many have failed.
+ * Throttles password guessing. After too many failures, a login is rejected before its password is hashed.
  *
- * Failures count for the pair of user name and address, so that nobody can lock a user out from elsewhere. Past the limit of a pair each failure doubles its wait, and only one login of the pair is
- * tried at a time; a success forgets its failures. All failures of an address count together, too, but this limit holds only for users who have not logged in from there before.
- * Over a NATS server there is no address, and no limit but the cost of the hash.
+ * Failures are counted per (user name, address) pair, so that an attacker cannot lock a user out from another
+ * address. Beyond the limit, each failure doubles the pair's lockout and only one attempt runs at a time. A
+ * success resets the pair. A second limit counts all failures of an address, but exempts users who have
+ * logged in from it before. NATS calls have no address and are limited only by the cost of the hash.
  *
- * Invariants: the answer is the same whether the user exists or not; memory is bounded, and filled only as fast as passwords are hashed; no key holds on to a password.
+ * Invariants:
+ * - The response does not reveal whether the user exists.
+ * - Memory is bounded, and grows no faster than passwords are hashed.
+ * - No map key keeps a password in memory.
  */
 import { KvError } from '../../errors.ts';
 import type { Middleware, ServiceCall } from '../pipeline.ts';
@@ -14,9 +18,9 @@ import { RecentlyUsed } from './recently_used.ts';
 import { TokenBuckets } from './token_buckets.ts';
 
 export interface FailedLoginsOptions {
-  /** Of one user name from one address. 0: any number. */
+  /** The limit per user name and address. 0 means unlimited. */
   readonly failedLoginsPerMinute: number;
-  /** Of all user names from one address. 0: any number. */
+  /** The limit per address, across all user names. 0 means unlimited. */
   readonly addressFailedLoginsPerMinute: number;
 }
 
@@ -24,28 +28,28 @@ const LOGIN = 'auth.authenticate';
 const MINUTE = 60_000;
 const FIRST_WAIT_MS = 5_000;
 const LONGEST_WAIT_MS = 5 * MINUTE;
-/** After the last wait. */
+/** A pair's failures are forgotten this long after its last lockout ends. */
 const FORGOTTEN_AFTER_MS = 15 * MINUTE;
-/** When to come back while another login of the pair is tried: checking a password takes less. */
+/** The retry delay returned while another attempt of the pair is running. A password check takes less. */
 const TRIAL_MS = 1_000;
 const MAX_PAIRS = 10_000;
-/** No user has a longer name: all of these count as one. */
+/** No user has a longer name, so all longer names share one counter. */
 const MAX_NAME_LENGTH = 256;
 
 /** Failed logins of one user name from one address. */
 interface Pair {
   failures: number;
   lastMs: number;
-  /** 0: the limit was not reached. */
+  /** The length of the current lockout, or 0 if the limit has not been reached. */
   waitMs: number;
-  /** The one login that is tried past the limit. */
+  /** The attempt in progress. Beyond the limit, only one may run at a time. */
   trial: ServiceCall | undefined;
 }
 
 export class FailedLogins implements Middleware {
   readonly #maxFailures: number;
   readonly #pairs = new RecentlyUsed<Pair>(MAX_PAIRS);
-  /** Pairs that have succeeded. */
+  /** The (user name, address) pairs that have logged in successfully. */
   readonly #known = new RecentlyUsed<true>(MAX_PAIRS);
   readonly #addresses: TokenBuckets | undefined;
 
@@ -98,13 +102,13 @@ export class FailedLogins implements Middleware {
     const pair = this.#pairOf(login, nowMs) ?? { failures: 0, lastMs: nowMs, waitMs: 0, trial: undefined };
     this.#pairs.set(login.pair, pair);
     if (pair.waitMs > 0) {
-      // Logins that began before the wait did do not prolong it.
+      // Attempts that were already running when the lockout began do not extend it.
       if (startedMs < pair.lastMs + pair.waitMs) return;
       pair.waitMs = Math.min(LONGEST_WAIT_MS, pair.waitMs * 2);
     } else {
       const forgiven = ((nowMs - pair.lastMs) * this.#maxFailures) / MINUTE;
       pair.failures = Math.max(0, pair.failures - forgiven) + 1;
-      // The time between them has forgiven a part of the first ones.
+      // Compare with the limit minus one, because earlier failures have partly decayed.
       if (pair.failures > this.#maxFailures - 1) pair.waitMs = FIRST_WAIT_MS;
     }
     pair.lastMs = nowMs;
@@ -116,12 +120,12 @@ interface Login {
   readonly pair: string;
 }
 
-/** undefined: the call is no login, or nobody knows from where. */
+/** Returns undefined if the call is not a login or its remote address is unknown. */
 function loginOf({ operation, request, caller }: ServiceCall): Login | undefined {
   if (operation !== LOGIN || typeof request !== 'string' || caller?.address === undefined) return undefined;
   const address = countedAddress(caller.address);
   const name = request.length > MAX_NAME_LENGTH ? '' : request;
-  // Copied: a part of a text keeps the whole text in memory, and that may hold the password.
+  // Copy the string: a V8 substring retains its parent string, which may contain the password.
   return { address, pair: Buffer.from(`${address} ${name}`).toString() };
 }
 

@@ -1,7 +1,7 @@
-/** A map of bounded size. It forgets what has not been used for the longest time. */
+/** A bounded map that evicts the least recently used entry. */
 export class RecentlyUsed<Value> {
   readonly #maxEntries: number;
-  /** The last used entry stands last. */
+  /** Ordered from least to most recently used. */
   readonly #entries = new Map<string, Value>();
 
   constructor(maxEntries: number) {

@@ -1,10 +1,14 @@
 /**
- * Requests per second of quotas, as this node takes them: what is too much is refused before anything is done for it.
+ * Enforces the request rate limits of quotas on this node, rejecting excess requests before any work is done.
  *
- * A token bucket for each quota that has such a limit: it holds what a second allows, and fills at that rate. A request takes one token of every quota that a key of it, or a part of its range, falls
- * under; where one has none left, the request is refused and takes none.
+ * Each rate-limited quota has a token bucket that holds one second's allowance and refills at that rate. A
+ * request takes one token from every quota that its keys or ranges touch. If any of those buckets is empty,
+ * the request is rejected and takes none.
  *
- * Invariants: as many buckets as quotas; a quota that stays as it is keeps its bucket when others change; nothing is looked at where no quota has such a limit.
+ * Invariants:
+ * - There is at most one bucket per quota.
+ * - An unchanged quota keeps its bucket when other quotas change.
+ * - Requests are not inspected if no quota has a rate limit.
  */
 
 import { KvError } from '../../errors.ts';
@@ -23,10 +27,10 @@ interface Bucket {
   filledMs: number;
 }
 
-/** What is asked of the service, as far as it matters here (api/pipeline.ts). */
+/** The part of `ServiceCall` (service/pipeline.ts) that the limiter needs. */
 export interface RatedCall {
   readonly operation: string;
-  /** The first argument. */
+  /** The call's first argument. */
   readonly request: unknown;
 }
 
@@ -36,7 +40,7 @@ export class RequestRates {
   #quotas: readonly QuotaState[] = [];
   #buckets = new PrefixIndex<Bucket>([]);
 
-  /** `inForce`: QuotaService.inForce, another array whenever something changes. */
+  /** @param inForce Returns the active quotas, as a new array after every change (`QuotaService.inForce`). */
   constructor(inForce: () => readonly QuotaState[], clock: Clock) {
     this.#inForce = inForce;
     this.#clock = clock;
@@ -121,7 +125,7 @@ interface Parts {
   readonly end?: Uint8Array | undefined;
 }
 
-/** The keys that a request names. */
+/** Extracts the key or key range from a request. */
 function partsOf(request: unknown): Parts {
   if (typeof request !== 'object' || request === null) return {};
   const part = (name: string): Uint8Array | undefined => {

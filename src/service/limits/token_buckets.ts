@@ -1,7 +1,7 @@
 /**
- * Token buckets by name: each holds `capacity` tokens and is filled again in `fillMs`.
+ * A set of named token buckets. Each holds `capacity` tokens and refills completely in `fillMs`.
  *
- * Invariant: at most MAX_BUCKETS are remembered, the last used ones; a forgotten one is full.
+ * Invariant: only the `MAX_BUCKETS` most recently used buckets are kept. An evicted bucket counts as full.
  */
 import { RecentlyUsed } from './recently_used.ts';
 
@@ -22,7 +22,7 @@ export class TokenBuckets {
     this.#perMs = capacity / fillMs;
   }
 
-  /** How long until the bucket has a token; 0: it has one. */
+  /** Returns the time until the bucket has a token, or 0 if it has one now. */
   waitMs(name: string, nowMs: number): number {
     const bucket = this.#buckets.get(name);
     if (bucket === undefined) return 0;

@@ -1,13 +1,16 @@
 /**
- * The one thing in a simulated world that decides what happens next: events in the order of (virtual time, order of scheduling).
+ * The simulator's discrete-event scheduler. It runs events ordered by virtual time, then by scheduling order.
  *
- * Invariants: one event runs at a time, and all promise reactions that it set off have run before the next; virtual time never goes back and passes only between
- * events; nothing here looks at a real clock. An event belongs to a process (or to nobody): those of a dead process never run, those of a paused one wait for its
- * resumption, in order. Time that stands still for STANDSTILL_EVENTS events is a livelock and ends the run, and so does an empty queue while something is awaited.
+ * Invariants:
+ * - One event runs at a time, and all microtasks that it triggers finish before the next event.
+ * - Virtual time never decreases and advances only between events. No real clock is read.
+ * - Events of a dead process never run. Those of a paused process wait, in order, until it resumes.
+ * - The run fails on a livelock (`STANDSTILL_EVENTS` events at one instant) or a deadlock (an empty queue
+ *   while a promise is awaited).
  *
- * How promise reactions are drained: each event is run from a `process.nextTick` callback that was asked for by a promise reaction. Node runs ticks only after all
- * promise reactions, those that came up meanwhile included, so the next event starts on an empty microtask queue. Every TICKS_A_TURN events a turn of the real event
- * loop is made, in which Node reports rejections that nobody handled.
+ * To drain microtasks, each event runs from a `process.nextTick` callback that a microtask scheduled. Node.js
+ * runs such a tick only once the microtask queue is empty. Every `TICKS_A_TURN` events the scheduler yields
+ * to the real event loop, so that Node.js can report unhandled rejections.
  */
 import { asError, isError } from '../../errors.ts';
 import type { Trace } from './trace.ts';
@@ -15,7 +18,7 @@ import type { Trace } from './trace.ts';
 const STANDSTILL_EVENTS = 200_000;
 const TICKS_A_TURN = 64;
 
-/** Whose events may be held back or be over. */
+/** A simulated process. Its events are deferred while it is paused and dropped once it is dead. */
 export interface EventOwner {
   readonly alive: boolean;
   readonly paused: boolean;
@@ -27,37 +30,43 @@ export interface ScheduledEvent {
   readonly atMs: number;
   readonly seq: number;
   readonly owner: EventOwner | undefined;
-  /** undefined: cancelled or over. */
+  /** Undefined once the event has run or been cancelled. */
   run: (() => void) | undefined;
 }
 
 export interface SchedulerLimits {
-  /** Events of one `drive`. Default: no limit. */
+  /** The maximum number of events in one `drive` call. Default: no limit. */
   readonly maxEvents?: number | undefined;
-  /** Virtual time at which a drive ends in failure. Default: no limit. */
+  /** The virtual time after which `drive` fails. Default: no limit. */
   readonly deadlineMs?: number | undefined;
 }
 
-/** The world can't go on: a livelock, nothing left to happen, or an error that nobody caught. */
+/** The simulation cannot continue because of a livelock, a deadlock or an uncaught error. */
 export class SimulationError extends Error {
   override readonly name = 'SimulationError';
 }
 
 const settled = Promise.resolve();
-// `process` is a getter of the global object: looked up once.
+// Cached, because each access to the global `process` invokes a getter.
 const { nextTick } = process;
 
 export class Scheduler {
   nowMs = 0;
-  /** Events that have run. */
+  /** The number of events run so far. */
   events = 0;
   trace: Trace | undefined;
-  /** Called between two events, when nothing is under way: for checks, which change nothing. */
+  /**
+   * Called between events, with no microtask pending. Meant for invariant checks, which must not change
+   * state.
+   */
   afterEvent: (() => void) | undefined;
-  /** Whose event ran last; undefined: nobody's. */
+  /** The owner of the last event that ran, if it had one. */
   lastOwner: EventOwner | undefined;
   readonly #heap: ScheduledEvent[] = [];
-  /** Events that were scheduled for the instant at which they were scheduled, a quarter of all: in order already, and over before time moves on. */
+  /**
+   * A FIFO queue for zero-delay events, about a quarter of all. They bypass the heap, because they are
+   * already ordered and run before time advances.
+   */
   readonly #instant: (ScheduledEvent | undefined)[] = [];
   #instantNext = 0;
   #instantEnd = 0;
@@ -66,7 +75,7 @@ export class Scheduler {
   #running = false;
   #failure: Error | undefined;
 
-  /** Events that have not run yet, cancelled ones included. */
+  /** The number of queued events, including cancelled ones. */
   get pending(): number {
     return this.#heap.length + this.#instantEnd - this.#instantNext;
   }
@@ -84,14 +93,15 @@ export class Scheduler {
     return event;
   }
 
-  /** Ends the drive under way with this error. The first one counts. */
+  /** Fails the current `drive` call. Only the first error is kept. */
   fail(error: Error): void {
     this.#failure ??= error;
   }
 
   /**
-   * Runs events until a promise has settled, and gives what it resolves to.
-   * @throws SimulationError when the world can't go on, when a rejection found no handler, or when the world is driven already; what the promise rejects with.
+   * Runs events until the promise from `body` settles, and returns its value.
+   * @throws SimulationError if the simulation cannot continue, a rejection is unhandled, or `drive` is
+   * already running; otherwise the error from `body`
    */
   async drive<T>(body: () => Promise<T>, limits: SchedulerLimits = {}): Promise<T> {
     if (this.#running) throw new SimulationError('the world is driven already');
@@ -134,7 +144,7 @@ export class Scheduler {
       const step = (): void => {
         this.#look();
         if (this.#failure !== undefined) return reject(this.#failure);
-        // A last turn of the real loop before the end, so that every unhandled rejection has been reported.
+        // Yield to the real event loop once more, so that every unhandled rejection is reported.
         if (done()) {
           setImmediate(() => (this.#failure === undefined ? resolve() : reject(this.#failure)));
           return;
@@ -163,7 +173,7 @@ export class Scheduler {
     }
   }
 
-  /** Runs the next event that may run. Gives why there is none. */
+  /** Runs the next runnable event. Returns an error if none can run or the event throws. */
   #runNext(deadlineMs: number): Error | undefined {
     for (;;) {
       const event = this.#next();
@@ -205,12 +215,12 @@ export class Scheduler {
     const at = this.#instantNext;
     const first = this.#instant[at];
     if (first === undefined) return this.#pop();
-    // What was scheduled for this instant before it came.
+    // Heap events that were scheduled earlier for the same instant run first.
     const earlier = this.#heap[0];
     if (earlier !== undefined && before(earlier, first)) return this.#pop();
     this.#instant[at] = undefined;
     this.#instantNext = at + 1;
-    // The places are used again.
+    // Rewind the drained queue to reuse its slots.
     if (this.#instantNext === this.#instantEnd) {
       this.#instantNext = 0;
       this.#instantEnd = 0;

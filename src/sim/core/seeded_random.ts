@@ -1,8 +1,11 @@
 /**
- * Chance that is the same every time: sfc32 (Chris Doty-Humphrey's "small fast counting" generator, from PractRand), seeded by a number or a text.
+ * A deterministic random number generator: sfc32 (Chris Doty-Humphrey's "small fast counting" generator, from
+ * PractRand), seeded by a number or a string.
  *
- * Invariants: equal seeds give equal streams on every machine (32-bit integer arithmetic only); `fork(label)` depends on the seed and the label alone, never on how
- * much was drawn, so a draw added in one place does not shift the streams of others.
+ * Invariants:
+ * - Equal seeds produce equal streams on every machine, because only 32-bit integer arithmetic is used.
+ * - `fork(label)` depends only on the seed and the label, so an extra draw in one stream does not shift other
+ *   streams.
  */
 import type { Random } from '../../ports.ts';
 
@@ -38,7 +41,7 @@ export class SeededRandom implements Random {
     for (let i = 0; i < 12; i++) this.#next32();
   }
 
-  /** An independent stream of this seed. */
+  /** Derives an independent stream from this seed and `label`. */
   fork(label: string): SeededRandom {
     return new SeededRandom(`${this.#seed}${String.fromCharCode(FORK_MARK)}${label}`);
   }
@@ -54,7 +57,7 @@ export class SeededRandom implements Random {
     return bytes;
   }
 
-  /** A whole number in [from, to], both included. */
+  /** Returns an integer in [from, to], inclusive. */
   int(from: number, to: number): number {
     return from + Math.floor(this.next() * (to - from + 1));
   }
@@ -64,19 +67,22 @@ export class SeededRandom implements Random {
     return from + this.next() * (to - from);
   }
 
-  /** True so often: 0 never, 1 always. */
+  /** Returns true with the given probability, from 0 to 1. */
   chance(share: number): boolean {
     return this.next() < share;
   }
 
-  /** One of a list. REQUIRES: it is not empty. */
+  /**
+   * Returns a random element.
+   * REQUIRES: the list is not empty.
+   */
   pick<T>(list: readonly T[]): T {
     const picked = list[Math.floor(this.next() * list.length)];
     if (picked === undefined) throw new RangeError('nothing to pick from');
     return picked;
   }
 
-  /** A new list in another order. */
+  /** Returns a shuffled copy of the list. */
   shuffled<T>(list: readonly T[]): T[] {
     const left = [...list];
     const out: T[] = [];

@@ -1,9 +1,14 @@
 /**
- * One process of the simulated world (a life of a node, a client): its ports, and whether it lives, is paused, or is dead.
+ * A simulated process, such as a client or one incarnation of a node. It provides the ports and is running,
+ * paused or dead.
  *
- * Invariants: nothing of a dead process runs any more; nothing of a paused one (SIGSTOP) runs until it is resumed, then what came due runs at once and in order, an
- * interval once. The monotonic clock goes on while paused, as CLOCK_MONOTONIC does. A clock that runs at `rate` shows rate milliseconds for each of the
- * world's; the timers follow the process's clock.
+ * Invariants:
+ * - A dead process runs no more callbacks.
+ * - A paused process (SIGSTOP) runs none until resumed. Overdue events then run immediately and in order, and
+ *   an overdue interval fires once.
+ * - The monotonic clock advances during a pause, like CLOCK_MONOTONIC.
+ * - The process's clock advances `rate` milliseconds per virtual millisecond, and its timers follow that
+ *   clock.
  */
 import type { Clock, Ports, TimerHandle, Timers } from '../../ports.ts';
 import type { EventOwner, ScheduledEvent, Scheduler } from './scheduler.ts';
@@ -14,7 +19,7 @@ export const WORLD_BEGINS_MS = 1_767_225_600_000;
 
 const settled = Promise.resolve();
 
-/** A machine's clocks: shared by all lives of a node, unlike its timers. */
+/** A machine's wall and monotonic clocks. Unlike timers, they survive restarts of the node. */
 export class MachineClock implements Clock {
   readonly #scheduler: Scheduler;
   #rate = 1;
@@ -22,7 +27,7 @@ export class MachineClock implements Clock {
   #monotonicBaseMs: number;
   #wallBaseMs: number;
 
-  /** @param bootedMs what the monotonic clock shows at the beginning of the world. */
+  /** @param bootedMs The initial reading of the monotonic clock. */
   constructor(scheduler: Scheduler, bootedMs: number) {
     this.#scheduler = scheduler;
     this.#sinceMs = scheduler.nowMs;
@@ -42,12 +47,12 @@ export class MachineClock implements Clock {
     return this.#monotonicBaseMs + (this.#scheduler.nowMs - this.#sinceMs) * this.#rate;
   }
 
-  /** What the wall clock shows more than the world's own time. */
+  /** How far the wall clock is ahead of virtual time. */
   get offsetMs(): number {
     return this.wallMs() - Math.floor(WORLD_BEGINS_MS + this.#scheduler.nowMs);
   }
 
-  /** Sets the wall clock off the world's time (a jump), and how fast both clocks run from now on. */
+  /** Steps the wall clock to `offsetMs` from virtual time, and sets the rate of both clocks. */
   set(change: { readonly offsetMs?: number | undefined; readonly rate?: number | undefined }): void {
     const { nowMs } = this.#scheduler;
     const passed = (nowMs - this.#sinceMs) * this.#rate;
@@ -67,7 +72,7 @@ export class SimProcess implements EventOwner {
   paused = false;
   readonly #scheduler: Scheduler;
   readonly #clock: MachineClock;
-  /** What came due while paused. */
+  /** Events that became due while the process was paused. */
   #held: ScheduledEvent[] = [];
 
   constructor(lane: string, scheduler: Scheduler, clock: MachineClock, random: SeededRandom) {
@@ -88,12 +93,15 @@ export class SimProcess implements EventOwner {
     this.ports = { clock, timers, random };
   }
 
-  /** An event of this process after so much of the world's time: I/O that ends. */
+  /**
+   * Schedules an event, such as an I/O completion, after `delayMs` of virtual time, regardless of the clock
+   * rate.
+   */
   after(delayMs: number, run: () => void): ScheduledEvent {
     return this.#scheduler.after(delayMs, run, this);
   }
 
-  /** Resolves after so much of this process's time; never when it dies before. */
+  /** Resolves after `delayMs` on this process's clock. Never resolves if the process dies first. */
   sleep(delayMs: number): Promise<void> {
     return new Promise((resolve) => {
       this.#timer(delayMs, resolve);
@@ -104,12 +112,12 @@ export class SimProcess implements EventOwner {
     this.#held.push(event);
   }
 
-  /** SIGSTOP. */
+  /** Simulates SIGSTOP. */
   pause(): void {
     this.paused = true;
   }
 
-  /** SIGCONT: what came due meanwhile comes at once, in order. */
+  /** Simulates SIGCONT. Overdue events run immediately, in order. */
   resume(): void {
     if (!this.paused) return;
     this.paused = false;
@@ -134,7 +142,7 @@ export class SimProcess implements EventOwner {
   }
 
   #timer(delayMs: number, run: () => void): TimerHandle {
-    // As Node's: at least one millisecond.
+    // As in Node.js, the minimum delay is one millisecond.
     const event = this.#scheduler.after(Math.max(1, delayMs) / this.#clock.rate, run, this);
     return {
       cancel: () => {

@@ -1,8 +1,10 @@
 /**
- * What happened in a run, as a running hash and, when asked for, as a list of events for the timeline.
+ * The trace of a simulation run: a running hash and, optionally, a list of events for the timeline.
  *
- * Invariants: the hash depends on what happened and when, in order, and never on whether events are recorded: `text` is for people and is not hashed; the list is
- * bounded (past the bound only the hash goes on).
+ * Invariants:
+ * - The hash depends on the events, their order and their times, but not on whether they are recorded. The
+ *   display `text` is not hashed.
+ * - The list is bounded. Events beyond the bound only update the hash.
  */
 export type TraceKind =
   | 'send'
@@ -21,7 +23,7 @@ export type TraceKind =
   | 'note'
   | 'violation';
 
-/** A line of the timeline: 'node-1', 'client-2', 'faults', 'world'. */
+/** The name of a timeline lane, such as 'node-1', 'client-2', 'faults' or 'world'. */
 export type Lane = string;
 
 export interface TraceEvent {
@@ -52,7 +54,7 @@ export class Trace {
     this.#nowMs = nowMs;
   }
 
-  /** Things that were added. */
+  /** The number of events added, whether or not they were recorded. */
   get count(): number {
     return this.#count;
   }
@@ -64,10 +66,10 @@ export class Trace {
   }
 
   /**
-   * Takes note of something.
-   * @param label part of the hash; one of a few words where it happens often.
-   * @param value part of the hash: a size, a checksum, an index.
-   * @param text shown in place of the label where events are recorded; not part of the hash.
+   * Adds an event to the trace.
+   * @param label Hashed. Frequent events should use a small set of constant labels.
+   * @param value Hashed. A size, checksum or index.
+   * @param text Replaces the label in the recorded event. Not hashed.
    */
   add(kind: TraceKind, lane: Lane, label: string, value = 0, to?: Lane, id = 0, text?: string): void {
     const nowMs = this.#nowMs();
@@ -91,7 +93,7 @@ export class Trace {
     });
   }
 
-  /** Into the hash alone. */
+  /** Mixes a number into the hash without recording an event. */
   mixNumber(value: number): void {
     this.#scratch[0] = value;
     this.#mix(this.#words[0]!);
@@ -104,7 +106,10 @@ export class Trace {
     this.#mix(hash);
   }
 
-  /** Two chains with different multipliers, each turned so that high bits come back down. */
+  /**
+   * Updates two hash words with different multipliers. Each is shifted or rotated, so that high bits affect
+   * low bits.
+   */
   #mix(word: number): void {
     const low = Math.imul(this.#low ^ word, 0x9e3779b1);
     this.#low = low ^ (low >>> 15);

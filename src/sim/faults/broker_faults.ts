@@ -1,16 +1,16 @@
 /**
- * Faults of the message broker, and between it and machines.
+ * Injects faults into the message broker and its links to machines.
  *
- * Invariant: what is the matter with a machine's access is the sum of the steps that are at work on it.
+ * Invariant: a machine's broker link has the combined effect of all steps active on it.
  */
 import type { AccessFault, MessageBroker } from '../machines/message_broker.ts';
 import type { FaultKind, FaultStep } from './fault_plan.ts';
 import { added } from './link_effects.ts';
 
-/** Between the broker and one machine. */
+/** A fault on the link between the broker and one machine. */
 export type AccessStep = Extract<FaultStep, { kind: 'brokerCut' | 'brokerSlow' | 'brokerReset' }>;
 
-/** Kinds that only a run with a broker has a use for. */
+/** The fault kinds that apply only to runs with a broker. */
 export const BROKER_KINDS: readonly FaultKind[] = ['brokerCut', 'brokerSlow', 'brokerReset', 'brokerRestart'];
 
 interface Effect {
@@ -27,7 +27,7 @@ export class BrokerFaults {
     this.#broker = broker;
   }
 
-  /** Gives what ends it; undefined: it is over. */
+  /** Starts a broker link fault. Returns a function that ends it, or undefined for an instantaneous fault. */
   beginAccess(step: AccessStep, lane: string): (() => void) | undefined {
     if (step.kind === 'brokerReset') {
       this.#broker.reset(lane);
@@ -42,7 +42,7 @@ export class BrokerFaults {
     };
   }
 
-  /** Stops the broker; gives what starts it again. */
+  /** Stops the broker and returns a function that restarts it. */
   beginRestart(): () => void {
     this.#stops++;
     this.#broker.stop();

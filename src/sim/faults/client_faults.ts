@@ -1,7 +1,7 @@
 /**
- * What is the matter with the connections between clients and nodes while several steps of a plan are at work on them.
+ * Injects faults into client-to-node connections, combining overlapping plan steps.
  *
- * Invariant: a way shows what is left of the effects at work on it; with none it is healthy.
+ * Invariant: a link has the combined effect of its active steps, and is healthy when there are none.
  */
 import type { NodeId } from '../../raft/types.ts';
 import type { StreamFault } from '../machines/streams.ts';
@@ -21,7 +21,7 @@ export class ClientFaults {
     this.#world = world;
   }
 
-  /** For every client of now, to one node. Gives how to end it. */
+  /** Starts a fault between all current clients and one node. Returns a function that ends it. */
   begin(step: Exclude<ClientStep, { kind: 'clientReset' }>, node: NodeId): () => void {
     this.#faults.set(step.id, { node, fault: faultOf(step) });
     this.#refresh(node);

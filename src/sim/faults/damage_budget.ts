@@ -1,22 +1,22 @@
 /**
- * Which disks may be damaged: never more copies of a decided entry than the promises allow to be lost.
+ * Limits injected disk damage, so that no committed entry loses more copies than the cluster is guaranteed to
+ * tolerate.
  *
- * The promise: with n voters, n = 2f + 1 or 2f + 2, every acknowledged write survives the loss of what f of them hold. An entry may be on f + 1 nodes only (a quorum), and nobody knows
- * on which, so damage counts per node and not per entry: while f voters are damaged, no other may be. A node counts from the moment its disk is damaged until it holds
- * everything again: its store was replaced from another node's, or it was removed and another one has taken its place and caught up.
+ * With 2f + 1 or 2f + 2 voters, every acknowledged write survives data loss on f of them. An entry may exist
+ * on any bare quorum, so the budget counts nodes, not entries: at most f voters are damaged at a time. A node
+ * counts as damaged until it is repaired from a peer, or is removed and its replacement has caught up.
  *
- * What is no damage, and may happen to all nodes at once: a power cut that takes what was not synced (nothing was promised of it), a failed write or sync that ends a
- * node, a full disk. A cluster of one has f = 0: its damage is a matter of tests of their own, where it must be told and never be served.
- *
- * Learners are not counted as holding anything, so they may always be damaged.
+ * Some faults do not count and may hit all nodes at once: a power cut that loses unsynced data, a failed
+ * write or sync that stops a node, and a full disk. Learners may always be damaged. A single-node cluster has
+ * f = 0; separate tests check that it detects damage and never serves it.
  */
 import type { NodeId } from '../../raft/types.ts';
 
-/** Where a damaged node stands on the way back. */
+/** The recovery state of a damaged node. */
 export type DamageState =
-  /** Its disk was damaged; it has not noticed, or mends itself from another node. */
+  /** The disk is corrupt. The node has not noticed yet, or is repairing itself from a peer. */
   | 'damaged'
-  /** Its log lost what it had acknowledged, which the node must notice at its start. */
+  /** The log lost acknowledged entries, which the node must detect at startup. */
   | 'shortened'
   /** Its directory is empty, or an old copy: the node must never vote again. */
   | 'forgotten'
@@ -25,11 +25,11 @@ export type DamageState =
 
 export class DamageBudget {
   readonly #damaged = new Map<NodeId, DamageState>();
-  /** The number of the last damage to each node. */
+  /** The sequence number of the latest damage to each node. */
   readonly #last = new Map<NodeId, number>();
   #count = 0;
 
-  /** Nodes that count at the moment, by id. */
+  /** The nodes that currently count against the budget, by id. */
   get damaged(): ReadonlyMap<NodeId, DamageState> {
     return this.#damaged;
   }
@@ -39,7 +39,10 @@ export class DamageBudget {
     return Math.max(0, Math.floor((voters - 1) / 2));
   }
 
-  /** Why a node may not be damaged now; undefined: it may. `quorums`: the voters of each configuration that is or may yet be in force. */
+  /**
+   * Returns the reason why a node may not be damaged now, or undefined if it may.
+   * @param quorums The voters of each configuration that is active or may become active.
+   */
   refusal(id: NodeId, quorums: readonly (readonly NodeId[])[]): string | undefined {
     if (this.#damaged.has(id)) return undefined;
     for (const voters of quorums) {
@@ -53,7 +56,10 @@ export class DamageBudget {
     return undefined;
   }
 
-  /** REQUIRES: `refusal` gave none. The worst that has happened to a disk counts. Gives a number for this damage. */
+  /**
+   * Records damage to a node, keeping its most severe state. Returns the damage's sequence number.
+   * REQUIRES: `refusal` returned undefined.
+   */
   damage(id: NodeId, state: 'damaged' | 'shortened' | 'forgotten' = 'damaged'): number {
     const before = this.#damaged.get(id);
     if (before === undefined || before === 'damaged') this.#damaged.set(id, state);
@@ -61,7 +67,7 @@ export class DamageBudget {
     return this.#count;
   }
 
-  /** Nodes that can never again be what they were: they have to be replaced. */
+  /** The nodes that have permanently lost Raft state and must be replaced. */
   get forgotten(): NodeId[] {
     return [...this.#damaged].filter(([, state]) => isLost(state)).map(([id]) => id);
   }
@@ -70,17 +76,20 @@ export class DamageBudget {
     return isLost(this.#damaged.get(id));
   }
 
-  /** The node has refused to start because of its damage. */
+  /** Records that the node refused to start because of its damage. */
   refused(id: NodeId): void {
     this.#damaged.set(id, 'refused');
   }
 
-  /** The number of the last damage to any node. */
+  /** The sequence number of the latest damage to any node. */
   get count(): number {
     return this.#count;
   }
 
-  /** The node holds everything again, or is a member no more and its successor has caught up. `upTo`: nothing is known of what was damaged later than that. */
+  /**
+   * Records that the node was repaired, or replaced by a member that has caught up. Has no effect if the node
+   * was damaged again after sequence number `upTo`.
+   */
   restored(id: NodeId, upTo = this.#count): void {
     if ((this.#last.get(id) ?? 0) <= upTo) this.#damaged.delete(id);
   }

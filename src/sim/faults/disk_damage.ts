@@ -1,9 +1,11 @@
 /**
- * Damages the disk of a machine that does not run: bit rot, a write that went elsewhere, a file that lost its end, a file or the whole tree that is gone.
+ * Corrupts the disk of a stopped machine: bit rot, a misdirected write, a truncated or missing file, or a
+ * missing tree.
  *
- * The log keeps one thing that no store can tell apart: bytes at its very end that were durable and rotted look like a write that a power cut tore, and are cut off
- * (docs/formats/log.md, "What stays ambiguous"). With one copy lost like that unnoticed, a quorum could elect a leader without the entry. So no damage is done to a log unless
- * the offline check can tell it; anywhere else any byte may be hit.
+ * Corruption at the very end of the log is indistinguishable from a torn write, so recovery truncates it
+ * (docs/formats/log.md, "What stays ambiguous"). Such a silent loss could let a quorum elect a leader that
+ * lacks the entry. The log is therefore damaged only where the offline check detects it. In other files, any
+ * byte may be hit.
  */
 
 import type { Damage } from '../../node/offline/check_directory.ts';
@@ -17,7 +19,7 @@ export type DamageStep = Extract<
   { kind: 'bitRot' | 'misdirectedWrite' | 'truncation' | 'lostFile' | 'lostTree' }
 >;
 
-/** Places in a log that are tried until one is found whose damage can be told. */
+/** The number of log offsets to try in search of one where the damage is detectable. */
 const MAX_TRIES = 6;
 
 interface Place {
@@ -25,7 +27,10 @@ interface Place {
   readonly sizeBytes: number;
 }
 
-/** What was done, in words; undefined: nothing could be. REQUIRES: nobody runs on the disk, and it has no delay for whoever is nobody. */
+/**
+ * Applies a damage step. Returns a description, or undefined if nothing could be damaged.
+ * REQUIRES: no process is using the disk, and access from outside a process has no simulated latency.
+ */
 export async function damageDisk(
   disk: MemoryDisk,
   path: string,
@@ -43,7 +48,7 @@ export async function damageDisk(
     if (step.area === 'log') {
       const trial = disk.fork({ instant: true });
       await act.on(trial);
-      // Told by itself: what was damaged before tells of nothing new.
+      // The new damage must be detectable on its own, so ignore findings from earlier damage.
       known ??= new Set((await damagesOn(disk, path)).map(textOf));
       if ((await damagesOn(trial, path)).every((damage) => known?.has(textOf(damage)))) continue;
     }
@@ -108,7 +113,7 @@ async function loseTree(disk: MemoryDisk, path: string): Promise<string | undefi
   return `${path}/tree is gone`;
 }
 
-/** The files of a part of a node's directory, in order. */
+/** Lists the files in one area of a node's data directory, in order. */
 async function filesOf(disk: MemoryDisk, path: string, area: DamageArea): Promise<Place[]> {
   if (area !== 'identity') return below(disk, `${path}/${area}`);
   const file = `${path}/node.json`;
@@ -125,7 +130,7 @@ async function below(disk: MemoryDisk, directory: string): Promise<Place[]> {
   return places;
 }
 
-/** undefined: no directory. */
+/** Lists a directory. Returns undefined if `path` is not one. */
 async function namesIn(disk: MemoryDisk, path: string): Promise<string[] | undefined> {
   try {
     return await disk.list(path);

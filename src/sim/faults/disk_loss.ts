@@ -1,7 +1,8 @@
 /**
- * Takes from the disk of a machine that does not run what no power cut could have taken: all of a node's directory, its newer state, or the end of its log.
+ * Injects data loss that no power cut could cause on a stopped machine: wipes the data directory, rolls it
+ * back to an old copy, or truncates the log.
  *
- * REQUIRES: nobody runs on the disk, and it has no delay for whoever is nobody.
+ * REQUIRES: no process is using the disk, and access from outside a process has no simulated latency.
  */
 import * as z from 'zod';
 import { DiskError } from '../../storage/disk/disk.ts';
@@ -12,7 +13,7 @@ export async function emptyDirectory(disk: MemoryDisk, path: string): Promise<vo
   await disk.syncDirectory('');
 }
 
-/** Brings a node's directory back from another disk. Where there is no room for it, it stays empty. */
+/** Restores a node's directory from another disk. Leaves it empty if there is not enough space. */
 export async function copyDirectory(from: MemoryDisk, to: MemoryDisk, path: string): Promise<void> {
   if (!(await from.exists(path))) return;
   try {
@@ -55,7 +56,7 @@ const epochsSchema = z.looseObject({
   peers: z.array(z.looseObject({ id: z.number(), number: z.number() })),
 });
 
-/** What a node's disk knows of epochs (docs/formats/epochs.md); undefined: nothing. */
+/** Reads a node's epochs file (docs/formats/epochs.md), or returns undefined if it is missing. */
 export async function epochsOn(
   disk: MemoryDisk,
   path: string,
@@ -65,7 +66,7 @@ export async function epochsOn(
   return epochsSchema.parse(JSON.parse(new TextDecoder().decode(await disk.readFile(file))));
 }
 
-/** Removes the newest file of the log, or cuts off a part of what was written to it. Gives what was done; undefined: nothing could be. */
+/** Deletes or truncates the newest log segment. Returns a description, or undefined if the log is empty. */
 export async function shortenLog(
   disk: MemoryDisk,
   path: string,
@@ -74,7 +75,7 @@ export async function shortenLog(
   const log = `${path}/log`;
   for (const name of (await disk.list(log)).reverse()) {
     const file = `${log}/${name}`;
-    // Behind what was written lie zeros, made ahead of need: they hold nothing, and neither does a file of zeros.
+    // Ignore preallocated zeros at the end, and skip segments that contain only zeros.
     const written = (await disk.readFile(file)).findLastIndex((byte) => byte !== 0) + 1;
     if (written === 0) continue;
     if (whole) {

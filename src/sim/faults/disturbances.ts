@@ -1,15 +1,20 @@
 /**
- * When a cluster could not be expected to be on time: while faults of the plan were at work and shortly after, around every change of its leader, and while its
- * leader mends what a fault has damaged.
+ * Records the intervals in which timing guarantees do not apply: during and shortly after faults, around
+ * leader changes, and while the leader repairs corruption.
  *
- * Invariants: looking changes nothing in the world; stretches are in the recorder's milliseconds, in the order in which they began.
+ * Invariants:
+ * - Polling does not change the simulated cluster.
+ * - Intervals use the history recorder's clock, in milliseconds.
  */
 import type { Disturbance } from '../../history/guarantees/lease_check.ts';
 import type { World } from '../world.ts';
 import type { FaultPlan } from './fault_plan.ts';
 
 const LOOK_MS = 50;
-/** A cluster comes back from a fault (a node is started again, a leader is elected) within so long, or shows by its leader that it has not. */
+/**
+ * The recovery time allowed after a fault, for restarts and elections. A slower recovery shows up in the
+ * leader polling.
+ */
 const AFTER_FAULT_MS = 2_000;
 const AROUND_CHANGE_MS = 1_000;
 
@@ -24,7 +29,7 @@ export class Disturbances {
     this.#nowMs = nowMs;
   }
 
-  /** Looks at the leader from now on. The plan's time begins now. */
+  /** Records the plan's fault intervals, with plan time starting now, and begins polling the leader. */
   start(plan: FaultPlan): void {
     const beginMs = this.#nowMs();
     for (const { atMs, durationMs } of plan.steps) {
@@ -43,7 +48,7 @@ export class Disturbances {
     this.list.push({ fromMs: nowMs - AROUND_CHANGE_MS, toMs: nowMs + AROUND_CHANGE_MS });
   }
 
-  /** Until `end` is called, all is disturbed. */
+  /** Starts a disturbed interval. Returns a function that ends it. */
   begin(): () => void {
     const fromMs = this.#nowMs();
     return () => {

@@ -1,8 +1,9 @@
 /**
- * Draws a fault plan from a seed.
+ * Generates a random fault plan from a seed.
  *
- * Swarm testing (Groce et al., ISSTA '12): each seed switches a random subset of the kinds on, sometimes a single one and sometimes none. A run with every
- * fault at once mostly shows that nothing works then; bugs hide in runs where one thing goes wrong often and the rest is well.
+ * It uses swarm testing (Groce et al., ISSTA '12): each seed enables a random subset of fault kinds,
+ * sometimes one or none. With all faults at once the cluster barely makes progress. Bugs tend to appear when
+ * one fault is frequent and everything else works.
  */
 import type { Random } from '../../ports.ts';
 import { LOSS_RULES, type LossRule } from '../../storage/disk/memory_disk_nodes.ts';
@@ -18,20 +19,23 @@ import {
 import { drawSettings } from './new_settings.ts';
 
 export interface DrawOptions {
-  /** Founding nodes. */
+  /** The initial number of nodes. */
   readonly nodes: number;
   /** Steps begin before this moment of virtual time. */
   readonly horizonMs: number;
-  /** Between two steps of a plan of middling roughness. Default: 1,200. */
+  /** The mean gap between steps at medium intensity. Default: 1,200. */
   readonly meanGapMs?: number | undefined;
   readonly random: Random;
-  /** Only these kinds, mostly all of them. Default: some of all that make sense for so many nodes. */
+  /**
+   * Restricts the plan to these kinds, and usually enables all of them. Default: a random subset of the kinds
+   * that apply to the cluster.
+   */
   readonly kinds?: readonly FaultKind[];
   /** Whether nodes reach each other over a message broker, which may fail as well. Default: false. */
   readonly broker?: boolean | undefined;
 }
 
-/** How often a kind is drawn beside the others of its plan. What comes of a crash is worth more than another slow link. */
+/** The relative frequency of each kind; the default is 1. Crashes expose more bugs than slow links do. */
 const WEIGHTS: Partial<Record<FaultKind, number>> = {
   partition: 3,
   crash: 4,
@@ -46,7 +50,7 @@ const WEIGHTS: Partial<Record<FaultKind, number>> = {
   moveLeader: 2,
 };
 
-/** Kinds that a node alone has no use for: it has no peers, and nobody to be rebuilt from. */
+/** The kinds that do not apply to a single node, which has no peer links and no peer to repair from. */
 const NEED_PEERS: readonly FaultKind[] = [
   'partition',
   'oneWay',
@@ -72,7 +76,7 @@ const NEED_PEERS: readonly FaultKind[] = [
   'addMember',
 ];
 
-/** What takes most of what was not synced. */
+/** Loss rules that discard most unsynced data. */
 const HARSH: readonly LossRule[] = ['all', 'all', 'random', 'torn512'];
 
 const MEAN_GAP_MS = 1_200;
@@ -83,20 +87,20 @@ export function drawFaultPlan(options: DrawOptions): FaultPlan {
   const kinds = chooseKinds(options);
   const steps: FaultStep[] = [];
   if (kinds.length === 0) return { version: 1, steps };
-  // Some runs are rough, some are quiet.
+  // Vary the fault intensity between runs.
   const gapMs = (options.meanGapMs ?? MEAN_GAP_MS) * pick(ROUGHNESS, random);
   let atMs = 200 + random.next() * 1_000;
   while (atMs < horizonMs) {
     const kind = weighted(kinds, random);
     const step = drawStep(kind, steps.length, Math.round(atMs * 10) / 10, options);
     steps.push(step);
-    // Nobody votes while all is well.
+    // Force an election, because a healthy cluster casts no votes.
     if (step.kind === 'powerCutAfter' && step.promise === 'vote' && step.atMs + 20 < horizonMs)
       steps.push({ kind: 'moveLeader', id: steps.length, atMs: step.atMs + 20, durationMs: 0 });
-    // As an administrator does: one node after the other.
+    // Roll the settings out node by node, as an operator would.
     if (step.kind === 'newSettings' && random.next() < 0.5)
       steps.push(...onOthers(step, steps.length, options));
-    // Bursts, and quiet in between.
+    // Mix short and long gaps, so that faults come in bursts.
     atMs += gapMs * (random.next() < 0.5 ? 0.2 : 1.8) * 2 * random.next();
   }
   return { version: 1, steps: steps.sort((a, b) => a.atMs - b.atMs) };
@@ -117,10 +121,10 @@ function chooseKinds({ nodes, kinds, random, broker = false }: DrawOptions): rea
   const possible = (kinds ?? FAULT_KINDS).filter(
     (kind) => (nodes > 1 || !NEED_PEERS.includes(kind)) && (broker || !BROKER_KINDS.includes(kind)),
   );
-  // A node alone, and only kinds that need others.
+  // No requested kind applies, for example because all need peers and there is only one node.
   if (possible.length === 0) return [];
   const dice = random.next();
-  // Who names kinds is after what they do together as well.
+  // Explicitly requested kinds are usually enabled together, to test their interactions.
   if (kinds !== undefined && dice < 0.6) return possible;
   if (dice < 0.04) return [];
   if (dice < 0.3) return [pick(possible, random)];
@@ -276,7 +280,10 @@ function drawPlace(random: Random): { area: DamageArea; file: number; place: num
   return { area, file: round3(random.next()), place: round6(random.next()) };
 }
 
-/** Nodes that joined later have the ids after the founders': they are meant now and then, whether they are there or not. */
+/**
+ * Picks a target node. Sometimes picks an id above the founding members', to hit nodes that may have joined
+ * later.
+ */
 function drawTarget(nodes: number, random: Random): NodeTarget {
   const dice = random.next();
   if (dice < 0.35) return 'leader';
@@ -297,7 +304,10 @@ function drawRange(topMs: number, random: Random): [number, number] {
   return [between(0, highMs, random), highMs];
 }
 
-/** Whole numbers; each doubling from `low` to `high` as likely as the next. No logarithm: its last bit differs between versions of the engine. */
+/**
+ * Returns a roughly log-uniform integer in [low, high]. Avoids `Math.log`, whose last bit differs between
+ * JavaScript engine versions.
+ */
 function between(low: number, high: number, random: Random): number {
   let doublings = 1;
   while ((low + 1) * 2 ** doublings < high + 1) doublings++;

@@ -1,13 +1,14 @@
 /**
- * What goes wrong in a run, and when: plain data, so that a plan can be printed, kept as a test, edited by hand and shrunk.
+ * The fault plan of a simulation run. It is plain data, so it can be printed, saved as a test, edited by hand
+ * and shrunk.
  *
- *     plan := { version: 1, steps: [{ id, atMs, kind, durationMs, …what the kind needs }] }
+ *     plan := { version: 1, steps: [{ id, atMs, kind, durationMs, ...kind-specific fields }] }
  *
- * A step begins at `atMs` of virtual time and ends by itself after `durationMs`. Steps are independent of each other: any of them may be left out and
- * the rest still makes sense, which is what shrinking does. A step that cannot be carried out when its time comes (the node is down already, the budget of damage
- * is used up) does nothing, and the run's trace says so.
+ * A step starts at `atMs` of virtual time and ends after `durationMs`. Steps are independent, so the shrinker
+ * can drop any of them. A step that cannot run, because its node is already down or the damage budget is
+ * exhausted, is skipped and noted in the trace.
  *
- * Nodes are named by id, or as whoever leads (or follows) when the step begins: faults that hit the leader find more.
+ * A step targets a node by id, or by its role when the step starts. Faults on the leader find more bugs.
  */
 import * as z from 'zod';
 import type { ConfigInput } from '../../config.ts';
@@ -26,21 +27,22 @@ const loss = z.enum(['all', 'none', 'random', 'torn1', 'torn512'] satisfies type
 /** Which part of a node's directory is damaged. */
 const area = z.enum(['log', 'tree', 'snapshots', 'identity']);
 const common = {
-  /** Names the step: unique in its plan, kept when the plan is shrunk. */
+  /** Unique within the plan, and stable across shrinking. */
   id: z.number().int().min(0),
   atMs: ms,
   durationMs: ms,
 };
 const node = { ...common, node: target };
-/** Over those of the run. */
+/** Overrides for the run's settings. */
 const settings = z.custom<ConfigInput>(isSimConfig, 'settings that no node accepts');
 
 const stepSchema = z.discriminatedUnion('kind', [
-  // Links between nodes.
+  // Faults on links between nodes.
   z.strictObject({ kind: z.literal('partition'), ...common, minority: z.array(target).min(1).max(100) }),
   z.strictObject({ kind: z.literal('oneWay'), ...node, direction: z.enum(['in', 'out']) }),
   z.strictObject({ kind: z.literal('bridge'), ...node }),
-  // Whoever leads is cut off, and comes back when its successor is: entries that were not decided pile up everywhere (Raft paper, figure 8).
+  // Isolates each leader in turn, and reconnects it when its successor is isolated. Uncommitted entries pile
+  // up on all nodes (Raft paper, figure 8).
   z.strictObject({
     kind: z.literal('leaderChurn'),
     ...common,
@@ -53,12 +55,12 @@ const stepSchema = z.discriminatedUnion('kind', [
   z.strictObject({ kind: z.literal('reorder'), ...node, rate: share }),
   z.strictObject({ kind: z.literal('delay'), ...node, delayMs: range }),
   z.strictObject({ kind: z.literal('hold'), ...node }),
-  // Connections of clients.
+  // Faults on client connections.
   z.strictObject({ kind: z.literal('clientSilence'), ...node }),
   z.strictObject({ kind: z.literal('clientReset'), ...node }),
   z.strictObject({ kind: z.literal('clientRefused'), ...node }),
   z.strictObject({ kind: z.literal('clientDelay'), ...node, delayMs: range }),
-  // Nodes: `durationMs` is how long a node is away.
+  // Node faults. `durationMs` is the node's downtime.
   z.strictObject({ kind: z.literal('crash'), ...node, loss }),
   z.strictObject({ kind: z.literal('crashAll'), ...common, loss }),
   z.strictObject({
@@ -67,7 +69,7 @@ const stepSchema = z.discriminatedUnion('kind', [
     operations: z.number().int().min(1).max(1e6),
     loss,
   }),
-  // The power goes right after a node has promised something to another one: its vote, or that its disk holds entries.
+  // Cuts the power right after a node grants a vote ('vote') or acknowledges entries ('holds').
   z.strictObject({
     kind: z.literal('powerCutAfter'),
     ...node,
@@ -79,26 +81,28 @@ const stepSchema = z.discriminatedUnion('kind', [
   z.strictObject({ kind: z.literal('pause'), ...node }),
   z.strictObject({ kind: z.literal('clockJump'), ...node, offsetMs: z.number().min(-MAX_MS).max(MAX_MS) }),
   z.strictObject({ kind: z.literal('clockDrift'), ...node, rate: z.number().min(0.5).max(2) }),
-  // Disks that fail: the node ends, and is started again after `durationMs` on what its disk kept.
+  // Disk I/O errors. The node stops, and restarts after `durationMs` from the surviving data.
   z.strictObject({ kind: z.literal('writeError'), ...node, nth: z.number().int().min(1).max(1e6), loss }),
   z.strictObject({ kind: z.literal('syncError'), ...node, nth: z.number().int().min(1).max(1e6), loss }),
   z.strictObject({ kind: z.literal('readError'), ...node, nth: z.number().int().min(1).max(1e6), loss }),
-  // Disks that are in the way.
+  // Full or slow disks.
   z.strictObject({ kind: z.literal('noSpace'), ...node, freeBytes: z.number().int().min(0).max(1e12) }),
-  // Another program takes the room: at once, or right before the nth operation of the disk (0: at once). It gives `backBytes` back halfway, and the rest at the end.
+  // Another program fills the disk just before disk operation number `operations` (0 means immediately). It
+  // frees `backBytes` halfway through the step and the rest at the end.
   z.strictObject({
     kind: z.literal('roomTaken'),
     ...node,
     operations: z.number().int().min(0).max(1e6),
     leftBytes: z.number().int().min(0).max(1e12),
-    /** Writes take new room for what they overwrite, as on btrfs and ZFS. */
+    /** If true, overwrites need free space too, as on btrfs and ZFS. */
     copyOnWrite: z.boolean(),
     backBytes: z.number().int().min(0).max(1e12),
   }),
   z.strictObject({ kind: z.literal('shortWrites'), ...node, bytes: z.number().int().min(1).max(1e9) }),
   z.strictObject({ kind: z.literal('slowDisk'), ...node, delayMs: range }),
   z.strictObject({ kind: z.literal('stuckDisk'), ...node }),
-  // Disks that lie: within the damage budget only (damage_budget.ts). `place`: where, as a share of what is there.
+  // Silent corruption, limited by the damage budget (damage_budget.ts). `place` is the offset as a fraction
+  // of the file size.
   z.strictObject({
     kind: z.literal('bitRot'),
     ...node,
@@ -119,18 +123,20 @@ const stepSchema = z.discriminatedUnion('kind', [
   z.strictObject({ kind: z.literal('truncation'), ...node, area, file: share, place: share }),
   z.strictObject({ kind: z.literal('lostFile'), ...node, area, file: share }),
   z.strictObject({ kind: z.literal('lostTree'), ...node }),
-  // The log loses its newest file, or the end of it, after the node was stopped in good order: no power cut can have done that.
+  // Deletes or truncates the newest log segment after a clean shutdown, so the loss cannot pass for a torn
+  // write.
   z.strictObject({ kind: z.literal('lostLogEnd'), ...node, whole: z.boolean(), place: share }),
-  // The node is started by its old command on an empty disk, or on a copy of its disk that was made `ageMs` before, and before its last start.
+  // Restarts the node with its usual command on an empty disk, or on a copy of its disk that is `ageMs` old
+  // and predates its last start.
   z.strictObject({ kind: z.literal('emptyDisk'), ...node }),
   z.strictObject({ kind: z.literal('oldCopy'), ...node, ageMs: ms }),
-  // The node is stopped, and started with other settings, which it keeps.
+  // Restarts the node with different settings, which stay in effect after the step.
   z.strictObject({ kind: z.literal('newSettings'), ...node, settings }),
-  // Changes of the cluster, in the middle of all that.
+  // Membership and leadership changes, concurrent with the other faults.
   z.strictObject({ kind: z.literal('addMember'), ...common }),
   z.strictObject({ kind: z.literal('removeMember'), ...node }),
   z.strictObject({ kind: z.literal('moveLeader'), ...common }),
-  // The message broker, where nodes reach each other over one.
+  // Message broker faults, for runs in which peers communicate through a broker.
   z.strictObject({ kind: z.literal('brokerCut'), ...node }),
   z.strictObject({ kind: z.literal('brokerSlow'), ...node, delayMs: range }),
   z.strictObject({ kind: z.literal('brokerReset'), ...node }),
@@ -147,15 +153,15 @@ export type NodeTarget = z.infer<typeof target>;
 export type DamageArea = z.infer<typeof area>;
 export type FaultPlan = z.infer<typeof planSchema>;
 
-/** Every kind there is, in the order of the schema. */
+/** All fault kinds, in schema order. */
 export const FAULT_KINDS: readonly FaultKind[] = stepSchema.options.map(({ shape }) => shape.kind.value);
 
-/** A run in which nothing goes wrong. */
+/** The empty fault plan. */
 export const NO_FAULTS: FaultPlan = { version: 1, steps: [] };
 
 /**
- * A plan from the text of a file, which nobody trusts.
- * @throws KvError INVALID_ARGUMENT naming what is wrong with it
+ * Parses and validates a fault plan from untrusted JSON.
+ * @throws KvError INVALID_ARGUMENT, with a description of the problem
  */
 export function parseFaultPlan(text: string): FaultPlan {
   let document: unknown;
@@ -169,7 +175,7 @@ export function parseFaultPlan(text: string): FaultPlan {
   throw new KvError('INVALID_ARGUMENT', `the fault plan is wrong: ${z.prettifyError(result.error)}`);
 }
 
-/** The plan as it is printed and kept: one step a line. */
+/** Formats a plan as JSON with one step per line. */
 export function formatFaultPlan(plan: FaultPlan): string {
   const steps = plan.steps.map((step) => `  ${JSON.stringify(step)}`);
   return steps.length === 0
@@ -177,12 +183,11 @@ export function formatFaultPlan(plan: FaultPlan): string {
     : `{"version":1,"steps":[\n${steps.join(',\n')}\n]}\n`;
 }
 
-/** The plan without some of its steps. */
 export function withoutSteps(plan: FaultPlan, ids: ReadonlySet<number>): FaultPlan {
   return { version: 1, steps: plan.steps.filter(({ id }) => !ids.has(id)) };
 }
 
-/** A step in a few words, for timelines. */
+/** Returns a short description of a step, for timelines. */
 export function describeStep(step: FaultStep): string {
   const { id, atMs, kind, durationMs, ...rest } = step;
   const facts = Object.entries(rest).map(([name, value]) => `${name} ${shown(value)}`);

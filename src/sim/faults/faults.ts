@@ -1,8 +1,10 @@
 /**
- * Carries out a fault plan in a world.
+ * Executes a fault plan in a simulated world.
  *
- * Invariants: every step ends after its duration, or with `endAll`, and leaves nothing behind but what it did to data; steps that overlap add up; disks are damaged within
- * the budget only; a step that makes no sense when its time comes does nothing, and the trace says why.
+ * Invariants:
+ * - Every step ends after its duration or on `endAll`. Only its effects on data remain.
+ * - Overlapping steps combine, and disk damage stays within the budget.
+ * - A step that does not apply when it is due is skipped, with the reason in the trace.
  */
 import { asError, messageOf } from '../../errors.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -17,12 +19,12 @@ import { beginLeaderChurn } from './leader_churn.ts';
 import { type LinkEffect, LinkEffects, type LinkStep, linkEffectOf } from './link_effects.ts';
 import { type RestartStep, Restarts } from './restarts.ts';
 
-/** Members that a cluster grows to at most. */
+/** `addMember` steps are skipped once the cluster has this many members. */
 const MAX_MEMBERS = 7;
 const CHANGE_MS = 3_000;
 const NO_BROKER = 'nodes reach each other without a broker';
 
-/** Ends what a step began; undefined: it ends with what it did. */
+/** Ends a step's fault. Undefined for an instantaneous step. */
 type Undo = (() => void) | undefined;
 
 export interface FaultsOptions {
@@ -37,17 +39,17 @@ export class Faults {
   readonly #keeper: Keeper;
   readonly #links: LinkEffects;
   readonly #restarts: Restarts;
-  /** Steps at work, by id. */
+  /** The function that ends each active step, by step id. */
   readonly #active = new Map<number, () => void>();
   readonly #clients: ClientFaults;
   readonly #broker: BrokerFaults | undefined;
-  /** Power cuts that are to come at some operation of a disk. */
+  /** Pending power cuts that trigger at a given disk operation. */
   readonly #powerCuts = new Map<NodeId, () => void>();
-  /** Power cuts that are to come after promises of a node; `left` 0: now. */
+  /** Pending power cuts that trigger after `left` more votes or append acknowledgements. */
   readonly #promiseCuts = new Map<NodeId, { type: 'vote' | 'holds'; left: number; strike: () => void }>();
-  /** Steps that had an effect, by kind. */
+  /** The number of executed steps of each kind. */
   readonly counts: Record<string, number> = {};
-  /** True once a clock was set off: leases may end early or late then. */
+  /** True once a clock has jumped or drifted, so leases may expire early or late. */
   clocksMoved = false;
   #ended = false;
 
@@ -64,7 +66,7 @@ export class Faults {
     });
   }
 
-  /** Carries the steps out, each in its time, counted from now. */
+  /** Schedules the plan's steps, relative to now. */
   start(plan: FaultPlan): void {
     for (const step of plan.steps) {
       this.#world.ports.timers.after(step.atMs, () => {
@@ -74,7 +76,7 @@ export class Faults {
     }
   }
 
-  /** Ends every step now; none begins any more. */
+  /** Ends all active steps and prevents new ones from starting. */
   endAll(): void {
     this.#ended = true;
     this.#restarts.ended = true;
@@ -83,13 +85,13 @@ export class Faults {
     for (const { disk } of this.#world.nodes.values()) disk.memory.disarm();
   }
 
-  /** A node has promised something to another one. */
+  /** Called when a node grants a vote or acknowledges entries. */
   promised(from: NodeId, type: 'vote' | 'holds'): void {
     const cut = this.#promiseCuts.get(from);
     if (cut?.type === type && cut.left > 0) cut.left--;
   }
 
-  /** To be called between two events: a disk whose power has gone takes its machine along. */
+  /** Crashes the nodes whose power cut has triggered. Call between events. */
   afterEvent(): void {
     for (const cut of this.#promiseCuts.values()) if (cut.left === 0) cut.strike();
     if (this.#powerCuts.size === 0) return;
@@ -109,7 +111,7 @@ export class Faults {
       undo();
     };
     this.#active.set(step.id, end);
-    // It may have been waited for something, and all may be over by now.
+    // `endAll` may have been called during the await above.
     if (this.#ended) end();
     else this.#world.ports.timers.after(step.durationMs, end);
   }
@@ -118,7 +120,7 @@ export class Faults {
     this.#world.trace.add('fault', lane, step.kind, step.id, undefined, 0, what);
   }
 
-  /** False: nothing was done. */
+  /** Records in the trace why a step was skipped. */
   #void(step: FaultStep, why: string): false {
     this.#world.trace.add('note', 'faults', 'void', step.id, undefined, 0, `no ${step.kind}: ${why}`);
     return false;
@@ -256,7 +258,7 @@ export class Faults {
         this.#told(step, lane);
         world.pause(id);
         return () => {
-          // Only the life that was paused: another one runs.
+          // Do not resume a newer process if the node has restarted in the meantime.
           if (node.process === process) world.resume(id);
         };
       }
@@ -278,7 +280,7 @@ export class Faults {
         else memory.failSync(step.nth);
         return () => memory.disarm();
       case 'readError': {
-        // What cannot be read counts as lost until it was read, or fetched from another node.
+        // Unreadable data counts as damage until it is read again or fetched from a peer.
         const refusal = this.#restarts.refusal(id);
         if (refusal !== undefined) return this.#void(step, refusal);
         this.#told(step, lane);
@@ -326,7 +328,7 @@ export class Faults {
     }
   }
 
-  /** The node is down until the step ends. */
+  /** Runs `act` and keeps the node down until the step ends. */
   #down(node: SimNode, act: () => void): Undo {
     this.#keeper.hold(node.id);
     act();
@@ -342,7 +344,7 @@ export class Faults {
     };
   }
 
-  /** The power goes when the disk says so, and comes back when the step ends. */
+  /** Crashes the node when its disk reaches the chosen operation, until the step ends. */
   #powerCut(step: Extract<FaultStep, { kind: 'powerCutAt' }>, node: SimNode): Undo {
     const { id } = node;
     let undo: Undo;
@@ -357,7 +359,7 @@ export class Faults {
     };
   }
 
-  /** The power goes once the node has promised what is waited for, and comes back when the step ends. */
+  /** Crashes the node after its nth vote or acknowledgement, until the step ends. */
   #promiseCut(step: Extract<FaultStep, { kind: 'powerCutAfter' }>, node: SimNode): Undo {
     const { id } = node;
     let undo: Undo;
@@ -395,7 +397,7 @@ export class Faults {
     return false;
   }
 
-  /** Where dead members are replaced, one spare waits for the next. */
+  /** Returns true if automatic replacement is enabled and there is no spare learner. */
   #isSpareDue(): boolean {
     const configuration = this.#world.leader()?.configuration;
     return this.#world.config.membership.replaceAfterMs > 0 && configuration?.learners.length === 0;
@@ -404,7 +406,7 @@ export class Faults {
   async #remove(step: FaultStep, node: SimNode): Promise<false> {
     const { id } = node;
     const { voters } = this.#members();
-    // A cluster of three that loses one has no copy to spare while another one is damaged.
+    // Keep at least three voters, so that the cluster still tolerates a damaged node.
     if (voters <= 3) return this.#void(step, `the cluster has ${voters} voters`);
     if (this.#budget.damaged.size > 0) return this.#void(step, 'a node is damaged');
     this.#told(step, node.lane);
@@ -416,7 +418,7 @@ export class Faults {
     return false;
   }
 
-  /** A change may fail for all that goes on at the same time; it may even be without an end, when the node that it waits for crashes. */
+  /** Tries a cluster change with a timeout. Concurrent faults may make it fail or hang. */
   async #attempt(step: FaultStep, change: () => Promise<void>): Promise<void> {
     const failed = (error: unknown): void => {
       const why = messageOf(error);

@@ -1,14 +1,14 @@
 /**
- * Faults, and the checks that must hold in spite of them, around one world:
+ * Combines fault injection and invariant checks for one simulated world:
  *
  *     const hazards = new Hazards(world);
  *     await world.run(async () => {
  *       await hazards.start(plan);
- *       … clients work …
+ *       … run the clients …
  *       await hazards.end({ pending, probe, majorityFirst });
  *     });
  *
- * `world.run` rejects with InvariantViolated at the first violation.
+ * `world.run` rejects with `InvariantViolated` at the first violation.
  */
 
 import { Checks } from '../invariants/checks.ts';
@@ -39,14 +39,14 @@ export class Hazards {
     };
   }
 
-  /** Starts the world; the plan's time begins when there is a leader. */
+  /** Starts the world. The plan's times count from the election of the first leader. */
   async start(plan: FaultPlan): Promise<void> {
     await this.world.start();
     this.keeper.start();
     this.faults.start(plan);
   }
 
-  /** Ends all faults, and checks that everything comes to its end (liveness.ts). */
+  /** Ends all faults and checks that all pending work completes (liveness.ts). */
   async end(options: Pick<LivenessOptions, 'majorityFirst' | 'pending' | 'probe'>): Promise<void> {
     const { world, checks, faults, keeper, budget } = this;
     const random = world.random.fork('liveness');

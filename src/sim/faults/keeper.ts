@@ -1,9 +1,13 @@
 /**
- * Looks after the machines as an operator does: starts nodes that are down, checks their directories before, and replaces those whose disks are lost.
+ * A simulated operator: checks the data directories of stopped nodes, restarts them, and replaces nodes whose
+ * disks are lost.
  *
- * Invariants: a node that a fault holds down stays down until the fault lets go; every directory is checked before a node opens it, and damage that nobody has done
- * is a violation, as is a node that ends or refuses to start without a cause; a node that refuses because of its damage never runs again: it is taken
- * out of the cluster, and another one joins in its place with an empty disk. (The same id with an empty disk would forget its vote.)
+ * Invariants:
+ * - A node that a fault holds down stays down until the fault releases it.
+ * - Every directory is checked before a node opens it.
+ * - Damage, a failure or a refusal to start is a violation unless an injected fault explains it.
+ * - A node that refuses to start because of damage is removed, and a new member joins with an empty disk.
+ *   Reusing its id would lose its vote.
  */
 import { asError, isError, KvError } from '../../errors.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -15,10 +19,12 @@ import type { World } from '../world.ts';
 import type { DamageBudget } from './damage_budget.ts';
 
 const LOOK_MS = 40;
-/** A node that could not start, or ended, is started again after so long. */
+/** The range of the random delay before a failed node is restarted. */
 const RESTART_MS: readonly [number, number] = [150, 900];
-/** How often a damaged disk is looked through, as an operator's scrub would. */
-/** With less on its disk a node need not start: it may have lost files, or find a record that was cut off. */
+/**
+ * With less free space than this, a node may fail to start: it may need space to recover from lost files or a
+ * torn record.
+ */
 const STARTS_WITH_BYTES = 64 * 1024;
 const SCRUB_MS = 1_500;
 const CHANGE_RETRY_MS = 400;
@@ -30,17 +36,20 @@ export class Keeper {
   readonly #budget: DamageBudget;
   /** How many faults hold a node down. */
   readonly #holds = new Map<NodeId, number>();
-  /** What a disk loses when its node, which has ended by itself, is taken away. */
+  /** The loss rule to apply to a node's unsynced data when the node fails. */
   readonly #losses = new Map<NodeId, LossRule>();
-  /** Nodes that are not started before. */
+  /** The earliest restart time of each node. */
   readonly #notBefore = new Map<NodeId, number>();
-  /** Nodes whose disks gave errors or were full: they may end for it. */
+  /** Nodes with injected I/O errors or a full disk, which are allowed to fail. */
   readonly #diskTrouble = new Set<NodeId>();
-  /** Nodes that could not put in order what they found at their last starts: another program has all the room. */
+  /** Nodes whose last startup recovery failed because another program had filled the disk. */
   readonly #noRoomToStart = new Set<NodeId>();
   /** Nodes that never run again. */
   readonly #gone = new Set<NodeId>();
-  /** Nodes that have said once that they have lost their state: whatever supervises them starts them again. */
+  /**
+   * Nodes that have failed once with MEMBER_STATE_LOST. They get one more restart, as under a process
+   * supervisor.
+   */
   readonly #refusedOnce = new Set<NodeId>();
   readonly #opening = new Set<NodeId>();
   readonly #scrubbed = new Map<NodeId, number>();
@@ -63,7 +72,7 @@ export class Keeper {
     return this.#gone.has(id);
   }
 
-  /** The node stays down, whatever ends it, until `release` is called as often. */
+  /** Prevents the node from being restarted until a matching `release`. Holds nest. */
   hold(id: NodeId): void {
     this.#holds.set(id, (this.#holds.get(id) ?? 0) + 1);
   }
@@ -74,13 +83,16 @@ export class Keeper {
     else this.#holds.delete(id);
   }
 
-  /** From now on a node may end for what its disk does; when it does, its disk loses what it had not synced by the rule. */
+  /**
+   * Allows the node to fail with disk errors from now on. If it does, `loss` decides which unsynced data is
+   * lost.
+   */
   expectDiskTrouble(id: NodeId, loss?: LossRule): void {
     this.#diskTrouble.add(id);
     if (loss !== undefined) this.#losses.set(id, loss);
   }
 
-  /** The node is no member any more, and its machine is switched off. */
+  /** Permanently shuts down a node that is no longer a member. */
   retire(id: NodeId): void {
     this.#gone.add(id);
     this.#world.crash(id, 'process');
@@ -88,7 +100,7 @@ export class Keeper {
     this.#budget.restored(id);
   }
 
-  /** Looks after the machines from now on, until `close`. */
+  /** Supervises the nodes until `close` is called. */
   start(): void {
     this.#world.ports.timers.every(LOOK_MS, () => {
       if (!this.#closed) this.#look();
@@ -114,7 +126,10 @@ export class Keeper {
     return this.#world.nowMs >= (this.#notBefore.get(id) ?? 0);
   }
 
-  /** A node has ended by itself: for a reason that is known, or not. */
+  /**
+   * Schedules the restart or replacement of a failed node. Reports a violation if no fault explains the
+   * failure.
+   */
   #buryFailed(node: SimNode): void {
     const { id, endedBy } = node;
     if (!this.#isExplained(id, endedBy)) {
@@ -180,7 +195,7 @@ export class Keeper {
     } catch (error) {
       if (codeOf(error) === 'NO_SPACE' && node.disk.memory.freeBytes() < STARTS_WITH_BYTES)
         this.#noRoomToStart.add(id);
-      // The state is `failed` now, which the next look deals with.
+      // For other errors, the next poll finds the node in the `failed` state and handles it.
       if (codeOf(error) === 'CORRUPT' && (damages.length > 0 || wasForgotten)) this.#lose(id, error);
       return;
     }
@@ -195,10 +210,10 @@ export class Keeper {
     }
   }
 
-  /** A node has started on a disk that may lack what it held. */
+  /** Called when a node starts on a damaged disk. Checks that it did not overlook a truncated log. */
   #opened(id: NodeId, lost: string | undefined): void {
     if (this.#budget.damaged.get(id) !== 'shortened') return;
-    // What was taken held nothing that counts.
+    // The truncation removed nothing that the node was required to keep.
     if (lost === undefined) this.#budget.restored(id);
     else {
       const message = `the end of a log is missing, and its node starts: ${lost}`;
@@ -206,7 +221,7 @@ export class Keeper {
     }
   }
 
-  /** A damaged node that runs: is its disk whole again? */
+  /** Checks every `SCRUB_MS` whether a running, damaged node has repaired its disk. */
   #scrub(node: SimNode): void {
     const { id } = node;
     if (this.#budget.isForgotten(id)) return;
@@ -218,13 +233,13 @@ export class Keeper {
     const upTo = this.#budget.count;
     damagesOn(node.disk.memory, node.path)
       .then((damages) => {
-        // The directory of a node that runs is never whole in its last bytes: only what is no damage counts.
+        // A running node may have incomplete writes at the ends of files, which do not count as damage.
         if (damages.length === 0 && node.lives === lives) this.#budget.restored(id, upTo);
       })
       .catch((error: unknown) => this.#world.scheduler.fail(asError(error)));
   }
 
-  /** The disk of a node is lost: another one takes its place. */
+  /** Gives up on a node whose disk is lost and starts replacing it. */
   #lose(id: NodeId, error: unknown): void {
     this.#world.trace.add('note', `node-${id}`, 'lost', 0, undefined, 0, `refuses to start: ${told(error)}`);
     this.#budget.refused(id);
@@ -243,7 +258,8 @@ export class Keeper {
       if (this.#isMember(id)) await this.#world.removeMember(id);
     });
     this.retire(id);
-    // Ids are given once: an attempt whose outcome is not known may have made a member that never comes, which has no vote.
+    // Ids are never reused, so an attempt with an unknown outcome may leave a member that never starts. It
+    // has no vote.
     await this.#persist(() => this.#within(this.#world.addMember(), 5_000));
   }
 
@@ -253,7 +269,7 @@ export class Keeper {
     return status === undefined || status.configuration.members.some((member) => member.id === id);
   }
 
-  /** As an operator does: again and again, for a while. */
+  /** Retries a membership change a bounded number of times, as an operator would. */
   async #persist(change: () => Promise<unknown>): Promise<void> {
     for (let attempt = 0; attempt < CHANGE_TRIES; attempt++) {
       try {
@@ -266,7 +282,7 @@ export class Keeper {
     }
   }
 
-  /** A machine that crashes while its node starts leaves its start without an end. */
+  /** Adds a timeout, because a node's startup never settles if its machine crashes meanwhile. */
   async #within<T>(work: Promise<T>, withinMs: number): Promise<T | undefined> {
     return Promise.race([work, this.#world.sleep(withinMs).then(() => undefined)]);
   }

@@ -1,14 +1,15 @@
 /**
- * One leader after the other is cut off for a while, so that entries that are not decided pile up in several terms (Raft paper, figure 8).
+ * Isolates each successive leader for a while, so that uncommitted entries pile up across several terms (Raft
+ * paper, figure 8).
  *
- * Invariant: at most one node is cut off at a time, and nobody once it has ended.
+ * Invariant: at most one node is isolated at a time, and none after the fault ends.
  */
 import type { NodeId } from '../../raft/types.ts';
 import type { World } from '../world.ts';
 import type { FaultStep } from './fault_plan.ts';
 import type { LinkEffects } from './link_effects.ts';
 
-/** Begins; gives what ends it. */
+/** Starts the churn and returns a function that ends it. */
 export function beginLeaderChurn(
   world: World,
   links: LinkEffects,

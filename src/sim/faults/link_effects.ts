@@ -1,7 +1,8 @@
 /**
- * What is the matter with the links between nodes while several steps of a plan are at work on them.
+ * Combines the effects of overlapping plan steps on the links between nodes.
  *
- * Invariant: a link shows the sum of the effects that are at work, whatever the order in which they began and end; with none it is healthy.
+ * Invariant: a link has the combined effect of its active steps, regardless of the order in which they start
+ * and end. It is healthy when there are none.
  */
 import type { NodeId } from '../../raft/types.ts';
 import { HEALTHY, type LinkFault } from '../machines/node_network.ts';
@@ -9,7 +10,7 @@ import type { FaultStep } from './fault_plan.ts';
 
 const CUT: LinkFault = { blocked: true };
 
-/** What a step does to the way from one node to another; undefined: nothing. */
+/** Returns a step's fault on one directed link, or undefined if the link is unaffected. */
 export type LinkEffect = (from: NodeId, to: NodeId) => LinkFault | undefined;
 
 export type LinkStep = Extract<
@@ -17,7 +18,10 @@ export type LinkStep = Extract<
   { kind: 'oneWay' | 'bridge' | 'cutLink' | 'drop' | 'duplicate' | 'reorder' | 'delay' | 'hold' }
 >;
 
-/** What a step does to the links of node `id`; or why it does nothing. `other`: the other end, where the step names one. */
+/**
+ * Returns a step's effect on the links of node `id`, or the reason why the step does not apply.
+ * @param other The other end of the link, if the step names one.
+ */
 export function linkEffectOf(
   step: LinkStep,
   id: NodeId,
@@ -56,7 +60,7 @@ export function linkEffectOf(
 }
 
 export interface LinkEffectsOptions {
-  /** Every node there is, in a fixed order. */
+  /** Returns all node ids, in a stable order. */
   readonly nodes: () => readonly NodeId[];
   readonly setLink: (from: NodeId, to: NodeId, fault: LinkFault) => void;
 }
@@ -64,14 +68,14 @@ export interface LinkEffectsOptions {
 export class LinkEffects {
   readonly #options: LinkEffectsOptions;
   readonly #effects = new Map<number, LinkEffect>();
-  /** Links that are not healthy, with a description of what was set. */
+  /** The serialized fault currently applied to each unhealthy link. */
   readonly #set = new Map<string, string>();
 
   constructor(options: LinkEffectsOptions) {
     this.#options = options;
   }
 
-  /** @param step names the effect */
+  /** @param step The step id, which identifies the effect. */
   begin(step: number, effect: LinkEffect): void {
     this.#effects.set(step, effect);
     this.refresh();
@@ -86,7 +90,7 @@ export class LinkEffects {
     this.refresh();
   }
 
-  /** Also to be called when a node has come. */
+  /** Recomputes all link faults. Must also be called after a node is added. */
   refresh(): void {
     const nodes = this.#options.nodes();
     for (const from of nodes) for (const to of nodes) if (from !== to) this.#refreshLink(from, to);
@@ -107,7 +111,7 @@ export class LinkEffects {
   }
 }
 
-/** Both at once: what is cut stays cut, and the worse of two rates counts. */
+/** Combines two faults: the link is blocked if either blocks it, and the higher rate or delay wins. */
 export function added(a: LinkFault, b: LinkFault): LinkFault {
   return {
     blocked: a.blocked === true || b.blocked === true,

@@ -1,11 +1,13 @@
 /**
- * The end of every run: enough is healed, and then everything must come to an end within a bounded virtual time.
+ * The liveness phase that ends every run: heals the faults and requires progress within a bounded virtual
+ * time.
  *
- * In two steps. First a majority only: the other members stay cut off, crashed or paused for good. All that clients still wait for must be answered, and new writes and reads
- * must succeed. Then all the rest: lost nodes are replaced, all members apply the same entries, and hold the same state, record by record.
+ * First only a majority is healed, while the other members stay partitioned, crashed or paused. Pending
+ * client operations must complete, and new writes and reads must succeed. Then everything is healed: lost
+ * nodes must be replaced, and all members must apply the same entries and hold identical records.
  *
- * A cluster that has lost nothing and can talk must work: a run that only waits is as broken as one that loses data (a leader that nobody can unseat, a repair that two nodes
- * expect from each other, a client that waits for an answer that never comes).
+ * A stalled cluster fails the run just as data loss does. Examples are a leader that cannot be deposed, two
+ * nodes waiting to repair from each other, or a client waiting forever for a response.
  */
 import { isDamage, KvError } from '../../errors.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -19,9 +21,14 @@ import type { DamageBudget } from './damage_budget.ts';
 import type { Faults } from './faults.ts';
 import type { Keeper } from './keeper.ts';
 
-/** Election after election may fail to be won, snapshots have to be sent, clients wait between attempts: but not for longer. */
+/**
+ * The time allowed for service to resume, including failed elections, snapshot transfers and client backoff.
+ */
 const RECOVER_MS = 60_000;
-/** After all is healed: lost nodes are replaced, one change after the other, and stores are fetched whole. */
+/**
+ * The time allowed for a fully healed cluster to converge, including successive member replacements and full
+ * state transfers.
+ */
 const AGREE_MS = 180_000;
 const LOOK_MS = 20;
 
@@ -32,15 +39,17 @@ export interface LivenessOptions {
   readonly keeper: Keeper;
   readonly budget: DamageBudget;
   readonly random: SeededRandom;
-  /** Whether a majority alone comes first. */
+  /** Whether to check progress with a bare majority before healing all nodes. */
   readonly majorityFirst: boolean;
-  /** Client operations that wait for an answer, in words; empty: none. */
+  /** Returns descriptions of the client operations that are still pending. */
   readonly pending: () => readonly string[];
-  /** A write and a linearizable read through the cluster by a client that knows every node. */
+  /** Performs a write and a linearizable read through a client that knows every node. */
   readonly probe: () => Promise<void>;
 }
 
-/** Heals and waits. A violation of invariant 'liveness' says what did not come to its end. */
+/**
+ * Heals the cluster and waits for progress. Reports a 'liveness' violation that names what did not complete.
+ */
 export async function checkLiveness(options: LivenessOptions): Promise<void> {
   const { world, faults, checks, majorityFirst } = options;
   faults.endAll();
@@ -55,7 +64,7 @@ export async function checkLiveness(options: LivenessOptions): Promise<void> {
   await agree(options);
 }
 
-/** Members as the newest leader sees them. */
+/** Returns the voters according to the node with the highest commit index. */
 function votersNow(world: World): readonly NodeId[] {
   let newest = -1;
   let voters: readonly NodeId[] = [];
@@ -64,13 +73,13 @@ function votersNow(world: World): readonly NodeId[] {
     if (status === undefined || status.commit < newest) continue;
     newest = status.commit;
     const { configuration } = status;
-    // In the middle of a change, both majorities count: then nobody is kept away.
+    // A joint configuration needs both majorities, so report no voters and isolate no node.
     voters = configuration.votersOutgoing.length > 0 ? [] : configuration.voters;
   }
   return voters;
 }
 
-/** Keeps a minority of the voters away. undefined: there is none to keep away. */
+/** Makes the largest tolerable minority of voters unavailable. Returns undefined if none can be spared. */
 async function keepMajority(options: LivenessOptions): Promise<{ others: string; end(): void } | undefined> {
   const { world, keeper, budget, random } = options;
   if (budget.damaged.size > 0 || keeper.replacing) return undefined;
@@ -79,7 +88,7 @@ async function keepMajority(options: LivenessOptions): Promise<{ others: string;
   const spare = Math.floor((voters.length - 1) / 2);
   if (spare === 0) return undefined;
   const away = [...voters].sort((a, b) => a - b);
-  // Whoever leads is missed most.
+  // Half the time, force the leader into the minority, since losing it is the hardest case.
   const leader = random.chance(0.5) ? world.leader()?.id : undefined;
   while (away.length > spare) {
     const at = random.int(0, away.length - 1);
@@ -111,11 +120,13 @@ function keepAway(
       world.pause(id);
       return () => world.resume(id);
     case 2:
-      // It speaks and hears nothing: nobody may wait for what such a leader says.
+      // One-way partition: the node can send but not receive. If it leads, the others must not keep following
+      // it.
       world.partitionOneWay(others, [id]);
       return () => world.heal();
     case 3: {
-      // Half cut off: whoever still hears it must not stay with it for the others' loss (known as a partial partition).
+      // Partial partition: the one peer that still reaches the node must not keep the others from forming a
+      // quorum.
       const friend = random.pick(others);
       world.partition(
         [id],
@@ -129,7 +140,7 @@ function keepAway(
   }
 }
 
-/** What waits must be answered, and new work done. */
+/** Checks that pending operations complete and a new write and read succeed. */
 async function work({ world, checks, pending, probe }: LivenessOptions, state: string): Promise<void> {
   const beganMs = world.nowMs;
   let probed = false;
@@ -161,7 +172,7 @@ async function work({ world, checks, pending, probe }: LivenessOptions, state: s
   checks.report('liveness', undefined, message, { state, pending: waits.length });
 }
 
-/** Again, as a client's user would, until it succeeds. */
+/** Retries the probe, as an application would, until it succeeds or the deadline passes. */
 async function attempt(world: World, probe: () => Promise<void>, deadlineMs: number): Promise<void> {
   for (;;) {
     try {
@@ -173,7 +184,7 @@ async function attempt(world: World, probe: () => Promise<void>, deadlineMs: num
   }
 }
 
-/** All members come to the same entry, and hold the same. */
+/** Checks that all members reach the same applied index and hold the same state. */
 async function agree(options: LivenessOptions): Promise<void> {
   const { world, checks } = options;
   const beganMs = world.nowMs;
@@ -192,12 +203,12 @@ async function agree(options: LivenessOptions): Promise<void> {
         if (stateMachine.quotas.active) await recountQuotas(member.id, stateMachine, engine, checks.report);
       }
     } catch (error) {
-      // Damage that nobody had read so far: now it is known, and is mended.
+      // The scan hit latent corruption, which triggers a repair. Wait for it and retry.
       if (!isDamage(error)) throw error;
       await world.sleep(1_000);
       continue;
     }
-    // Whatever has compacted the revision meanwhile has made the comparison void.
+    // A compaction past this revision invalidates the comparison, so retry.
     if (members.some((member) => partsOf(member).storage.stateMachine.compactRevision > revision)) continue;
     checkCommitted(options, id);
     return;
@@ -215,7 +226,7 @@ async function agree(options: LivenessOptions): Promise<void> {
   checks.report(invariant, undefined, message);
 }
 
-/** Every entry that was ever decided is there. */
+/** Checks that the node has applied every entry that was ever committed. */
 function checkCommitted({ world, checks }: LivenessOptions, id: NodeId): void {
   const { appliedIndex } = partsOf(world.node(id)).replication.applier;
   if (appliedIndex >= checks.log.lastIndex) return;
@@ -227,7 +238,10 @@ function checkCommitted({ world, checks }: LivenessOptions, id: NodeId): void {
   );
 }
 
-/** The members of the cluster, once all of them run, are whole, and have applied the same. */
+/**
+ * Waits until all members are running, healthy and at the same applied index, and returns them. Returns
+ * undefined on a timeout or violation.
+ */
 async function settledMembers(
   { world, keeper, checks, budget }: LivenessOptions,
   withinMs: number,
@@ -241,7 +255,7 @@ async function settledMembers(
       if (leader === undefined) return false;
       const { configuration, commit } = partsOf(leader).replication.raft.status();
       if (configuration.votersOutgoing.length > 0) return false;
-      // A learner that was added by a change without an answer has no machine.
+      // A learner whose add request lost its response has no machine.
       const nodes = configuration.members.map(({ id }) => world.nodes.get(id));
       const missing = configuration.voters.some((id) => world.nodes.get(id)?.isUp !== true);
       if (missing || nodes.some((node) => node !== undefined && !node.isUp && !keeper.isGone(node.id)))
@@ -278,7 +292,7 @@ async function settle(world: World, test: () => boolean, withinMs = RECOVER_MS):
   return true;
 }
 
-/** How each node is, in a line: what one looks for first when nothing moves. */
+/** Summarizes every node's status in one line, for diagnosing a stall. */
 function statusOf(world: World): string {
   const lines = [...world.nodes.values()].map((node) => {
     if (node.node === undefined || !node.isUp) return `${node.lane} is ${node.state}`;

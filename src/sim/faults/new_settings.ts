@@ -1,7 +1,9 @@
 /**
- * Other settings for the next life of a node: limits so low that the workload meets them, other sizes of storage and messages, other timings, another length of history.
+ * Generates random settings for a node's next start: limits low enough for the workload to hit, and different
+ * storage sizes, message sizes, timings and history retention.
  *
- * What a node has applied stays as it is, and all nodes stay equal, whatever their settings are: a limit refuses what is asked of the node that has it, and nothing else.
+ * Settings must never change applied state or make replicas diverge. A limit only rejects requests handled by
+ * the node that has it.
  */
 import type { ConfigInput } from '../../config.ts';
 import type { Random } from '../../ports.ts';
@@ -10,7 +12,7 @@ const KIB = 1024;
 
 type Values = readonly [string, readonly number[]];
 
-/** Each of them in half of the draws of its section. */
+/** Candidate values. When a section is chosen, each of its settings is included with probability 0.5. */
 const LIMITS: readonly Values[] = [
   ['maxKeyBytes', [64, 1 * KIB]],
   ['maxValueBytes', [256, 4 * KIB, 32 * KIB]],
@@ -43,7 +45,7 @@ const NODE: readonly Values[] = [['historyRevisions', [0, 20, 200]]];
 export function drawSettings(random: Random): ConfigInput {
   const dice = random.next();
   return {
-    // Mostly limits: what they decide is what nodes may differ in.
+    // Favour limits, because they are the settings that could make replicas diverge.
     ...(dice < 0.7 ? { limits: draw(LIMITS, random) } : {}),
     ...(dice > 0.5 ? { storage: draw(STORAGE, random) } : {}),
     ...(dice > 0.7 ? { raft: draw(RAFT, random), node: draw(NODE, random) } : {}),

@@ -1,7 +1,10 @@
 /**
- * Faults after which a node starts on something else than it left: a damaged, shortened or empty disk, an old copy of it, other settings. A stop in good order is here, too.
+ * Faults that restart a node with changed state: a corrupt, truncated or empty disk, an old copy of the disk,
+ * or different settings. Also covers a clean stop.
  *
- * Invariants: a disk is changed only while its node is down; what a disk has promised to keep is taken within the damage budget only.
+ * Invariants:
+ * - A disk is modified only while its node is down.
+ * - Synced data is destroyed only within the damage budget.
  */
 import { KvError } from '../../errors.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -17,14 +20,14 @@ export type RestartStep =
   | DamageStep
   | Extract<FaultStep, { kind: 'stop' | 'lostLogEnd' | 'emptyDisk' | 'oldCopy' | 'newSettings' }>;
 
-/** Lets the node start again. A text: nothing was done, and why. */
+/** A function that lets the node restart, or the reason why the step was skipped. */
 type Outcome = (() => void) | string;
 
 export class Restarts {
   readonly #world: World;
   readonly #budget: DamageBudget;
   readonly #keeper: Keeper;
-  /** All faults have ended: what a step still waited for is left alone. */
+  /** True once all faults have ended. Steps that are still waiting then do no damage. */
   ended = false;
 
   constructor(world: World, budget: DamageBudget, keeper: Keeper) {
@@ -58,7 +61,7 @@ export class Restarts {
     return () => this.#keeper.release(node.id);
   }
 
-  /** Why the disk of a node may not be damaged now; undefined: it may. */
+  /** Returns the reason why a node's disk may not be damaged now, or undefined if it may. */
   refusal(id: NodeId): string | undefined {
     return this.#budget.refusal(id, this.#quorums());
   }
@@ -74,7 +77,10 @@ export class Restarts {
     return () => this.#keeper.release(id);
   }
 
-  /** Down until released, without what was not synced. Damage comes on top of nothing else: what was synced is there. */
+  /**
+   * Crashes the node and holds it down. Drops unsynced data and disarms other disk faults, so that damage
+   * applies to exactly the synced state.
+   */
   #takeDown(node: SimNode): void {
     this.#keeper.hold(node.id);
     this.#world.crash(node.id, 'all');
@@ -94,8 +100,9 @@ export class Restarts {
   }
 
   /**
-   * The node is started once more between the copy and its return, and goes back only once every other voter knows of that start. What the node did in one epoch nobody else may know, and a
-   * majority of members that were away since the copy cannot tell that it is old (epoch_record.ts).
+   * Rolls a node's disk back to an old copy. The node restarts once after the copy is taken, and the rollback
+   * happens only if every other voter knows of that new epoch. Otherwise peers could not detect that the copy
+   * is stale (epoch_record.ts).
    */
   async #goBack(step: Extract<FaultStep, { kind: 'oldCopy' }>, node: SimNode): Promise<Outcome> {
     const { id, path } = node;
@@ -120,7 +127,7 @@ export class Restarts {
     return () => this.#keeper.release(id);
   }
 
-  /** Voters that know of no epoch of a node after this one. */
+  /** Returns the voters that know of no epoch of node `id` later than `epoch`. */
   async #unawareOf(id: NodeId, epoch: number): Promise<NodeId[]> {
     const unaware: NodeId[] = [];
     for (const voter of new Set(this.#quorums().flat())) {
@@ -138,7 +145,7 @@ export class Restarts {
     if (!canStop(node)) return `${node.lane} does not run`;
     const refusal = this.refusal(id);
     if (refusal !== undefined) return refusal;
-    // Two may be stopping at a time.
+    // Charge the budget before awaiting the stop, because another node may be stopping concurrently.
     const wasDamaged = this.#budget.isDamaged(id);
     const expected = this.#budget.damage(id, 'shortened');
     if ((await this.#stop(step, node)) && !this.ended) {
@@ -149,7 +156,7 @@ export class Restarts {
     return () => this.#keeper.release(id);
   }
 
-  /** Down until released. True: it ended in good order. */
+  /** Stops the node and holds it down until released. Returns true if it shut down cleanly. */
   async #stop(step: FaultStep, node: SimNode): Promise<boolean> {
     const { id, lives, lane } = node;
     this.#keeper.hold(id);
@@ -165,7 +172,7 @@ export class Restarts {
         this.#world.trace.add('note', lane, error.code, 0, undefined, 0, text);
       }
     };
-    // It may crash on the way, and then its stop never ends; what has not stopped in time is killed.
+    // The stop never settles if the node crashes meanwhile. A node that has not stopped in time is killed.
     await Promise.race([stop(), this.#world.sleep(step.durationMs)]);
     const inGoodOrder = stopped && node.state === 'down';
     if (node.lives === lives) this.#world.crash(id, 'process');
@@ -177,7 +184,7 @@ export class Restarts {
     this.#world.trace.add('fault', lane, step.kind, step.id, undefined, 0, text);
   }
 
-  /** The voters of every configuration that some node takes for the present one, or took when it went down: what a node holds counts whether it runs or not. */
+  /** Returns the voter sets of every node's latest configuration, including nodes that are down. */
   #quorums(): NodeId[][] {
     const quorums: NodeId[][] = [];
     for (const { id, configuration } of this.#world.nodes.values()) {
@@ -185,7 +192,7 @@ export class Restarts {
       quorums.push([...configuration.voters]);
       if (configuration.votersOutgoing.length > 0) quorums.push([...configuration.votersOutgoing]);
     }
-    // Nobody has run so far: all are founders.
+    // If no node has run yet, all nodes are founding voters.
     return quorums.length > 0 ? quorums : [[...this.#world.nodes.keys()]];
   }
 }

@@ -1,9 +1,10 @@
 /**
- * Equal state at an equal applied index, on every node and in every life: the first node that is seen at an index says what the state is there, and every other
- * one that is seen at it must show the same.
+ * Checks that all nodes have equal state at an equal applied index, across restarts. The first observation of
+ * an index is the reference for later ones.
  *
- * Two grains: a few numbers at every index at which a node is seen, and a checksum of all that the state machine keeps besides the records (sessions with their results,
- * revision, clock) at some of them. The records themselves are compared in full by full_state.ts, now and then and at the end.
+ * A few counters are compared at every observed index. At some indexes, so is a checksum of the state
+ * machine's metadata (sessions and their results, revision, clock). full_state.ts compares the records
+ * themselves.
  */
 import type { NodeId } from '../../raft/types.ts';
 import type { Report } from './violation.ts';
@@ -17,11 +18,14 @@ export interface Figures {
 
 interface Seen extends Figures {
   readonly by: NodeId;
-  /** Of the state besides the records; undefined: not taken yet. */
+  /** The checksum of the state machine's metadata, or undefined if it has not been computed. */
   sum: number | undefined;
 }
 
-/** Seen indexes are forgotten below the newest one by this much: nodes that are further behind are compared again when they have caught up. */
+/**
+ * Observations this far below the newest index are discarded. A node that lags further is compared again once
+ * it catches up.
+ */
 const KEPT = 20_000;
 
 export class AppliedState {
@@ -53,7 +57,10 @@ export class AppliedState {
     }
   }
 
-  /** REQUIRES: `at` was called for this index. */
+  /**
+   * Compares the metadata checksum at `index`.
+   * REQUIRES: `at` was called for this index.
+   */
   sumAt(id: NodeId, index: number, sum: number): void {
     const seen = this.#seen.get(index);
     if (seen === undefined) return;

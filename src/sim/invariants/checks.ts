@@ -1,7 +1,10 @@
 /**
- * All invariants of one world: looks at every node after every event, and at every frame between nodes, and ends the run at the first violation.
+ * Runs all invariant checks of a world. Inspects the nodes after every event, and every peer frame, and fails
+ * the run at the first violation.
  *
- * Invariants: nothing in the world is changed by being looked at; what is checked depends on the world alone, so that equal seeds find equal violations.
+ * Invariants:
+ * - Checks never modify the world.
+ * - Checks depend only on the world, so equal seeds find equal violations.
  */
 import type { Config } from '../../config.ts';
 import { KvError } from '../../errors.ts';
@@ -17,7 +20,7 @@ import { promiseOf } from './raft_frames.ts';
 import { promiseEntries } from './raft_rules.ts';
 import type { Report, Violation } from './violation.ts';
 
-/** Ends a run. */
+/** The error that fails a run when an invariant is violated. */
 export class InvariantViolated extends Error {
   override readonly name = 'InvariantViolated';
   readonly violation: Violation;
@@ -31,20 +34,23 @@ export class Checks implements SharedChecks {
   readonly elections: Elections;
   readonly log: CommittedLog;
   readonly state: AppliedState;
-  /** All that nodes of this world have run with. */
+  /** Every config that a node of this world has run with. */
   readonly configs: readonly Config[];
-  /** In the order in which they were seen; the first one ends the run. */
+  /** The violations in order of detection. The first one fails the run. */
   readonly violations: Violation[] = [];
   readonly #world: World;
-  /** True for a node whose disk may lack what it held. */
+  /** Returns true if injected damage may have cost the node durable data. */
   readonly #mayLack: (id: NodeId) => boolean;
   readonly #monitors = new Map<NodeId, { readonly of: SimNode['node']; readonly monitor: NodeMonitor }>();
   readonly #held = new Map<NodeId, Held>();
-  /** Told of each promise that leaves a node, before anything else happens. */
+  /** Called synchronously when a node sends a vote ('vote') or acknowledges entries ('holds'). */
   onPromise: ((from: NodeId, type: 'vote' | 'holds') => void) | undefined;
-  /** Told of each node that has started on a disk which may lack what it held, and what it does lack; undefined: nothing. */
+  /** Called when a node starts on a damaged disk. `lost` describes the missing state, if any. */
   onOpened: ((id: NodeId, lost: string | undefined) => void) | undefined;
-  /** Nodes that run without what they have promised, and what that is. */
+  /**
+   * Nodes that started without a term, vote or entries that they had acknowledged, with a description of the
+   * loss.
+   */
   readonly #lost = new Map<NodeId, string>();
 
   constructor(world: World, mayLack: (id: NodeId) => boolean) {
@@ -78,7 +84,11 @@ export class Checks implements SharedChecks {
     scheduler.fail(new InvariantViolated(violation));
   };
 
-  /** Looks at the node whose event has just run, which can have changed no other; after all other events at every node. REQUIRES: between two events. */
+  /**
+   * Checks the node that owned the last event, since no other can have changed. If no node owned it, checks
+   * all nodes.
+   * REQUIRES: called between events.
+   */
   look(): void {
     const { lastOwner } = this.#world.scheduler;
     for (const node of this.#world.nodes.values()) {
@@ -94,14 +104,14 @@ export class Checks implements SharedChecks {
     try {
       this.#monitorOf(node).look(this.#world.scheduler.nowMs);
     } catch (error) {
-      // The log could not be read: the node meets the same when it does, and then it has to end.
+      // Tolerate log read errors: the node will hit the same error itself and must stop then.
       if (!(error instanceof KvError)) throw error;
       if (error.code === 'CORRUPT' && !this.#mayLack(node.id))
         this.report('unprovoked damage', node.id, `the log of node ${node.id} is damaged: ${error.message}`);
     }
   }
 
-  /** What is being watched of a node that runs. */
+  /** Returns the monitor of a node's current incarnation, if it has one. */
   monitor(id: NodeId): NodeMonitor | undefined {
     const watched = this.#monitors.get(id);
     return watched !== undefined && watched.of === this.#world.nodes.get(id)?.node
@@ -109,14 +119,14 @@ export class Checks implements SharedChecks {
       : undefined;
   }
 
-  /** A node has started on a disk that may lack what it held. */
+  /** Records which acknowledged state, if any, a node lacks after starting on a damaged disk. */
   opened(id: NodeId, lost: string | undefined): void {
     if (lost === undefined) this.#lost.delete(id);
     else this.#lost.set(id, lost);
     this.onOpened?.(id, lost);
   }
 
-  /** The node is no member any more: its id is not used again. */
+  /** Drops the tracking state of a removed member. Its id is never reused. */
   forget(id: NodeId): void {
     this.#lost.delete(id);
     this.elections.forget(id);

@@ -1,4 +1,6 @@
-/** At the end of a run the store is asked what its users may ask it: whether all members hold the same keys at one revision. */
+/**
+ * At the end of a run, uses the public hash API to check that all members hold the same keys at one revision.
+ */
 import { KvError } from '../../errors.ts';
 import type { ClusterHash } from '../../wire/messages/maintenance_messages.ts';
 import type { World } from '../world.ts';
@@ -7,7 +9,10 @@ import type { Report } from './violation.ts';
 const TRIES = 20;
 const PAUSE_MS = 250;
 
-/** Every member has to answer within some tries, and with the same hash. REQUIRES: all is healed. */
+/**
+ * Checks that every member responds within `TRIES` attempts and that all hashes are equal.
+ * REQUIRES: all faults are healed.
+ */
 export async function compareHashes(world: World, report: Report): Promise<void> {
   let told = 'nobody answered';
   for (let tries = 0; tries < TRIES; tries++) {
@@ -23,7 +28,7 @@ export async function compareHashes(world: World, report: Report): Promise<void>
         });
         return;
       }
-      // A learner that was added by a change without an answer has no machine.
+      // A learner whose add request lost its response has no machine.
       const silent = members.filter(({ id, hash }) => hash === undefined && world.nodes.has(id));
       if (silent.length === 0) return;
       told = silent.map(({ id, problem }) => `node ${id}: ${problem}`).join(', ');

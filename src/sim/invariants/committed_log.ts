@@ -1,16 +1,17 @@
 /**
- * The one log that all nodes must agree on: each entry as it was when some node first knew that it is decided (Raft paper, figure 3).
+ * The reference log that all nodes must agree with: each entry as first seen committed on any node. It checks
+ * (Raft paper, figure 3):
  *
- * - State-machine safety: every node that applies an index applies this entry.
- * - Leader completeness: the log of a new leader holds every entry that was decided in an earlier term.
- * - Durability: what a node has applied was on its disk, so it is in its log, or under its snapshot, when the node is started again.
+ * - State machine safety: every node applies the same entry at a given index.
+ * - Leader completeness: a new leader's log holds every entry committed in an earlier term.
+ * - Durability: after a restart, every entry that a node had applied is in its log or snapshot.
  *
- * Invariant: the table has no gaps from its first entry to its last.
+ * Invariant: the reference log has no gaps.
  */
 import type { NodeId } from '../../raft/types.ts';
 import type { Breach, Report } from './violation.ts';
 
-/** A log as these checks look at it. */
+/** The part of a node's log interface that these checks use. */
 export interface LogView {
   firstIndex(): number;
   lastIndex(): number;
@@ -20,11 +21,11 @@ export interface LogView {
 
 export class CommittedLog {
   readonly #report: Report;
-  /** By index - 1. */
+  /** Parallel arrays that hold entry `index` at position `index - 1`. */
   readonly #terms: number[] = [];
   readonly #sums: number[] = [];
   readonly #kinds: number[] = [];
-  /** The term in which the entry was first known to be decided. */
+  /** The term in which each entry was first seen committed. */
   readonly #knownInTerm: number[] = [];
   readonly #knownBy: NodeId[] = [];
 
@@ -32,7 +33,7 @@ export class CommittedLog {
     this.#report = report;
   }
 
-  /** The highest index that is known to be decided. */
+  /** The highest index known to be committed. */
   get lastIndex(): number {
     return this.#terms.length;
   }
@@ -42,9 +43,10 @@ export class CommittedLog {
   }
 
   /**
-   * A node knows an entry to be decided. REQUIRES: in order, without gaps over all calls (`lastIndex` + 1 at most).
-   * @param sum checksum of the entry's data
-   * @param nodeTerm the term that the node was in
+   * Records an entry that a node considers committed, and checks it against the reference.
+   * REQUIRES: `index` is at most `lastIndex` + 1.
+   * @param sum The checksum of the entry's data.
+   * @param nodeTerm The node's current term.
    */
   decided(id: NodeId, index: number, term: number, kind: number, sum: number, nodeTerm: number): void {
     const at = index - 1;
@@ -66,7 +68,7 @@ export class CommittedLog {
     );
   }
 
-  /** A node has begun to lead; its log as of then. */
+  /** Checks leader completeness against the log of a newly elected leader. */
   leaderElected(id: NodeId, term: number, log: LogView): void {
     for (let index = log.firstIndex(); index <= this.#terms.length; index++) {
       if (this.#knownInTerm[index - 1]! >= term) continue;
@@ -82,13 +84,20 @@ export class CommittedLog {
     }
   }
 
-  /** A node was started again. `heldTo`: the last entry that it had applied or acknowledged in its lives so far; `flushedTo`: what its tree covers. */
+  /**
+   * Checks durability when a node restarts.
+   * @param heldTo The highest index that the node had ever applied or acknowledged.
+   * @param flushedTo The highest index that its tree covers.
+   */
   opened(id: NodeId, heldTo: number, flushedTo: number, log: LogView): void {
     const lost = this.lost(id, heldTo, flushedTo, log);
     if (lost !== undefined) this.#report(lost.invariant, id, lost.message, lost.details);
   }
 
-  /** The first entry that a node has held and does not find on its disk; undefined: none. */
+  /**
+   * Describes the first committed entry that a node had persisted and now lacks. Returns undefined if there
+   * is none.
+   */
   lost(id: NodeId, heldTo: number, flushedTo: number, log: LogView): Breach | undefined {
     const first = Math.max(log.firstIndex(), flushedTo + 1);
     const end = Math.min(heldTo, this.#terms.length);

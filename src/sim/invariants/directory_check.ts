@@ -1,14 +1,15 @@
 /**
- * The data directory of a node that does not run: log, tables, manifest and snapshots must be without damage after every crash, whatever the crash took, unless
- * the disk was damaged on purpose.
+ * Verifies the data directory of a stopped node. The log, tables, manifest and snapshots must be intact after
+ * any crash, unless the disk was damaged on purpose.
  */
 import { KvError } from '../../errors.ts';
 import { checkDirectory, type Damage } from '../../node/offline/check_directory.ts';
 import type { MemoryDisk } from '../../storage/disk/memory_disk.ts';
 
 /**
- * What is damaged; nothing in a directory that holds no node yet. The disk is not touched.
- * REQUIRES: nobody has the directory open, or only what is torn at its ends is of no interest.
+ * Returns the damage in a data directory, or an empty list if it is not initialized yet. Checks a copy of the
+ * disk.
+ * REQUIRES: the directory is not in use, or the caller ignores torn writes at the ends of files.
  */
 export async function damagesOn(disk: MemoryDisk, path: string): Promise<readonly Damage[]> {
   const fork = disk.fork({ instant: true });
@@ -17,13 +18,13 @@ export async function damagesOn(disk: MemoryDisk, path: string): Promise<readonl
     return (await checkDirectory(fork, path, () => undefined)).damages;
   } catch (error) {
     if (!(error instanceof KvError)) throw error;
-    // A crash while the node was being founded: there is nothing yet, and the next start begins anew.
+    // The node crashed during bootstrap, before it stored any data. The next start bootstraps again.
     if (error.code === 'NOT_FOUND' && !(await holdsFiles(fork, path))) return [];
     return [{ file: path, offset: undefined, problem: `${error.code}: ${error.message}` }];
   }
 }
 
-/** A log or a tree without the file that says whose they are. */
+/** Returns true if there are log, tree or snapshot files, which must not exist without node.json. */
 async function holdsFiles(disk: MemoryDisk, path: string): Promise<boolean> {
   for (const name of ['log', 'tree', 'snapshots']) {
     const directory = `${path}/${name}`;

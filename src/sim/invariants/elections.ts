@@ -1,16 +1,16 @@
 /**
- * Election safety (Raft paper, figure 3: at most one leader in a term) and what a node has promised about terms and votes: neither goes back, within a life or over
- * a crash, and within a term a vote is never changed.
+ * Checks election safety (Raft paper, figure 3: at most one leader per term) and the durability of terms and
+ * votes. A term never decreases, even across a crash, and a vote never changes within a term.
  *
- * A promise is what has left the node: a message of a term says that the term is on its disk, a granted vote says that the vote is. So what a node finds on its disk
- * at a start is held against what it has told others, which is more than what it wrote last and not less.
+ * A sent message counts as a promise that its term, and any vote that it grants, is on disk. At startup a
+ * node's hard state is checked against what it has sent, rather than what it last wrote.
  */
 import type { HardState, NodeId } from '../../raft/types.ts';
 import type { Breach, Report } from './violation.ts';
 
 interface Promised {
   term: number;
-  /** Who was given the vote of `term`; 0: nobody yet. */
+  /** The candidate that the node voted for in `term`, or 0 if none. */
   vote: NodeId;
 }
 
@@ -23,7 +23,7 @@ export class Elections {
     this.#report = report;
   }
 
-  /** A node was seen to lead, or to speak as a leader. */
+  /** Records that a node acted as leader in `term`, and checks that no other node did. */
   leads(id: NodeId, term: number): void {
     const other = this.#leaders.get(term);
     if (other === id) return;
@@ -42,7 +42,7 @@ export class Elections {
     return this.#leaders.get(term);
   }
 
-  /** A node has asked for votes, which is a vote for itself (`to` is `from`), or has granted one. */
+  /** Records and checks a granted vote. A vote request counts as a self-vote, with `to` equal to `from`. */
   voted(from: NodeId, to: NodeId, term: number): void {
     const promised = this.#of(from);
     if (term < promised.term) {
@@ -62,7 +62,7 @@ export class Elections {
     promised.vote = to;
   }
 
-  /** A node has told another one, in a message that waits for its disk, that it is in a term. */
+  /** Records that a node sent a message which requires `term` to be durable. */
   entered(id: NodeId, term: number): void {
     const promised = this.#of(id);
     if (term <= promised.term) return;
@@ -70,7 +70,7 @@ export class Elections {
     promised.vote = 0;
   }
 
-  /** What a node found on its disk when it was started. */
+  /** Checks the hard state that a node loaded at startup. */
   opened(id: NodeId, hardState: HardState): void {
     const lost = this.lost(id, hardState);
     if (lost !== undefined) this.#report(lost.invariant, id, lost.message, lost.details);
@@ -80,7 +80,10 @@ export class Elections {
     if (term === promised.term && vote !== 0) promised.vote = vote;
   }
 
-  /** What a node has promised and does not find on its disk; undefined: nothing. */
+  /**
+   * Describes a term or vote that the node sent but lacks in its hard state. Returns undefined if nothing is
+   * missing.
+   */
   lost(id: NodeId, { term, vote }: HardState): Breach | undefined {
     const promised = this.#of(id);
     if (term < promised.term) {
@@ -98,7 +101,7 @@ export class Elections {
     };
   }
 
-  /** The node is gone for good, and its id with it. */
+  /** Drops the tracking state of a permanently removed node. */
   forget(id: NodeId): void {
     this.#promised.delete(id);
   }

@@ -1,8 +1,9 @@
 /**
- * All that nodes keep, compared record by record: every live key with its metadata and the store's own rows, as of one revision.
+ * Compares the full state of nodes at one revision: every live key with its metadata, and the system rows.
  *
- * A read at a revision shows the same on every node that has come so far and has not compacted it, whatever is written meanwhile; so this needs no pause. Each node
- * is read through its own engine, tables included, and folded into a checksum; only where two differ are their records held against each other.
+ * Reads at a fixed revision are unaffected by concurrent writes, so the cluster need not pause. Each node is
+ * scanned through its own engine, including its tables, into a checksum. Individual records are compared only
+ * if the checksums differ.
  */
 import type { NodeId } from '../../raft/types.ts';
 import type { StoredRecord } from '../../record.ts';
@@ -24,7 +25,7 @@ export interface StateSum {
   readonly sum: number;
 }
 
-/** @throws KvError CORRUPT, STORAGE_FAILED: the node cannot read all of it. */
+/** @throws KvError CORRUPT or STORAGE_FAILED if the node cannot read all its records */
 export async function sumOfState({ engine }: ReadableNode, revision: number): Promise<StateSum> {
   let records = 0;
   let sum = 0;
@@ -72,7 +73,7 @@ async function firstDifference(a: Engine, b: Engine, revision: number): Promise<
   return difference ?? (at < rows.length ? `it lacks ${rows[at]}` : 'a second look showed no difference');
 }
 
-/** REQUIRES: a record is copied where it is kept for longer than the call. */
+/** Visits every record at `revision`. The callback must copy a record to keep it after returning. */
 export async function eachRecord(
   engine: Engine,
   revision: number,
@@ -89,7 +90,7 @@ export async function eachRecord(
       maxBytes: PAGE_BYTES,
       keysOnly: false,
     });
-    // The records of an answer that came at once are valid for this turn only.
+    // Do not await a synchronous page: its records are valid only in this event loop turn.
     const { records, more } = scanned instanceof Promise ? await scanned : scanned;
     for (const record of records) take(record);
     const last = records.at(-1);

@@ -1,8 +1,10 @@
 /**
- * Watches one life of one node: looks at it between two events and tells the checks what is new.
+ * Monitors one incarnation of a node: inspects it between events and reports changes to the invariant checks.
  *
- * Invariants: the node is only looked at; every entry that it applies is shown to CommittedLog once and in order; a look at a node in which nothing moved costs a
- * few comparisons.
+ * Invariants:
+ * - The monitor never modifies the node.
+ * - Every applied entry is reported to `CommittedLog` once, in order.
+ * - Inspecting an unchanged node costs only a few comparisons.
  */
 import type { Config } from '../../config.ts';
 import { TOTAL_QUEUES } from '../../node/calls/reads/watches.ts';
@@ -23,19 +25,19 @@ import { QuotaLimitsKept } from './quota_rules.ts';
 import { checkCommit, checkKept, type PromisedEntries } from './raft_rules.ts';
 import type { Report } from './violation.ts';
 
-/** What one sees of all nodes. */
+/** The cluster-wide checks that all node monitors share. */
 export interface SharedChecks {
   readonly elections: Elections;
   readonly log: CommittedLog;
   readonly state: AppliedState;
   readonly report: Report;
-  /** All that nodes have run with: a queue may hold what another node's settings let through. */
+  /** Every config that any node has run with. A queue may hold data that another node's limits admitted. */
   readonly configs: readonly Config[];
-  /** A node has started on a disk that may lack what it held. `lost`: what it does lack. */
+  /** Called when a node starts on a damaged disk. `lost` describes the missing state, if any. */
   opened(id: NodeId, lost: string | undefined): void;
 }
 
-/** What a machine has held over its lives. */
+/** The log positions that a node has reached, tracked across restarts. */
 export interface Held extends PromisedEntries {
   /** The last entry that was applied. */
   applied: number;
@@ -45,9 +47,9 @@ export interface Held extends PromisedEntries {
 }
 
 const READ_BYTES = 256 * 1024;
-/** Looks in which something moved, between two looks at the queues. */
+/** Queue sizes are checked once per this many observed state changes. */
 const QUEUES_EVERY = 32;
-/** Applied indexes that are multiples of it: the state besides the records is compared in full. */
+/** The state machine's metadata is checksummed at applied indexes that are multiples of this. */
 const FULL_EVERY = 16;
 
 export class NodeMonitor {
@@ -62,13 +64,16 @@ export class NodeMonitor {
   #role = '';
   #commit = -1;
   #applied = -1;
-  /** The last entry that was shown to the checks. */
+  /** The last index reported to `CommittedLog`. */
   #shownTo: number;
-  /** The newest term in which it was seen to lead with its log in order. */
+  /** The latest term for which leader completeness was checked on this node. */
   #ledIn = 0;
   #looks = 0;
 
-  /** REQUIRES: the node was just started. `mayLack`: its disk was damaged, so that it need not hold what it held. */
+  /**
+   * REQUIRES: the node has just started.
+   * @param mayLack True if injected damage may have cost the node durable data.
+   */
   constructor(
     id: NodeId,
     parts: NodeParts,
@@ -86,7 +91,7 @@ export class NodeMonitor {
     this.contact = new QuorumContact(id, config.raft.electionTicks, checks.report);
     this.#shownTo = parts.storage.appliedIndex;
     const { log, appliedIndex } = parts.storage;
-    // What was acknowledged and is not what was decided in the end may have given way to it.
+    // An acknowledged entry that was never committed may legitimately have been overwritten.
     const agreed = checks.log.termAt(held.acknowledged) === held.acknowledgedTerm ? held.acknowledged : 0;
     const heldTo = Math.max(held.applied, agreed);
     if (mayLack) {
@@ -100,7 +105,7 @@ export class NodeMonitor {
     checks.log.opened(id, heldTo, appliedIndex, log);
   }
 
-  /** REQUIRES: between two events. */
+  /** REQUIRES: called between events. */
   look(nowMs: number): void {
     const { replication } = this.parts;
     const { raft, applier, readyLoop, health } = replication;
@@ -118,7 +123,8 @@ export class NodeMonitor {
       (role !== 'leader' || this.#ledIn === term)
     )
       return;
-    // Where it has led before already: what it was told as a follower is not its own decision.
+    // Check only if the node was already leader. A commit index that it learned as a follower is exempt from
+    // this rule.
     if (role === 'leader' && this.#role === role && this.#term === term && commitIndex > this.#commit)
       checkCommit(this.id, commitIndex, this.parts.storage.log.term(commitIndex), term, this.#checks.report);
     this.#term = term;
@@ -140,7 +146,7 @@ export class NodeMonitor {
   #leads(term: number): void {
     const { log } = this.parts.storage;
     this.#checks.elections.leads(this.id, term);
-    // The entry that opens the term has reached the log, and with it all that came before.
+    // Wait until the term's first entry is in the log, which implies that all earlier entries are too.
     if (this.#ledIn === term || log.term(log.lastIndex()) !== term) return;
     this.#ledIn = term;
     this.#checks.log.leaderElected(this.id, term, log);
@@ -151,7 +157,7 @@ export class NodeMonitor {
     this.#applied = appliedIndex;
     this.#show(appliedIndex, term);
     if (appliedIndex > this.#held.applied) this.#held.applied = appliedIndex;
-    // Half an entry may be in memory until a damaged store is whole again.
+    // Until a corrupt store is repaired, its memory may hold a partly applied entry.
     if (replication.health.state === 'CORRUPT') return;
     const { revision, compactRevision, timeMs, sessionCount: sessions } = storage.stateMachine;
     this.#quotas.look(storage.stateMachine.quotas.list);
@@ -159,12 +165,12 @@ export class NodeMonitor {
     if (appliedIndex % FULL_EVERY === 0) this.#checks.state.sumAt(this.id, appliedIndex, this.stateSum());
   }
 
-  /** Checksum of the state besides the records, as of the applied index. */
+  /** Returns a checksum of the state machine's metadata, excluding records, at the applied index. */
   stateSum(): number {
     return crc32(encodeState(this.parts.storage.stateMachine.captureState()));
   }
 
-  /** Shows entries up to `to` as decided. */
+  /** Reports the entries up to `to` as committed. */
   #show(to: number, term: number): void {
     const { log } = this.parts.storage;
     let index = Math.max(this.#shownTo + 1, log.firstIndex());
@@ -193,7 +199,7 @@ export class NodeMonitor {
     checkQueues(
       this.id,
       [
-        // A single entry is always let in, and so is the one that opens a term.
+        // The bound includes one extra entry: a single entry is always admitted, as is a new leader's no-op.
         {
           name: 'uncommitted log',
           bytes: uncommittedBytes,
@@ -212,7 +218,8 @@ export class NodeMonitor {
           bytes: replication.applier.backlogBytes,
           maxBytes: uncommitted,
         },
-        // On followers, too. What comes in within one turn is let in by itself, message by message.
+        // This also applies to followers. Messages that arrive in one turn are admitted individually, so
+        // together they can exceed the soft limit.
         {
           name: 'log that waits to be written',
           bytes: storage.log.queuedBytes(),

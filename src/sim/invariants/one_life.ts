@@ -1,4 +1,7 @@
-/** What only grows while a node lives: its term, commit index, applied index and revision; and what never passes what: applied <= commit. */
+/**
+ * Checks that a running node's term, commit index, applied index and revisions never decrease, and that
+ * applied <= commit.
+ */
 import type { NodeId } from '../../raft/types.ts';
 import type { Report } from './violation.ts';
 

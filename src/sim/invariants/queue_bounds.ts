@@ -1,9 +1,9 @@
-/** Every queue is bounded in bytes, and stays below what the configuration allows. */
+/** Checks that every queue stays within the byte limit that the configuration implies. */
 import type { NodeId } from '../../raft/types.ts';
 import type { Report } from './violation.ts';
 
 export interface Queue {
-  /** In the words of the documentation: 'uncommitted log', 'pending writes'. */
+  /** The queue's name as used in the documentation, such as 'uncommitted log' or 'pending writes'. */
   readonly name: string;
   readonly bytes: number;
   readonly maxBytes: number;

@@ -1,28 +1,29 @@
 /**
- * Who leads has heard of a quorum lately, and who names a leader has heard of it (check-quorum, section 6.2 of the Raft thesis): otherwise a leader that is half cut off
- * keeps the others from electing one that could work, and a node that is cut off goes on to answer sequential reads.
+ * Verifies check-quorum (Raft thesis, section 6.2): a leader must have heard from a quorum recently, and a
+ * follower from its leader. Otherwise a partly partitioned leader blocks elections, and an isolated node
+ * keeps serving sequential reads.
  *
- * What was heard is seen on the network, and any Raft frame counts, so that nothing depends on what the node itself believes. Time is counted in the node's own ticks: a
- * paused node, or one whose clock is slow, has had no time to notice.
+ * Contact is observed on the network, from any Raft frame, independently of the node's own state. Time is
+ * measured in the node's ticks, so pauses and slow clocks cause no false reports.
  *
- * Invariant: nobody is blamed before two election timeouts and a little have passed since the voters were last others; that is as long as a leader may take that looks
- * once in an election timeout.
+ * Invariant: a leader gets just over two election timeouts after the voter set changes. It may need that
+ * long, because it checks its quorum once per timeout.
  */
 import type { NodeId, Role } from '../../raft/types.ts';
 import type { Report } from './violation.ts';
 
-/** A tick that is under way while a clock is set, and the one in which the frame came. */
+/** Slack for a tick in progress during a clock change, and for the tick in which the frame arrived. */
 const SPARE_TICKS = 2;
-/** Times that lie no further apart are one: they come about by different sums. */
+/** Times this close count as equal, to absorb floating-point error. */
 const SAME_MS = 0.001;
 
-/** What is looked at of a node after its tick. */
+/** The node state that is inspected after each tick. */
 export interface ContactView {
   readonly role: Role;
   readonly term: number;
-  /** 0: it names nobody. */
+  /** 0 if the node knows no leader. */
   readonly leader: NodeId;
-  /** Lists of voters of each of which a majority is needed. */
+  /** Returns the voter lists that each need a majority. */
   readonly quorums: () => readonly (readonly NodeId[])[];
 }
 
@@ -30,7 +31,7 @@ export class QuorumContact {
   readonly #id: NodeId;
   readonly #limitTicks: number;
   readonly #report: Report;
-  /** The tick in which a node was last heard of, or came to matter. */
+  /** The tick at which each peer was last heard from, or was first tracked. */
   readonly #heard = new Map<NodeId, number>();
   #ticks = 0;
   #leader: NodeId = 0;
@@ -46,14 +47,14 @@ export class QuorumContact {
     this.#report = report;
   }
 
-  /** A Raft frame of another node has reached this one. */
+  /** Records that a Raft frame arrived from a peer. */
   heard(from: NodeId): void {
     this.#heard.set(from, this.#ticks);
   }
 
   /**
-   * True when the node was told of time since the last call.
-   * @param sinceTickMs since the last tick, by the node's clock
+   * Returns true if the node has ticked since the last call.
+   * @param sinceTickMs The time since the last tick, by the node's clock.
    */
   hasTicked(sinceTickMs: number, nowMs: number): boolean {
     const ticked = sinceTickMs < this.#sinceTickMs || (sinceTickMs === 0 && nowMs - this.#lookedMs > SAME_MS);
@@ -96,7 +97,7 @@ export class QuorumContact {
     }
   }
 
-  /** Whoever is new begins as if it had just been heard of. */
+  /** Returns the ticks since the last contact with a peer. A newly tracked peer starts at 0. */
   #silentTicks(id: NodeId): number {
     const heard = this.#heard.get(id);
     if (heard === undefined) this.#heard.set(id, this.#ticks);

@@ -1,7 +1,11 @@
 /**
- * What quotas promise, held against the nodes themselves: nothing that makes a prefix grow takes it past a limit that is in force, and what is counted is what is there.
+ * Checks the quota guarantees on each node: no write grows a prefix beyond an active limit, and usage
+ * counters match the stored records.
  *
- * Invariants: limits are judged from one look at a node to the next, only where the quotas were counted and the same in both; a count is judged against the records of the revision at which it was taken.
+ * Invariants:
+ * - Limits are checked between consecutive inspections, and only if the quotas were unchanged and fully
+ *   counted in both.
+ * - A usage count is compared with the records at the revision at which it was read.
  */
 import type { QuotaState } from '../../kv/quotas.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
@@ -16,7 +20,7 @@ interface Figures {
   readonly keys: number;
 }
 
-/** One life of one node. */
+/** Checks quota limits for one incarnation of a node. */
 export class QuotaLimitsKept {
   readonly #id: NodeId;
   readonly #report: Report;
@@ -43,7 +47,7 @@ export class QuotaLimitsKept {
       const quota = list[at]!;
       const { counted, bytes, keys } = before[at]!;
       if (!counted || quota.countingFrom !== 0) continue;
-      // Whatever was written last and made it grow has ended within the limit.
+      // Usage may already exceed a limit, but any write that increases it must end within the limit.
       if (quota.maxBytes > 0 && quota.bytes > quota.maxBytes && quota.bytes > bytes)
         this.#past(quota, `${bytes} to ${quota.bytes} bytes of ${quota.maxBytes}`);
       if (quota.maxKeys > 0 && quota.keys > quota.maxKeys && quota.keys > keys)
@@ -59,7 +63,11 @@ export class QuotaLimitsKept {
   }
 }
 
-/** Counts what there is under each quota that says it knows. REQUIRES: nothing is compacted above the store's revision until this resolves. @throws KvError of the reading */
+/**
+ * Recounts the records under each fully counted quota and compares the result with its counters.
+ * REQUIRES: the current revision is not compacted until this resolves.
+ * @throws KvError if a read fails
+ */
 export async function recountQuotas(
   id: NodeId,
   stateMachine: StateMachine,
@@ -77,7 +85,7 @@ export async function recountQuotas(
       const { prefix } = quota;
       if (key.length < prefix.length || Buffer.compare(key.subarray(0, prefix.length), prefix) !== 0)
         continue;
-      // The first byte of a stored key is not the user's.
+      // The key space prefix byte does not count towards the quota.
       quota.foundBytes += key.length - 1 + value.length;
       quota.foundKeys++;
     }

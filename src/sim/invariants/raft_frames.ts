@@ -1,20 +1,24 @@
 /**
- * What the checks need of a Raft frame on its way: as little as possible, since every frame of every run passes here.
+ * A minimal Raft frame parser for the invariant checks. It decodes as little as possible, because it sees
+ * every frame of every run.
  *
- *     payload := FRAME_RAFT version:u8 type:u8 from:varint to:varint term:varint …      (wire/raft_codec.ts)
+ *     payload := FRAME_RAFT version:u8 type:u8 from:varint to:varint term:varint …  (wire/raft_codec.ts)
  */
 
 import { ByteReader } from '../../wire/bytes/varint.ts';
 import { FRAME_RAFT } from '../../wire/peer_codec.ts';
 import { TYPE_NUMBERS } from '../../wire/raft_codec.ts';
 
-/** What a node promises with a frame: a vote, that it leads, or that its disk holds a log up to an index. */
+/** The claim that a frame makes for its sender: a vote, leadership, or a durable log up to an index. */
 export type Promised =
   | { readonly type: 'vote'; readonly from: number; readonly to: number; readonly term: number }
   | { readonly type: 'leads'; readonly from: number; readonly term: number }
   | { readonly type: 'holds'; readonly from: number; readonly term: number; readonly index: number };
 
-/** undefined: nothing. REQUIRES: the frame was made by a node. */
+/**
+ * Returns the claim that a frame makes, or undefined if it makes none.
+ * REQUIRES: a node produced the frame, so it is well-formed.
+ */
 export function promiseOf(payload: Uint8Array): Promised | undefined {
   if (payload[0] !== FRAME_RAFT) return undefined;
   const type = payload[2];

@@ -1,22 +1,29 @@
-/** Rules of Raft whose breach loses nothing by itself, but lets a later leader take back what was promised: found where they are broken, not only where that was noticed. */
+/**
+ * Checks Raft rules whose violation loses no data immediately but lets a later leader overwrite acknowledged
+ * entries. This catches the bug at its source, even if no loss follows.
+ */
 import type { NodeId } from '../../raft/types.ts';
 import type { Report } from './violation.ts';
 
-/** What a node has acknowledged to the leader of a term. */
+/** Tracks the entries that a node has acknowledged to a leader. */
 export interface PromisedEntries {
-  /** The newest term in which it acknowledged entries; 0: none that counts. */
+  /** The latest term in which the node acknowledged entries, or 0 if there is none to check. */
   promisedIn: number;
-  /** The highest index that it did in it. */
+  /** The highest index acknowledged in that term. */
   promisedTo: number;
 }
 
-/** A node acknowledges entries up to `index` to the leader of `term`. */
+/** Records that a node acknowledged entries up to `index` to the leader of `term`. */
 export function promiseEntries(promised: PromisedEntries, term: number, index: number): void {
   promised.promisedTo = term === promised.promisedIn ? Math.max(promised.promisedTo, index) : index;
   promised.promisedIn = term;
 }
 
-/** Section 5.4.2 of the paper: a leader decides by counting only what ends with an entry of its own term. `own`: the term of the entry. */
+/**
+ * Checks that a leader advances its commit index only to an entry of its own term (Raft paper, section
+ * 5.4.2).
+ * @param own The term of the entry at `index`.
+ */
 export function checkCommit(
   id: NodeId,
   index: number,
@@ -33,7 +40,10 @@ export function checkCommit(
   );
 }
 
-/** What a follower has acknowledged it keeps as long as it follows in that term. REQUIRES: it follows in `term`. */
+/**
+ * Checks that a follower still has the entries that it acknowledged in the current term.
+ * REQUIRES: the node is a follower in `term`.
+ */
 export function checkKept(
   id: NodeId,
   { promisedIn, promisedTo }: PromisedEntries,

@@ -1,4 +1,4 @@
-/** What a broken invariant is told with. The message is read by a tired person: it says what was seen, where, and what should have been. */
+/** Describes a violated invariant. The message states what was observed, where, and what was expected. */
 import type { NodeId } from '../../raft/types.ts';
 
 export interface Violation {
@@ -6,16 +6,16 @@ export interface Violation {
   readonly message: string;
   /** Virtual time. */
   readonly atMs: number;
-  /** The node that it was seen on; undefined: no single one. */
+  /** The node where the violation was observed, or undefined if it involves no single node. */
   readonly node: NodeId | undefined;
-  /** Numbers and names, for the timeline and for tests. */
+  /** Structured values for the timeline and for tests. */
   readonly details: Readonly<Record<string, unknown>>;
 }
 
-/** What a violation would say. */
+/** A violation without its time and node. */
 export type Breach = Pick<Violation, 'invariant' | 'message' | 'details'>;
 
-/** Takes note of a violation; the first one ends the run. */
+/** Records a violation. The first one ends the run. */
 export type Report = (
   invariant: string,
   node: NodeId | undefined,

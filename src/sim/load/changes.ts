@@ -1,13 +1,15 @@
-/** Changes that somebody makes to the store beside the work of the clients, and calls that may fail: what is known of them for the judges. */
+/**
+ * Records the outcomes of administrative changes for the checkers, and runs calls that are allowed to fail.
+ */
 import { KvError } from '../../errors.ts';
 import type { Change, Outcome } from '../../history/events/observations.ts';
 
-/** A change that is being asked for. */
+/** Creates the record of a change that is in flight. */
 export function asked(invokedMs: number): Change {
   return { invokedMs, settledMs: Number.POSITIVE_INFINITY, outcome: 'info' };
 }
 
-/** Notes what becomes of a change. `done`: the refusal that says that it is so already. */
+/** Runs a change and records its outcome. `done` is the error code that means it is already in effect. */
 export async function settle(
   change: Change,
   nowMs: () => number,
@@ -26,7 +28,7 @@ export async function settle(
   return change.outcome;
 }
 
-/** Whoever asks goes on after an error. */
+/** Runs a call and ignores any KvError. */
 export async function attempt(run: () => Promise<void>): Promise<void> {
   try {
     await run();

@@ -1,13 +1,17 @@
 /**
- * What a client of the workload does next: drawn from its stream of chance and what it has seen.
+ * Chooses a workload client's next call from its random stream and the results it has seen.
  *
- * Key rooms, each with its own kind of traffic:
- *   r/  registers: single-key calls only (get, put, delete, compare-and-set), so that the search for a linearization can judge them key by key;
- *   k/  everything: batches, transactions over several keys, ranges deleted, scans, reads in the past, values of all sizes;
- *   t/  keys with a time to live: put, touch, get.
+ * Each key prefix gets its own kind of traffic:
+ *   r/  registers: single-key calls only (get, put, delete, compare-and-set), so that
+ *       linearizability can be checked per key
+ *   k/  everything: batches, multi-key transactions, range deletes, scans, historical reads,
+ *       values of all sizes
+ *   t/  keys with a TTL: put, touch, get
  *
- * Invariants: a value is put by one operation only; a key of r/ has at most MAX_UNKNOWN writes that are under way or of unknown outcome: then the slot goes on
- * under a new name (unknown outcomes are what makes the search for a linearization long).
+ * Invariants:
+ * - Every put writes a unique value.
+ * - A key in r/ has at most MAX_UNKNOWN writes in flight or with unknown outcome. At the limit its slot
+ *   switches to a new key, because unknown outcomes slow down the linearizability search.
  */
 import type { CompareStep, OperationRecord, Step, WatcherRecord } from '../../history/events/observations.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
@@ -18,16 +22,16 @@ export const MAX_UNKNOWN = 8;
 const REGISTERS = 6;
 const PLAIN_KEYS = 40;
 const TTL_KEYS = 10;
-/** How far back reads in the past and watches go. */
+/** How many revisions back historical reads and watches may start. */
 const PAST_REVISIONS = 300;
 
-/** What all clients of a workload share. */
+/** Key state shared by all clients of a workload. */
 export class SharedKeys {
-  /** By slot: how often it got a new name. */
+  /** How many times each register slot has switched to a new key. */
   private readonly generations = new Array<number>(REGISTERS).fill(0);
-  /** By key: writes under way, and of unknown outcome. */
+  /** Number of writes per key that are in flight or have an unknown outcome. */
   private readonly uncertain = new Map<string, number>();
-  /** By key: the newest value that somebody was shown, for compares that hold. */
+  /** The last value that any client saw for each key. Used to build compares that succeed. */
   private readonly shown = new Map<string, string | undefined>();
 
   register(slot: number): string {
@@ -69,20 +73,20 @@ function writtenKeys(steps: readonly Step[]): string[] {
   return steps.flatMap((step) => (step.type === 'put' || step.type === 'delete' ? [step.key] : []));
 }
 
-/** What a client of the workload is told to do. */
+/** Generates the calls of a workload client. */
 export interface CallSource {
-  /** The next call of a client that has seen `seenRevision`. */
+  /** Returns the next call for a client that has seen `seenRevision`. */
   next(seenRevision: number): Call;
   begins(call: Call): void;
   settled(operation: OperationRecord): void;
-  /** A range to watch, and from where. */
+  /** Chooses the range and start revision of a watch. */
   watch(seenRevision: number): WatchWish;
 }
 
 export interface WatchWish {
   readonly start: string;
   readonly end: string | undefined;
-  /** 0: from now on. */
+  /** 0 watches only new events. */
   readonly fromRevision: number;
   readonly filters?: WatcherRecord['filters'];
   readonly prevKv?: boolean | undefined;
@@ -124,7 +128,10 @@ export class Choices implements CallSource {
     return { ...this.#expiring(), timeoutMs };
   }
 
-  /** A range to watch, and from where: from now on, from what was seen, from the past or the very beginning (which may be compacted), or from what is still to come. */
+  /**
+   * Chooses a range to watch. The watch starts now, after `seenRevision`, at a past or the first revision
+   * (possibly compacted), or at a future revision.
+   */
   watch(seenRevision: number): WatchWish {
     const random = this.#random;
     const range = random.pick([
@@ -152,7 +159,7 @@ export class Choices implements CallSource {
     return { start: range.start, end, fromRevision };
   }
 
-  /** A put of a new small value. */
+  /** Returns a put of a new unique value. */
   value(key: string): Step {
     return this.#put(key, 0);
   }
@@ -233,7 +240,7 @@ export class Choices implements CallSource {
     return { type: 'put', key, value: valueToken(this.#client, ++this.#values, this.#sizeBytes(key)), ttlMs };
   }
 
-  /** Mostly small; enough large ones that memtables fill and tables are merged within a run. */
+  /** Most values are small. Enough are large to trigger flushes and compactions within a run. */
   #sizeBytes(key: string): number {
     const random = this.#random;
     const chance = random.next();
@@ -244,7 +251,7 @@ export class Choices implements CallSource {
 
   #plainKey(): string {
     const random = this.#random;
-    // A few keys are wanted most; one is as long as a key may be.
+    // A few keys are hot, and one key has the maximum length.
     if (random.chance(0.004))
       return `k/${'long'.repeat(this.#limits.maxKeyBytes)}`.slice(0, this.#limits.maxKeyBytes);
     const at = random.chance(0.4) ? random.int(0, 5) : random.int(0, PLAIN_KEYS - 1);

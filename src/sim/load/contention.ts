@@ -1,10 +1,14 @@
 /**
- * Clients that contend for locks and offices with the recipes of the real client (`store.lock`, `store.election`), write under their fencing tokens, and lose them: what
- * check/contention_check.ts judges.
+ * Workload for check/contention_check.ts. Clients contend for locks and elections through the real recipes
+ * (`store.lock`, `store.election`), write with their fencing tokens, and lose ownership.
  *
- * Key rooms: LINES (c/) for the places in line, which only the recipes write; g/ for what the tokens guard, one key for each line.
+ * Key prefixes: `LINES` (c/) holds the queue entries, which only the recipes write. g/ holds one guarded key
+ * per queue.
  *
- * Invariants: everybody waits with a time limit; whoever has died does nothing any more; whatever is written to g/ is compared with its token's place.
+ * Invariants:
+ * - Every wait has a timeout.
+ * - A crashed client does nothing further.
+ * - Every write to g/ compares its fencing token with its queue entry.
  */
 import type { Held } from '../../client/types/lock_types.ts';
 import type { Store } from '../../client/types/store_types.ts';
@@ -30,19 +34,19 @@ const VALUE_BYTES = 30;
 const MOST_IDLE_MS = 1_500;
 const decoder = new TextDecoder();
 
-/** One client that contends, from its start to its end. */
+/** One incarnation of a contending client. */
 export interface Contender {
   readonly name: string;
-  /** What it contends with: a client of its own, since the recipes work in the background. */
+  /** A separate client for the recipes, because they make calls in the background. */
   readonly store: Store;
-  /** What it writes under its tokens with. */
+  /** Performs and records the fenced writes. */
   readonly recorder: ClientRecorder;
   readonly random: SeededRandom;
-  /** Whether it is dead. */
+  /** Returns true once the client has crashed. */
   readonly gone: () => boolean;
-  /** Takes one of the calls that are left; false: there are none. */
+  /** Takes one call from the workload's budget. Returns false if none is left. */
   readonly takes: () => boolean;
-  /** Lets a little time pass. */
+  /** Waits for a short think time. */
   readonly pause: (mean: number) => Promise<void>;
   readonly sleep: (delayMs: number) => Promise<void>;
 }
@@ -61,7 +65,7 @@ export class Contention {
     this.#nowMs = nowMs;
   }
 
-  /** Contends until the calls are used up, or so many have been made. */
+  /** Contends for up to `calls` rounds, or until the workload's call budget is exhausted. */
   async live(one: Contender, calls: number): Promise<void> {
     const { random } = one;
     const stop = new AbortController();
@@ -74,7 +78,7 @@ export class Contention {
     stop.abort();
   }
 
-  /** It died: what it had, it has no more. */
+  /** Ends all holds of a client that has crashed. */
   died(name: string): void {
     for (const hold of this.record.holds) if (hold.client === name) this.#ended(hold);
   }
@@ -124,10 +128,10 @@ export class Contention {
     hold.endMs = Math.min(hold.endMs, this.#nowMs());
   }
 
-  /** Writes under the token, whether it has been lost meanwhile or not. */
+  /** Writes with the fencing token, even if ownership has been lost in the meantime. */
   async #work(one: Contender, hold: HoldSeen, proclaim?: () => Promise<void>): Promise<void> {
     const { random } = one;
-    // Long enough that it ends meanwhile where nothing renews it.
+    // Idle long enough for the lease to expire unless it is renewed.
     if (random.chance(0.25)) await one.sleep(Math.min(MOST_IDLE_MS, hold.ttlMs * random.between(0.5, 1.5)));
     const writes = random.int(0, 4);
     for (let done = 0; done < writes && !one.gone() && one.takes(); done++) {
@@ -197,7 +201,7 @@ export class Contention {
     return valueBytes(this.#token(name));
   }
 
-  /** One count for all: a client's recorder has no other source of values. */
+  /** Returns a unique value. All contenders share one counter, their only source of values. */
   #token(name: string): string {
     return valueToken(`${name}-c`, ++this.#values, VALUE_BYTES);
   }

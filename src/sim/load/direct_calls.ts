@@ -1,6 +1,6 @@
 /**
- * Calls that the Store has no words for: leases, nested transactions, ranges with all their options, compaction. They go past it over the same channel, with a session of their own, as
- * commands of the store.
+ * Calls that bypass the Store API: leases, nested transactions, ranges with all options, and compaction. They
+ * go over the Store's channel as raw commands, in a separate session.
  */
 
 import type { StoreCore } from '../../client/store_core.ts';
@@ -35,14 +35,20 @@ const decoder = new TextDecoder();
 const NOTHING = new Uint8Array(0);
 
 export interface LeaseAsker {
-  /** Gives a lease its time anew, and tells it; 0: there is none. @throws KvError */
+  /**
+   * Renews a lease. Returns its TTL in milliseconds, or 0 if the lease does not exist.
+   * @throws KvError
+   */
   keepAlive(lease: bigint, timeoutMs: number): Promise<number>;
-  /** What is left of its time; -1: there is none. @throws KvError */
+  /**
+   * Returns the remaining TTL in milliseconds, or -1 if the lease does not exist.
+   * @throws KvError
+   */
   remaining(lease: bigint, timeoutMs: number): Promise<number>;
 }
 
 export interface DirectCallsOptions {
-  /** Over the channel that is overheard. */
+  /** Uses the recording channel. */
   readonly core: StoreCore;
   readonly channel: Channel;
   readonly leases: LeaseAsker;
@@ -142,7 +148,7 @@ export class DirectCalls {
   }
 }
 
-/** The writes of every branch, for a record of what may happen. */
+/** Returns the writes of all branches, that is, every write that the transaction might apply. */
 export function writesOf({ success, failure }: TxnAsked): Step[] {
   return [...success, ...failure].flatMap((step) => (step.type === 'txn' ? writesOf(step) : stepOf(step)));
 }

@@ -1,7 +1,9 @@
 /**
- * A run's single-key traffic as a history in JSON lines, for `kvorum check-history --model kv`: what the search for a linearization judges.
+ * Exports a run's single-key calls as a JSON Lines history for the linearizability checker (`kvorum
+ * check-history --model kv`).
  *
- * Only keys of the room r/ (choices.ts), which nothing but single-key calls touches, and only linearizable reads. Lines stand in the order in which things happened.
+ * It covers only keys under r/ (see choices.ts), which receive only single-key calls, and omits reads that
+ * are not linearizable. Lines are in chronological order.
  */
 
 import type { OperationRecord } from '../../history/events/observations.ts';
@@ -10,7 +12,7 @@ import type { JournalLine } from './recorder.ts';
 
 type Shape = Pick<HistoryEvent, 'f' | 'key' | 'value'>;
 
-/** The events of all register calls. */
+/** Returns the history events of all register calls. */
 export function registerEvents(journal: readonly JournalLine[]): HistoryEvent[] {
   const events: HistoryEvent[] = [];
   for (const { operation, ends } of journal) {
@@ -24,7 +26,7 @@ export function registerEvents(journal: readonly JournalLine[]): HistoryEvent[] 
   return events;
 }
 
-/** The same as text, a line for each event. */
+/** Returns the register events as JSON Lines. */
 export function registerLines(journal: readonly JournalLine[]): string {
   return registerEvents(journal)
     .map((event) => `${JSON.stringify(event)}\n`)

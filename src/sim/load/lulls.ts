@@ -1,18 +1,20 @@
 /**
- * Stretches of a run in which clients are mostly quiet: what takes its time (leases, long pauses, clocks that drift, idle sessions, compaction) fits into a run, and virtual
- * time that passes while little happens costs next to nothing.
+ * Idle periods in which most clients make no calls. Idle virtual time is nearly free, so they let a run cover
+ * slow effects: lease expiry, long pauses, clock drift, idle sessions and compaction.
  *
- * Invariants: lulls begin after so many calls, so that every one of them comes, however slow or fast the calls are; their lengths add up to `totalMs`.
+ * Invariants:
+ * - Each period starts at a call count, not at a time, so all of them occur however fast the calls are.
+ * - Their durations add up to `totalMs`.
  */
 import type { SeededRandom } from '../core/seeded_random.ts';
 
-/** At most, of one run. */
+/** Maximum number of idle periods per run. */
 const MOST = 8;
-/** Clients that make a call in the middle of a lull, again and again. */
+/** Probability that a client makes its next call during an idle period. */
 const RESTLESS = 0.25;
 
 export class Lulls {
-  /** Calls after which one begins, from the last to the first, and how long it is. */
+  /** Upcoming idle periods, sorted so that the next one is last. */
   readonly #coming: { readonly afterCalls: number; readonly forMs: number }[];
   #calls = 0;
   #untilMs = Number.NEGATIVE_INFINITY;
@@ -26,7 +28,7 @@ export class Lulls {
       .sort((a, b) => b.afterCalls - a.afterCalls);
   }
 
-  /** A call is about to be made. */
+  /** Counts a call that is about to start, and begins any idle period that is due. */
   call(nowMs: number): void {
     this.#calls++;
     for (;;) {
@@ -37,7 +39,7 @@ export class Lulls {
     }
   }
 
-  /** How long a client is to stay quiet before its next call; 0: there is no lull. */
+  /** Returns how long a client waits before its next call, or 0 outside an idle period. */
   quietMs(nowMs: number, random: SeededRandom): number {
     const leftMs = this.#untilMs - nowMs;
     if (leftMs <= 0) return 0;

@@ -1,14 +1,18 @@
 /**
- * Whoever looks after the store while clients work: sets quotas and takes them away, raises alarms and clears them. What check/upkeep_check.ts and invariants/quota_rules.ts judge.
+ * Simulates an operator who sets and removes quotas, and raises and clears alarms, while clients run.
+ * `checkMaintenance` and invariants/quota_rules.ts check the results.
  *
- * Invariants: one change after the other; an alarm that was raised is cleared, whatever becomes of the call, before the next is raised; no limit is set on what the simulator itself writes in the end.
+ * Invariants:
+ * - Changes run one at a time.
+ * - An alarm that may have been raised is cleared before the next one is raised.
+ * - No quota limits the simulator's own final writes.
  */
 import type { StoreMaintenance } from '../../client/types/maintenance_types.ts';
 import type { MaintenanceChange, MaintenanceRecord } from '../../history/guarantees/maintenance_check.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { asked, attempt, settle } from './changes.ts';
 
-/** Of the rooms of the workload, and some within each other. The empty one only counts. */
+/** Workload key prefixes, some of them nested. The empty prefix tracks usage but gets no limit. */
 const PREFIXES = ['', 'k/', 'k/0', 'k/1', 't/', 'l/', 'n/', 'n/0'] as const;
 const CHANGE_TIMEOUT_MS = 2_000;
 const CLEAR_EVERY_MS = 50;
@@ -33,7 +37,7 @@ export class MaintenanceLoad {
     this.#maintenance = maintenance;
   }
 
-  /** Works until it is told to stop. */
+  /** Makes random changes until `going` returns false. */
   async run(going: () => boolean): Promise<void> {
     const random = this.#random;
     while (going()) {
@@ -85,7 +89,7 @@ export class MaintenanceLoad {
     }
   }
 
-  /** Clears what was raised late, by a call that had no answer, until it is told to stop. */
+  /** Clears alarms until `going` returns false, because a call that timed out may raise its alarm late. */
   async tidy(going: () => boolean): Promise<void> {
     while (going()) {
       for (const type of ['nospace', 'corrupt'] as const) {

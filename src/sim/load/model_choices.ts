@@ -1,9 +1,13 @@
 /**
- * What clients do that use the rest of the data model: leases, nested transactions, ranges with all their options, compaction by hand, watches with filters.
+ * Generates calls for the rest of the data model: leases, nested transactions, ranges with all options,
+ * manual compaction and filtered watches.
  *
- * Key rooms of their own: l/ keys that are attached to leases; n/ few keys, which transactions meet on again and again.
+ * Key prefixes: l/ holds keys attached to leases. n/ holds a few keys on which transactions often conflict.
  *
- * Invariants: a value is put by one step only; a key is attached by a put that names the lease and by nothing else (no touch keeps it); leases are named by the ids that grants gave.
+ * Invariants:
+ * - Every put writes a unique value.
+ * - Only a put with a lease ID attaches a key to a lease. No touch is used on these keys.
+ * - All lease IDs come from grant responses.
  */
 import type { OperationRecord, Step } from '../../history/events/observations.ts';
 import type { CompareAsked, RangeAsked, TxnAsked, TxnStepAsked } from '../../history/events/reference_txn.ts';
@@ -13,7 +17,7 @@ import { writesOf } from './direct_calls.ts';
 import type { Call } from './recorder.ts';
 import { valueToken } from './values.ts';
 
-/** Parts of the data model that a run's workload may use beside the plain one. */
+/** Optional features that a workload can exercise in addition to plain key-value calls. */
 export const LOAD_PARTS = ['leases', 'nested', 'compaction', 'filters', 'rights', 'locks', 'quotas'] as const;
 export type LoadPart = (typeof LOAD_PARTS)[number];
 
@@ -25,13 +29,13 @@ const PAST_REVISIONS = 150;
 const TARGETS = ['key', 'version', 'createRevision', 'modRevision', 'value'] as const;
 const RELATIONS = ['=', '!=', '>', '<'] as const;
 
-/** What all of them share. */
+/** State shared by all `ModelChoices` of a workload. */
 export class SharedModel {
-  /** Leases that were granted and of which nobody knows that they are gone. */
+  /** Granted leases that are not known to be expired or revoked. */
   readonly leases: string[] = [];
-  /** By key: the newest value that somebody put or was shown. */
+  /** The last known value of each key. */
   readonly shown = new Map<string, string>();
-  /** The newest revision that somebody asked to compact to. */
+  /** The highest compaction revision that any client has requested. */
   compacted = 0;
 
   settled(operation: OperationRecord): void {
@@ -115,7 +119,7 @@ export class ModelChoices implements CallSource {
     const { leases } = this.#shared;
     const chance = random.next();
     if (leases.length === 0 || (chance < 0.12 && leases.length < MOST_LEASES)) {
-      // Long ones outlive elections.
+      // Long leases survive elections.
       const [least, most] = random.pick([
         [200, 1_500],
         [200, 1_500],
@@ -126,10 +130,10 @@ export class ModelChoices implements CallSource {
       const ttlMs = random.int(least, most);
       return { kind: 'leaseGrant', steps: [{ type: 'grant', ttlMs }] };
     }
-    // Some are kept alive, the oldest mostly; the others run out.
+    // Favor the oldest lease, so that some leases stay alive and the others expire.
     const lease = random.chance(0.5) ? leases[0]! : random.pick(leases);
     if (chance < 0.27) {
-      // Its answer names no revision in the order of all.
+      // Recorded as eventual because the response has no revision to order it by.
       return { kind: 'leaseKeepAlive', steps: [{ type: 'keepAlive', lease }], level: 'eventual' };
     }
     if (chance < 0.3) return { kind: 'leaseRevoke', steps: [{ type: 'revoke', lease }] };
@@ -151,7 +155,7 @@ export class ModelChoices implements CallSource {
     return this.#asked({ compares: [], success, failure: [] });
   }
 
-  /** Compaction, and reads around it. */
+  /** Returns a compaction, or a read near the compaction revision. */
   #past(seenRevision: number): Omit<Call, 'timeoutMs'> {
     const random = this.#random;
     const shared = this.#shared;
@@ -181,7 +185,9 @@ export class ModelChoices implements CallSource {
     return { kind: 'nested', steps: writesOf(nested), nested };
   }
 
-  /** `free`: keys that nothing of the whole writes yet. */
+  /**
+   * Builds a random transaction. `free` holds the keys that no part of the outermost transaction writes yet.
+   */
   #txn(depth: number, free: string[], seenRevision: number): TxnAsked {
     const random = this.#random;
     const steps = (most: number): TxnStepAsked[] =>

@@ -1,4 +1,4 @@
-/** The channel below a Store, overheard: what the Store keeps to itself is told to the client's recorder. */
+/** Wraps a Store's channel so that the client's recorder sees details that the Store does not expose. */
 import type { Channel, ChannelOptions } from '../../client/types/channel.ts';
 import type { OperationRecord, StepResult, WatcherRecord } from '../../history/events/observations.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
@@ -14,19 +14,19 @@ import type {
   WatchRequest,
 } from '../../wire/messages/messages.ts';
 
-/** Who is told what goes by. */
+/** Observes the traffic on a channel. */
 export interface Listener {
-  /** A command goes out: gives the operation that it is of, if it is one's. */
+  /** Called when a command is sent. Returns the operation it belongs to, if any. */
   sent(command: Uint8Array): OperationRecord | undefined;
-  /** The operation that reads now. */
+  /** Returns the operation that the current read belongs to. */
   reading(): OperationRecord | undefined;
-  /** The watcher that is being opened. */
+  /** Returns the watcher that is being opened. */
   openingWatch(): WatcherRecord | undefined;
   batch(record: WatcherRecord, batch: WatchBatch): void;
   saw(revision: number): void;
 }
 
-/** Passes everything on, and tells the recorder what goes by. */
+/** Forwards every call and reports the traffic to the recorder. */
 export class OverheardChannel implements Channel {
   readonly needsSession: boolean;
   readonly #channel: Channel;
@@ -63,7 +63,7 @@ export class OverheardChannel implements Channel {
 
   async *watch(request: WatchRequest, options: ChannelOptions): AsyncGenerator<WatchBatch, void, undefined> {
     const record = this.#client.openingWatch();
-    // The Store has no words for filters yet.
+    // Add the filters here, because the recorder does not pass them through the Store.
     const asked = record?.filters === undefined ? request : { ...request, filters: record.filters };
     for await (const batch of this.#channel.watch(asked, options)) {
       if (record !== undefined) this.#client.batch(record, batch);

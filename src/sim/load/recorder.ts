@@ -1,10 +1,11 @@
 /**
- * Writes down what clients ask of a store and what they are told, in the shapes of check/observations.ts.
+ * Records client requests and responses in the format of check/observations.ts.
  *
- * A client goes through the public Store. What the Store keeps to itself (the revision of an answer, the session and sequence of a write, where a watch's batches
- * begin and end) is seen on the channel below it.
+ * Clients use the public Store. Details that it hides (response revisions, write IDs, watch batch boundaries)
+ * are captured on its channel.
  *
- * Invariants: each client has one operation under way at a time; everything is noted in the order in which it happens; an operation that never settles stays `info`.
+ * Invariants: each client has at most one operation in flight. Events are recorded in order. An operation
+ * that never settles keeps the outcome `info`.
  */
 import type { Channel } from '../../client/types/channel.ts';
 import type {
@@ -36,9 +37,9 @@ import { type Listener, OverheardChannel } from './overheard_channel.ts';
 import { tokenOf, valueBytes } from './values.ts';
 
 const decoder = new TextDecoder();
-/** What has no effect: nothing of it is left open by an error. */
+/** Read-only operations. An error never leaves their outcome unknown. */
 const READS: ReadonlySet<OperationRecord['kind']> = new Set(['get', 'scan', 'range', 'leaseLook']);
-/** What the Store has no call for. */
+/** Operations that bypass the Store API. */
 const DIRECT: ReadonlySet<OperationRecord['kind']> = new Set([
   'nested',
   'range',
@@ -49,7 +50,7 @@ const DIRECT: ReadonlySet<OperationRecord['kind']> = new Set([
   'compact',
 ]);
 
-/** What to do; what is left out has no part in it. */
+/** Describes a call to perform. Fields that do not apply are omitted. */
 export interface Call {
   readonly kind: OperationRecord['kind'];
   readonly steps: readonly Step[];
@@ -57,12 +58,12 @@ export interface Call {
   readonly compares?: readonly CompareStep[] | undefined;
   readonly level?: OperationRecord['level'] | undefined;
   readonly atRevision?: number | undefined;
-  /** Of kinds `nested` and `range`. */
+  /** Set for the kinds `nested` and `range`. */
   readonly nested?: TxnAsked | undefined;
   readonly timeoutMs: number;
 }
 
-/** An operation's beginning or end, in order. */
+/** The start or end of an operation in the chronological journal. */
 export interface JournalLine {
   readonly operation: OperationRecord;
   readonly ends: boolean;
@@ -72,23 +73,23 @@ export class Recorder {
   readonly operations: OperationRecord[] = [];
   readonly watchers: WatcherRecord[] = [];
   readonly journal: JournalLine[] = [];
-  /** Calls that ended with something else than a KvError: broken promises of the Store. */
+  /** Calls that threw something other than a KvError, which violates the Store's contract. */
   readonly strangeErrors: { readonly operation: string; readonly error: unknown }[] = [];
-  /** Where rights are enforced. */
+  /** Set if the run enforces permissions. */
   rights: RightsRecord | undefined;
-  /** Where clients contend for locks and offices. */
+  /** Set if the run uses locks and elections. */
   contention: ContentionRecord | undefined;
-  /** Where quotas are set and alarms raised. */
+  /** Set if the run uses quotas and alarms. */
   maintenance: MaintenanceRecord | undefined;
   /** @deprecated Use `maintenance`. */
   get upkeep(): MaintenanceRecord | undefined {
     return this.maintenance;
   }
-  /** The largest revision that any client was told of. */
+  /** The highest revision that any client has seen. */
   newestRevision = 1;
   readonly nowMs: () => number;
 
-  /** @param nowMs the common clock. */
+  /** @param nowMs The clock shared by all clients. */
   constructor(nowMs: () => number) {
     this.nowMs = nowMs;
   }
@@ -97,7 +98,7 @@ export class Recorder {
     return new ClientRecorder(name, this);
   }
 
-  /** Operations that have not settled. */
+  /** Returns the operations that have not settled. */
   pending(): OperationRecord[] {
     return this.operations.filter(
       ({ settledMs, errorCode }) => settledMs === Number.POSITIVE_INFINITY && errorCode === undefined,
@@ -111,7 +112,7 @@ export class Recorder {
 
 export class ClientRecorder implements Listener {
   readonly name: string;
-  /** The largest revision that an answer has shown this client. */
+  /** The highest revision that this client has seen in a response. */
   seenRevision = 0;
   readonly #recorder: Recorder;
   #store: Store | undefined;
@@ -125,18 +126,21 @@ export class ClientRecorder implements Listener {
     this.#recorder = recorder;
   }
 
-  /** The store whose channel `listen` has wrapped, and what goes past it over the same channel. */
+  /** Sets the store and its direct calls. Both must use the channel returned by `listen`. */
   use(store: Store, direct?: DirectCalls): void {
     this.#store = store;
     this.#direct = direct;
   }
 
-  /** The channel to hand to the store: the same, overheard. */
+  /** Wraps a channel so that its traffic is recorded. Pass the result to the store. */
   listen(channel: Channel): Channel {
     return new OverheardChannel(channel, this);
   }
 
-  /** Carries out one call and writes it down. Never throws. REQUIRES: the call before has settled. */
+  /**
+   * Performs and records one call. Never throws.
+   * REQUIRES: the previous call has settled.
+   */
   async perform(call: Call): Promise<OperationRecord> {
     const recorder = this.#recorder;
     const operation: OperationRecord = {
@@ -175,7 +179,7 @@ export class ClientRecorder implements Listener {
     return operation;
   }
 
-  /** The client's process is gone: what it had under way never settles, and its watches are over. */
+  /** Records a client crash: the call in flight never settles, and all watches end. */
   gone(): void {
     if (this.#current !== undefined) this.#current.errorCode = 'client gone';
     for (const record of [...this.#open])
@@ -183,14 +187,15 @@ export class ClientRecorder implements Listener {
   }
 
   /**
-   * Watches until the signal aborts or the watch fails, and writes down what comes. `slow`: a pause after each batch, for consumers that can't keep up.
+   * Records watch events until the signal aborts or the watch fails. `slow` pauses after each batch to
+   * simulate a slow consumer.
    */
   async watch(
     range: {
       readonly start: string;
       readonly end: string | undefined;
       readonly filters?: WatcherRecord['filters'];
-      /** Whether to be shown what each event replaced. */
+      /** Whether events include the previous entry. */
       readonly prevKv?: boolean | undefined;
     },
     fromRevision: number,
@@ -217,7 +222,7 @@ export class ClientRecorder implements Listener {
       const events = this.#used().watch({ ...options, fromRevision, signal, prevKv: range.prevKv });
       const iterator = events[Symbol.asyncIterator]();
       for (;;) {
-        // The store asks its channel for the watch within the first call.
+        // The store opens the watch on its channel during the first `next()`.
         this.#opening = record;
         const coming = iterator.next();
         this.#opening = undefined;
@@ -240,7 +245,7 @@ export class ClientRecorder implements Listener {
     return record;
   }
 
-  /** Overheard on the channel. */
+  /** Records the write ID of a command sent on the channel. */
   sent(command: Uint8Array): OperationRecord | undefined {
     const operation = this.#current;
     const decoded = decodeCommand(command);
@@ -299,7 +304,7 @@ export class ClientRecorder implements Listener {
     }
     operation.errorCode = error.code;
     operation.outcome = READS.has(operation.kind) || !error.maybeApplied ? 'fail' : 'info';
-    // What was overheard is no answer.
+    // Discard the revision captured on the channel, because the caller never received it.
     operation.revision = 0;
   }
 
@@ -343,7 +348,7 @@ export class ClientRecorder implements Listener {
       const operations = operation.steps.map(batchStep);
       const { revision } = await store.batch(operations, { timeoutMs });
       this.#answered(operation, revision);
-      // How many keys its deletes found stands on the channel only.
+      // Delete counts are only visible on the channel, which has already recorded them.
       return operation.results as StepResult[];
     }
     const { succeeded, revision, results } = await store.txn(
@@ -364,7 +369,7 @@ export class ClientRecorder implements Listener {
     });
   }
 
-  /** The Store must pass on the revision that the channel gave. */
+  /** Checks that the Store returns the same revision as its channel. */
   #answered(operation: OperationRecord, revision: number): void {
     if (operation.revision === revision) return;
     const error = new Error(`the store says revision ${revision}, its channel said ${operation.revision}`);
@@ -373,7 +378,7 @@ export class ClientRecorder implements Listener {
   }
 }
 
-/** As the Store wants it; a key of the greatest length has no successor that is a key. */
+/** Converts a range to watch options. Uses `key` for a single key, whose successor may be too long. */
 function watchedRange(
   start: string,
   end: string | undefined,

@@ -1,7 +1,8 @@
 /**
- * Users with few rights, which an administrator changes while they work: what check/rights_check.ts judges.
+ * Workload for `checkRights`: restricted users make calls while an administrator changes their permissions.
  *
- * The administrator makes one change after the other. An area of keys whose change had an unknown outcome is given up for a new one: else anything would be possible there from then on.
+ * The administrator makes one change at a time. If a change has an unknown outcome, the workload moves to a
+ * new key prefix, because the checker would have to accept any result on the old one.
  */
 import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
@@ -19,10 +20,13 @@ export interface Login {
   readonly password: string;
 }
 
-/** What the clients of a slot are: of plain calls, of the rest of the model, with few rights, contenders for locks and offices. */
+/**
+ * The workload of a client slot: plain calls, the extended data model, restricted users, or locks and
+ * elections.
+ */
 export type SlotKind = 'plain' | 'model' | 'rights' | 'locks';
 
-/** May do everything with keys. */
+/** A user with read and write access to all keys. */
 const WORKER: Login = { user: 'worker', password: 'w' };
 export const ROOT_LOGIN: Login = { user: 'root', password: 'r' };
 const USERS: readonly Login[] = [
@@ -61,13 +65,16 @@ export class RightsLoad {
     );
   }
 
-  /** Who the next client is. Compaction is for the role root. */
+  /** Chooses the credentials of the next client. Compaction requires the root role. */
   login(kind: SlotKind): Login {
     if (kind === 'rights') return this.#random.pick(USERS);
     return kind === 'model' && this.#random.chance(0.5) ? ROOT_LOGIN : WORKER;
   }
 
-  /** The users and their roles, and from then on rights are enforced. REQUIRES: they are not. Waits for as long as faults keep it from its work. */
+  /**
+   * Creates the users and roles, then enables authentication. Retries for as long as faults block it.
+   * REQUIRES: authentication is disabled.
+   */
   async setUp({ auth }: Store): Promise<void> {
     const done = (code: string | undefined, run: () => Promise<void>): Promise<void> =>
       this.#insist(code, run);
@@ -90,11 +97,11 @@ export class RightsLoad {
       }
       this.#begins(role, { area: teamArea(user) });
     }
-    // Who is nobody is told so from then on.
+    // USER_EMPTY on a retry means that authentication is already enabled.
     await done('USER_EMPTY', () => auth.enable());
   }
 
-  /** Changes rights until it is told to stop. */
+  /** Changes permissions until `going` returns false. */
   async change({ auth }: Store, going: () => boolean): Promise<void> {
     const random = this.#random;
     while (going()) {
@@ -113,7 +120,7 @@ export class RightsLoad {
     return new RightsChoices(name, random, area);
   }
 
-  /** A right that is given before anybody works. */
+  /** Records a permission that is granted before any client starts. */
   #begins(role: string, about: RightsChange['about']): void {
     const outcome = 'ok';
     this.record.changes.push({ role, about, to: 'readwrite', invokedMs: 0, settledMs: 0, outcome });
@@ -139,7 +146,7 @@ export class RightsLoad {
 
   async #changeTeam(auth: Store['auth'], user: string): Promise<void> {
     const has = this.#teams.get(user);
-    // What nobody knows any more is left alone.
+    // Stop changing a role membership once its state is unknown.
     if (has === 'unknown') return;
     const to = has === 'none' ? 'readwrite' : 'none';
     const role = teamOf(user);
@@ -151,7 +158,7 @@ export class RightsLoad {
     if (outcome === 'info') this.#teams.set(user, 'unknown');
   }
 
-  /** The same password anew: who has named itself with it has to do so again. */
+  /** Sets the same password again, which forces the user's clients to reauthenticate. */
   async #sayAgain(auth: Store['auth'], { user, password }: Login): Promise<void> {
     try {
       await auth.changePassword(user, password, { timeoutMs: CHANGE_TIMEOUT_MS });
@@ -160,7 +167,7 @@ export class RightsLoad {
     }
   }
 
-  /** `done`: the refusal that says that it is so already. */
+  /** Runs and records a change. `done` is the error code that means it is already in effect. */
   #note(
     what: Pick<RightsChange, 'role' | 'about' | 'to'>,
     done: string,
@@ -185,7 +192,7 @@ export class RightsLoad {
   }
 }
 
-/** Small calls on the few keys of an area, whether there is a right to it or not. */
+/** Generates small calls on a few keys under a prefix, whether or not the user has permission. */
 class RightsChoices implements CallSource {
   readonly #client: string;
   readonly #random: SeededRandom;

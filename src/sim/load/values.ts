@@ -1,9 +1,10 @@
 /**
- * Values of a workload: each is unique, tells who wrote it, and shows damage.
+ * Workload values. Each is unique, identifies its writer, and reveals corruption.
  *
  *     value := token ':' filler            token := client '.' number '#' bytes
  *
- * Histories keep the token only. The filler follows from the token, so a value that comes back cut, mixed or changed is no value at all.
+ * Histories store only the token. The filler is derived from the token, so a truncated, mixed or modified
+ * value matches no token.
  */
 
 const decoder = new TextDecoder('utf-8', { fatal: false });
@@ -12,18 +13,21 @@ const { compare } = Buffer;
 const COLON = 0x3a;
 /** Longer than any token. */
 const MAX_TOKEN_BYTES = 200;
-/** Fillers begin at this many places. */
+/** Number of distinct offsets at which a filler can start. */
 const STARTS = 64 * 1024;
 const MAX_FILLER_BYTES = 256 * 1024;
-/** Text that compresses as badly as real values do: a filler is a stretch of it, so that making and comparing values costs next to nothing. */
+/**
+ * Text that compresses as poorly as real values. Each filler is a slice of it, so values are cheap to build
+ * and compare.
+ */
 const FILLER = fillerText(STARTS + MAX_FILLER_BYTES);
 
-/** A token for a value of `sizeBytes` (or as long as the token is, if that is more). */
+/** Returns the token for a value of `sizeBytes`. The value is larger if the token itself needs more. */
 export function valueToken(client: string, number: number, sizeBytes: number): string {
   return `${client}.${number}#${sizeBytes}`;
 }
 
-/** The bytes of a value. */
+/** Expands a token into the bytes of its value. */
 export function valueBytes(token: string): Uint8Array {
   const head = encoder.encode(`${token}:`);
   const filler = fillerOf(token, head.length);
@@ -33,7 +37,7 @@ export function valueBytes(token: string): Uint8Array {
   return bytes;
 }
 
-/** The token of a value that was read; for one that no token has, a text that no token is. */
+/** Returns the token of a value. For a corrupt value, returns a description that matches no token. */
 export function tokenOf(bytes: Uint8Array): string {
   const colon = bytes.subarray(0, MAX_TOKEN_BYTES).indexOf(COLON);
   if (colon > 0) {
@@ -43,7 +47,7 @@ export function tokenOf(bytes: Uint8Array): string {
   return `damaged value of ${bytes.length} bytes: ${decoder.decode(bytes.subarray(0, 40))}`;
 }
 
-/** What stands after the colon, which is at `headBytes - 1`. */
+/** Returns the bytes that follow the colon, which is at `headBytes - 1`. */
 function fillerOf(token: string, headBytes: number): Uint8Array {
   const size = Number(token.slice(token.indexOf('#') + 1));
   if (!Number.isSafeInteger(size) || size <= headBytes) return FILLER.subarray(0, 0);
@@ -58,7 +62,7 @@ function fillerText(sizeBytes: number): Uint8Array {
   let hash = 0x2545f491;
   for (let at = 0; at < sizeBytes; at++) {
     hash = Math.imul(hash ^ (hash >>> 15), 0x2c1b3c6d) + at;
-    // 64 characters from '0' on, without the colon.
+    // Uses 64 characters starting at '0', skipping the colon.
     const digit = (hash >>> 8) & 63;
     text[at] = digit < 10 ? 0x30 + digit : 0x31 + digit;
   }

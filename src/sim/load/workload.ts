@@ -1,10 +1,12 @@
 /**
- * What clients do to a simulated cluster while it is being broken: several of them, each one call at a time, in bursts and pauses, with watches that come and
- * go, some of them slow; clients die and others take their place. All from the seed.
+ * The seeded client workload that runs while faults are injected. Each client makes one call at a time, in
+ * bursts and pauses, and opens and closes watches, some of them slow. Clients crash and are replaced.
  *
- * Two observers watch every key from the first revision on: with what they are told the history of a run is complete, and every other account can be held against it.
+ * Two observers watch all keys from the first revision. Their events form the complete history against which
+ * all other observations are checked.
  *
- * Invariants: at most `ops` calls; everything is written down (recorder.ts); `pause`, `settle` and `judge` may be called in this order only, once each.
+ * Invariants: clients make at most `ops` calls, and all are recorded (recorder.ts). Call `settle` and then
+ * `judge`, once each.
  */
 import type { Channel } from '../../client/types/channel.ts';
 import type { StoreMaintenance } from '../../client/types/maintenance_types.ts';
@@ -23,59 +25,62 @@ import { type LoadPart, ModelChoices, SharedModel } from './model_choices.ts';
 import { type ClientRecorder, Recorder } from './recorder.ts';
 import { type Login, RightsLoad, ROOT_LOGIN, type SlotKind } from './rights_load.ts';
 
-/** A client of a world, as the workload needs it. */
+/** A simulated client as the workload uses it. */
 export interface WorkloadClient {
   readonly store: Store;
   readonly direct: DirectCalls;
   readonly ports: Ports;
   close(): Promise<void>;
-  /** Its process ends without a word. */
+  /** Kills the client's process without a graceful close. */
   crash(): void;
 }
 
 export interface WorkloadOptions {
-  /** Calls in all. */
+  /** Total number of calls. */
   readonly ops: number;
-  /** The virtual time over which they are spread, more or less. */
+  /** Approximate virtual time over which the calls are spread. */
   readonly spreadMs: number;
-  /** Quiet stretches beside that, in all. Default: none. */
+  /** Total idle time in addition to `spreadMs`. Default: none. */
   readonly lullMs?: number | undefined;
   readonly random: SeededRandom;
-  /** The world's time. */
+  /** Returns the current virtual time. */
   readonly nowMs: () => number;
-  /** Lets virtual time pass. */
+  /** Waits in virtual time. */
   readonly sleep: (delayMs: number) => Promise<void>;
-  /** Makes a client whose channel is overheard, if somebody wants to listen. `login`: who it is, where rights are enforced. */
+  /**
+   * Creates a client. `listen` optionally wraps its channel for recording. `login` holds its credentials if
+   * authentication is enabled.
+   */
   readonly connect: (
     name: string,
     listen: ((channel: Channel) => Channel) | undefined,
     login: Login | undefined,
   ) => WorkloadClient;
-  /** What looks after the store: asked for where the part `quotas` is used. */
+  /** Returns the store's maintenance API. Required for the `quotas` part. */
   readonly maintenance?: (() => StoreMaintenance) | undefined;
   readonly limits: { readonly maxValueBytes: number; readonly maxKeyBytes: number };
-  /** At once. Default: 8 to 16, drawn. */
+  /** Number of concurrent plain clients. Default: random, 8 to 16. */
   readonly clients?: number | undefined;
-  /** What of the data model some clients use beside the plain calls. Default: nothing. */
+  /** Features that some clients exercise in addition to plain calls. Default: none. */
   readonly parts?: ReadonlySet<LoadPart> | undefined;
 }
 
-/** Watches of one client at a time. */
+/** Maximum concurrent watches per client. */
 const MAX_WATCHES = 2;
-/** Calls before which a watch is begun. */
+/** Probability that a client opens a watch before a call. */
 const WATCH_SHARE = 0.04;
-/** Pauses of slow watchers: for a moment, and for so long that compaction may go past what they need next. */
+/** Pause ranges for slow watchers. `STUCK_MS` is long enough for compaction to overtake them. */
 const SLOW_MS: readonly [number, number] = [50, 1_500];
 const STUCK_MS: readonly [number, number] = [1_500, 6_000];
 const OBSERVERS = 2;
-/** A watch tells how far it is at least this often (5 s) while its node is well. */
+/** How long to wait for watches to catch up. A healthy node reports progress every 5 s. */
 const PROGRESS_MS = 30_000;
 const PROBE_TIMEOUT_MS = 5_000;
-/** Clients of the other parts of the model, and those with few rights, at once. */
+/** Ranges for the number of concurrent clients of each specialized kind. */
 const MODEL_SLOTS: readonly [number, number] = [3, 5];
 const RIGHTS_SLOTS: readonly [number, number] = [3, 5];
 const LOCKS_SLOTS: readonly [number, number] = [3, 5];
-/** Of the usual pause between two calls. */
+/** Factors applied to the normal pause between two calls. */
 const HASTE = 0.1;
 const HASTE_IN_LINE = 0.3;
 
@@ -91,7 +96,7 @@ interface Client {
 
 export class Workload {
   readonly recorder: Recorder;
-  /** Resolves when all calls are done (or were given up with their clients). */
+  /** Resolves when every call has settled or its client has crashed. */
   readonly done: Promise<void>;
   readonly #options: WorkloadOptions;
   readonly #random: SeededRandom;
@@ -127,7 +132,9 @@ export class Workload {
     });
   }
 
-  /** Begins: users and their rights, where they are enforced, then observers, then the clients, each in its own time. */
+  /**
+   * Sets up users and permissions if needed, then starts the observers, then the clients at staggered times.
+   */
   start(): void {
     this.#running = this.#kinds.length;
     if (this.#rights === undefined) this.#begin();
@@ -145,7 +152,7 @@ export class Workload {
     });
   }
 
-  /** Quotas and alarms, while clients work; afterwards no alarm may keep anybody from anything. */
+  /** Changes quotas and alarms while clients run, then clears alarms so that they block nothing. */
   async #lookAfter(): Promise<void> {
     const { nowMs, sleep, maintenance } = this.#options;
     if (maintenance === undefined) throw new Error('nobody looks after this store');
@@ -163,7 +170,7 @@ export class Workload {
     void rights.change(root.store, () => this.#running > 0);
   }
 
-  /** Calls that wait for an answer, in words. */
+  /** Describes the calls that still await a response. */
   pending(): string[] {
     return this.recorder
       .pending()
@@ -173,7 +180,10 @@ export class Workload {
       );
   }
 
-  /** A write and a linearizable read of it by a client of its own. @throws KvError when either fails */
+  /**
+   * Writes a key from a dedicated client and reads it back linearizably.
+   * @throws KvError if either call fails.
+   */
   async probe(): Promise<void> {
     const { recorder, values } = this.#theProber();
     const put = await recorder.perform({
@@ -191,8 +201,9 @@ export class Workload {
   }
 
   /**
-   * After all is healed and `done`: waits until every watch that is open was told of everything, and reads everything once more. Gives the revision up to which open watches
-   * must have been told.
+   * Waits for open watches to catch up, then scans all keys. Returns the revision that open watches must have
+   * reached.
+   * REQUIRES: all faults are healed and `done` has resolved.
    */
   async settle(): Promise<number> {
     this.#stopped = true;
@@ -248,7 +259,7 @@ export class Workload {
     return new Choices(name, this.#random.fork(name), this.#keys, this.#options.limits);
   }
 
-  /** One client after another in the same place, until the calls are used up. */
+  /** Runs one client after another until the call budget is exhausted. */
   async #runSlot(kind: SlotKind, random: SeededRandom): Promise<void> {
     const { sleep, spreadMs } = this.#options;
     await sleep(random.int(1, Math.max(1, Math.floor(spreadMs / 50))));
@@ -270,10 +281,10 @@ export class Workload {
     if (this.#running === 0) this.#finish();
   }
 
-  /** True when the client died: then its last call never settles. */
+  /** Returns true if the client crashed, in which case its last call never settles. */
   async #runClient(client: Client, calls: number, random: SeededRandom): Promise<boolean> {
     const { sleep, spreadMs, ops, nowMs } = this.#options;
-    // Who has few rights is in a hurry: what goes wrong when they change goes wrong within moments.
+    // Restricted users call more often, because races with permission changes have short windows.
     const haste = client.hasty ? HASTE : 1;
     const meanMs = (haste * spreadMs * this.#kinds.length) / Math.max(1, ops);
     let burst = 0;
@@ -285,7 +296,7 @@ export class Workload {
       client.choices.begins(call);
       const performed = client.recorder.perform(call);
       if (done + 1 >= calls && random.chance(0.5)) {
-        // In the middle of its last call, more or less.
+        // Crash roughly in the middle of the last call.
         await sleep(random.int(1, 30));
         client.gone = true;
         client.recorder.gone();
@@ -308,7 +319,7 @@ export class Workload {
     return false;
   }
 
-  /** The life of a contender, which may end in the middle of whatever it does. */
+  /** Runs one contending client, which may crash at any point. */
   async #contend(name: string, random: SeededRandom): Promise<void> {
     const { sleep, spreadMs, ops } = this.#options;
     const contention = this.#contention;
@@ -351,7 +362,7 @@ export class Workload {
     const controller = new AbortController();
     this.#stopWatches.push(controller);
     const pauseMs = random.chance(0.4) ? random.int(...STUCK_MS) : random.int(...SLOW_MS);
-    // In the end everybody is to be told in time.
+    // Stop pausing at the end of the run so that every watcher catches up in time.
     const pause = async (): Promise<void> => {
       if (!this.#stopped) await sleep(pauseMs * random.next());
     };
@@ -364,7 +375,7 @@ export class Workload {
     client.watches--;
   }
 
-  /** Watches everything; after COMPACTED, from the first revision that is still there. */
+  /** Watches all keys. After COMPACTED, resumes at the oldest retained revision. */
   async #observe(client: Client): Promise<void> {
     const controller = new AbortController();
     this.#stopWatches.push(controller);
@@ -382,7 +393,7 @@ export class Workload {
   }
 }
 
-/** Parts whose clients do nothing else. */
+/** Parts that have their own dedicated clients. */
 const OWN_SLOTS: ReadonlySet<LoadPart> = new Set(['rights', 'locks', 'quotas']);
 const NO_PARTS: ReadonlySet<LoadPart> = new Set();
 
@@ -395,7 +406,7 @@ function slotKinds(plain: number, parts: ReadonlySet<LoadPart>, random: SeededRa
   return kinds;
 }
 
-/** As the Store would say it: such a failure may pass. */
+/** Uses UNAVAILABLE, as the Store would, to mark the failure as transient. */
 function probeFailed(what: string, code: string | undefined): KvError {
   return new KvError('UNAVAILABLE', `the ${what} failed with ${code}`);
 }

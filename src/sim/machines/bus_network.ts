@@ -1,7 +1,8 @@
 /**
- * Nodes that reach each other over a message broker, by the transport that is shipped. What is the matter with a link acts on the broker's messages between two machines.
+ * Connects simulated nodes through a message broker, using the production transport. Link faults apply to the
+ * broker's messages between two machines.
  *
- * Every frame is followed from `send` to its delivery: the network knows which frames may come next, and tells its observer of any other one.
+ * The network tracks every frame from `send` to delivery and reports unexpected frames to its observer.
  */
 
 import { crc32 } from 'node:zlib';
@@ -28,7 +29,7 @@ import {
 
 const CLUSTER = 'sim';
 
-/** A frame that a transport has taken, and that has not arrived. */
+/** A frame that a transport has accepted but not yet delivered. */
 interface SentFrame {
   readonly id: number;
   readonly sum: number;
@@ -40,7 +41,7 @@ export class BusNetwork implements NodeNetwork {
   readonly #broker: MessageBroker;
   readonly #trace: Trace;
   readonly #links = new Map<string, LinkFault>();
-  /** Oldest first; those that were lost stay until a later one arrives. */
+  /** In-flight frames per link, oldest first. A lost frame stays until a later one arrives. */
   readonly #underWay = new Map<string, SentFrame[]>();
   #frames = 0;
 
@@ -78,7 +79,7 @@ export class BusNetwork implements NodeNetwork {
     this.#broker.heal();
   }
 
-  /** @internal A transport has taken a frame. */
+  /** @internal Called when a transport accepts a frame. */
   sent(from: NodeId, to: NodeId, payload: Uint8Array): void {
     const frame = { id: ++this.#frames, sum: crc32(payload), sizeBytes: payload.length };
     const text = this.#trace.recording ? describeFrame(payload) : undefined;
@@ -90,7 +91,7 @@ export class BusNetwork implements NodeNetwork {
     this.observer?.sent(from, payload);
   }
 
-  /** @internal A transport is about to hand out a frame. */
+  /** @internal Called just before a transport delivers a frame. */
   delivered(to: NodeId, from: NodeId, payload: Uint8Array): void {
     const underWay = this.#underWay.get(linkKey(from, to)) ?? [];
     const sum = crc32(payload);
@@ -100,7 +101,7 @@ export class BusNetwork implements NodeNetwork {
       this.observer?.unexpected(to, from, payload);
       return;
     }
-    // What was sent before it and has not come by now never will.
+    // Frames arrive in order, so any earlier frame that is still pending was lost.
     for (const { id } of underWay.splice(0, at + 1))
       if (id !== frame.id) this.#trace.add('drop', laneOf(from), 'lost', 0, laneOf(to), id);
     this.#trace.add('deliver', laneOf(to), kindOfFrame(payload), payload.length, laneOf(from), frame.id);
@@ -118,7 +119,7 @@ interface ObservedOptions {
   readonly end: (dark: boolean) => void;
 }
 
-/** The transport of one life of a node, whose frames the network sees. */
+/** Wraps the transport of one node incarnation and reports its frames to the network. */
 class ObservedTransport implements NodeTransport {
   readonly #options: ObservedOptions;
   readonly end: (dark: boolean) => void;

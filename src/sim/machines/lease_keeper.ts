@@ -1,4 +1,4 @@
-/** What a program on the machine of a node asks about leases: it dies, waits and is cut short with its node. */
+/** Lease calls that run inside a node's process, so they pause and crash together with the node. */
 import { KvError } from '../../errors.ts';
 import type { Identity } from '../../security/identity.ts';
 import type { SimProcess } from '../core/sim_process.ts';
@@ -8,12 +8,12 @@ import type { SimNode } from './sim_node.ts';
 interface LeaseAskOptions {
   readonly lease: bigint;
   readonly timeoutMs: number;
-  /** Who asks, where rights are enforced. */
+  /** The caller's credentials, if authentication is enabled. */
   readonly user?: string | undefined;
   readonly password?: string | undefined;
 }
 
-/** Asks any node that `pick` gives. */
+/** Returns a lease client that sends each call to the node chosen by `pick`. */
 export function leasesAsked(
   pick: () => SimNode | undefined,
   client: SimProcess,
@@ -27,7 +27,10 @@ export function leasesAsked(
   return { keepAlive: any(keepAliveAt), remaining: any(remainingAt) };
 }
 
-/** Gives the lease's time to live, 0 when there is none. @throws KvError of the node; UNAVAILABLE, TIMEOUT */
+/**
+ * Renews a lease. Returns its TTL, or 0 if the lease does not exist.
+ * @throws KvError from the node, UNAVAILABLE or TIMEOUT.
+ */
 function keepAliveAt(node: SimNode, client: SimProcess, options: LeaseAskOptions): Promise<number> {
   const { lease, timeoutMs } = options;
   return askAt(node, client, options, async ({ leases }, identity) => {
@@ -36,7 +39,10 @@ function keepAliveAt(node: SimNode, client: SimProcess, options: LeaseAskOptions
   });
 }
 
-/** Gives what is left of the lease's time; -1 when there is none. @throws as keepAliveAt */
+/**
+ * Returns the remaining TTL, or -1 if the lease does not exist.
+ * @throws The same errors as `keepAliveAt`.
+ */
 function remainingAt(node: SimNode, client: SimProcess, options: LeaseAskOptions): Promise<number> {
   const { lease, timeoutMs } = options;
   return askAt(node, client, options, async ({ leases }, identity) => {

@@ -1,11 +1,13 @@
 /**
- * A NATS server in virtual time: it routes messages by subject, and loses them as a real one does.
+ * Simulates a NATS server in virtual time, including subject routing and message loss.
  *
- * Each process has one connection to the broker, and connects again when it is lost. `setAccess` cuts a machine off or slows it down: as with TCP, messages wait, until one end gives the
- * connection up. `setRoute` acts between two machines that both have a connection, as a fault between two servers of one NATS cluster does.
+ * Each process has one connection and reconnects when it is lost. `setAccess` cuts off or slows a machine: as
+ * with TCP, messages queue until one end times out. `setRoute` injects faults between two connected machines,
+ * like a fault between two servers of a NATS cluster.
  *
- * Invariants: messages from one client to another keep their order; what is published while the publisher, the subscriber or the broker is disconnected is lost; subscriptions outlive a
- * connection; what waits for one client is bounded in bytes: a slow consumer is disconnected; messages are copied, processes share no memory.
+ * Invariants: messages between two clients stay in order. A message is lost if the publisher, subscriber or
+ * broker is disconnected. Subscriptions survive reconnects. A client that exceeds its pending byte limit is
+ * disconnected as a slow consumer. Messages are copied, so processes share no memory.
  */
 
 import { crc32 } from 'node:zlib';
@@ -20,23 +22,22 @@ import { OrderedPipe } from './ordered_pipe.ts';
 import { Subscription } from './subscription.ts';
 
 export interface BrokerLimits {
-  /** Largest message. */
   readonly maxPayloadBytes: number;
   /** A client that has more than this to read is disconnected. */
   readonly maxPendingBytes: number;
 }
 
-/** What is the matter between a machine and the broker; `blocked`: nothing passes, either way. */
+/** A fault between a machine and the broker. `blocked` stops both directions. */
 export type AccessFault = Pick<LinkFault, 'blocked' | 'delayMs'>;
 
 type Range = readonly [number, number];
 
-/** From a client to the broker, and from there to another client. */
+/** Latency of one hop between a client and the broker. */
 const DEFAULT_DELAY_MS: Range = [0.05, 0.3];
 const NO_DELAY: Range = [0, 0];
-/** After so long without an answer a client gives its connection up: its pings need 6 s at most, its machine may know earlier. */
+/** A client drops a silent connection after this time. Pings take up to 6 s; the OS may notice sooner. */
 const CLIENT_PATIENCE_MS: Range = [1_000, 6_000];
-/** After so long the broker notices that a client is gone. */
+/** Time until the broker notices that a client is gone. */
 const BROKER_PATIENCE_MS: Range = [500, 10_000];
 const RECONNECT_MS: Range = [100, 250];
 const SLOW_CONSUMER = 'slow consumer';
@@ -47,11 +48,11 @@ export class MessageBroker {
   readonly #scheduler: Scheduler;
   readonly #trace: Trace;
   readonly #random: SeededRandom;
-  /** Those that the broker has ended stay until their clients know. */
+  /** A connection that the broker closed stays here until its client is notified. */
   readonly #connections = new Set<Connection>();
   readonly #access = new Map<string, AccessFault>();
   readonly #routes = new Map<string, LinkFault>();
-  /** Times that machines were cut off. */
+  /** Counter that assigns an ID to each access outage. */
   #cuts = 0;
   #running = true;
 
@@ -62,12 +63,12 @@ export class MessageBroker {
     this.limits = limits;
   }
 
-  /** The bus of a process, which connects from now on. */
+  /** Creates the bus of a process and starts connecting it. */
   bus(process: SimProcess): Bus {
     return new BrokerBus(this, process);
   }
 
-  /** Sets what is the matter between a machine and the broker, in place of what was. */
+  /** Replaces the fault between a machine and the broker. */
   setAccess(lane: string, fault: AccessFault): void {
     const wasCutOff = this.#isCutOff(lane);
     this.#access.set(lane, fault);
@@ -81,14 +82,14 @@ export class MessageBroker {
     }
   }
 
-  /** Sets what is the matter with messages from one machine to another, in place of what was. Their order stays. */
+  /** Replaces the fault on messages from one machine to another. Messages stay in order. */
   setRoute(from: string, to: string, fault: LinkFault): void {
     this.#routes.set(linkKey(from, to), fault);
     if (fault.held === true) return;
     for (const connection of this.#connections) if (connection.lane === to) connection.resume();
   }
 
-  /** Lifts every fault. */
+  /** Clears all faults. */
   heal(): void {
     this.start();
     this.#routes.clear();
@@ -96,13 +97,13 @@ export class MessageBroker {
     for (const connection of this.#connections) connection.resume();
   }
 
-  /** Ends the connections of a machine, as of a slow consumer. */
+  /** Disconnects a machine's clients as slow consumers. */
   reset(lane: string): void {
     for (const connection of [...this.#connections])
       if (connection.lane === lane) this.disconnect(connection, SLOW_CONSUMER);
   }
 
-  /** Ends every connection, and takes none until `start`. */
+  /** Closes all connections and refuses new ones until `start`. */
   stop(): void {
     this.#running = false;
     for (const connection of [...this.#connections]) this.disconnect(connection, 'the server has stopped');
@@ -112,7 +113,7 @@ export class MessageBroker {
     this.#running = true;
   }
 
-  /** A process has ended. `dark`: its machine has lost power, and the broker finds out by itself. */
+  /** Handles a process exit. `dark` means power loss, which the broker detects only by timeout. */
   processEnded(process: SimProcess, dark: boolean): void {
     for (const connection of [...this.#connections]) {
       if (connection.process !== process) continue;
@@ -123,7 +124,7 @@ export class MessageBroker {
     }
   }
 
-  /** @internal undefined: the broker can't be reached. */
+  /** @internal Returns undefined if the broker is unreachable. */
   connect(client: BrokerBus): Connection | undefined {
     const { lane } = client.process;
     if (!this.#running || this.#isCutOff(lane)) return undefined;
@@ -138,7 +139,7 @@ export class MessageBroker {
     return connection;
   }
 
-  /** @internal Ends a connection, and tells its client. */
+  /** @internal Closes a connection and notifies its client. */
   disconnect(connection: Connection, reason: string): void {
     const { process, lane, client } = connection;
     if (!process.alive) this.#connections.delete(connection);
@@ -151,7 +152,7 @@ export class MessageBroker {
     });
   }
 
-  /** @internal A message has reached the broker. */
+  /** @internal Routes a message that has reached the broker. */
   route(sender: Connection, message: BusMessage): void {
     if (!sender.open) return;
     this.#trace.mixNumber(crc32(message.data));
@@ -165,7 +166,7 @@ export class MessageBroker {
       if (subscription.matches(tokens)) this.#pass(sender, { connection: sender, subscription }, answer);
   }
 
-  /** Every subscription without a queue, and one of each queue group. */
+  /** Returns all matching plain subscriptions and one member of each matching queue group. */
   #receiversOf(subject: string): readonly Receiver[] {
     const tokens = subject.split('.');
     const receivers: Receiver[] = [];
@@ -247,13 +248,13 @@ class Connection {
   readonly client: BrokerBus;
   readonly subscriptions = new Set<Subscription>();
   open = true;
-  /** Which cut its machine is behind. */
+  /** ID of the outage that currently cuts off this machine, if any. */
   cut: number | undefined;
-  /** On their way to the client. */
+  /** Bytes in flight to the client. */
   pendingBytes = 0;
   readonly #options: ConnectionOptions;
   readonly #up: OrderedPipe;
-  /** By the machine that messages come from; '': the broker. */
+  /** Pipes to the client, keyed by source machine. '' is the broker itself. */
   readonly #down = new Map<string, OrderedPipe>();
 
   constructor(client: BrokerBus, options: ConnectionOptions) {
@@ -301,13 +302,13 @@ class Connection {
     this.toBroker(() => this.subscriptions.delete(subscription));
   }
 
-  /** A fault is over. */
+  /** Resumes delivery after a fault is cleared. */
   resume(): void {
     this.#up.resume();
     for (const pipe of this.#down.values()) pipe.resume();
   }
 
-  /** What the machine has not got rid of is lost with it. */
+  /** Simulates power loss by dropping messages that have not reached the broker. */
   goDark(): void {
     this.#up.clear();
   }
@@ -318,13 +319,13 @@ class Connection {
   }
 }
 
-/** The bus of one process: it keeps a connection for as long as it is open. */
+/** The bus of one process. It reconnects automatically until it is closed. */
 class BrokerBus implements Bus {
   readonly process: SimProcess;
   readonly #broker: MessageBroker;
   readonly #subscriptions = new Set<Subscription>();
   readonly #listeners = new Set<(connected: boolean) => void>();
-  /** Wait for the broker to have read what was published, or for the loss of the connection. */
+  /** Pending flushes. They resolve when the broker has read earlier messages or the connection is lost. */
   readonly #flushing = new Set<() => void>();
   #connection: Connection | undefined;
   #problem: string | undefined;
@@ -386,7 +387,7 @@ class BrokerBus implements Bus {
     return () => void this.#listeners.delete(listener);
   }
 
-  /** What was published before is sent. */
+  /** Closes the bus. Messages that are already published are still sent. */
   async close(): Promise<void> {
     this.#closed = true;
     const connection = this.#connection;

@@ -1,56 +1,59 @@
-/** What simulated nodes reach each other by, as the world, its faults and its checks see it: simulated links (peer_network.ts), or a message broker (bus_network.ts). */
+/**
+ * The interface of the network between simulated nodes, used by the world, faults and checks. It is
+ * implemented by direct links (peer_network.ts) and by a message broker (bus_network.ts).
+ */
 import type { Transport } from '../../../transports/transport.ts';
 import type { Identity } from '../../node/directory/identity.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { FRAME_RAFT } from '../../wire/peer_codec.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 
-/** What is the matter with one direction of one link. */
+/** The faults injected into one direction of a link. */
 export interface LinkFault {
   /** Every frame is lost. */
   readonly blocked?: boolean | undefined;
   /** Frames wait until the fault is lifted. */
   readonly held?: boolean | undefined;
-  /** Share of frames that is lost. */
+  /** Fraction of frames that are dropped. */
   readonly dropRate?: number | undefined;
-  /** Share of Raft frames that comes twice. */
+  /** Fraction of Raft frames that are delivered twice. */
   readonly duplicateRate?: number | undefined;
-  /** Share of Raft frames that may overtake or be overtaken. */
+  /** Fraction of Raft frames that may arrive out of order. */
   readonly reorderRate?: number | undefined;
   readonly delayMs?: readonly [number, number] | undefined;
 }
 
 export const HEALTHY: LinkFault = {};
 
-/** The transport of one life of a node. */
+/** The transport of one node incarnation. */
 export interface NodeTransport extends Transport {
-  /** The life is over. `dark`: the machine lost its power, and peers are not told. */
+  /** Called when the process ends. `dark` means that the machine lost power, so peers are not notified. */
   end(dark: boolean): void;
 }
 
 export interface FrameObserver {
-  /** A node sends a frame, which may get lost. */
+  /** Called when a node sends a frame. The frame may still be lost. */
   sent(from: NodeId, payload: Uint8Array): void;
-  /** A frame has reached a node, which has not seen it yet. */
+  /** Called when a frame arrives, before the node processes it. */
   delivered(to: NodeId, from: NodeId, payload: Uint8Array): void;
-  /** Part of a large frame has reached a node. */
+  /** Called when part of a large frame has arrived. */
   receiving(to: NodeId, from: NodeId): void;
-  /** A node gets a frame that was not sent, or was delivered before, or comes after a later one. */
+  /** Called when a node receives a frame that was never sent, is a duplicate, or is out of order. */
   unexpected(to: NodeId, from: NodeId, payload: Uint8Array): void;
 }
 
 export interface NodeNetwork {
-  /** Shown every frame between nodes. */
+  /** Observes every frame between nodes. */
   observer: FrameObserver | undefined;
   transport(identity: Identity, address: string, process: SimProcess): NodeTransport;
-  /** Sets what is the matter with the way from one node to another, in place of what was. */
+  /** Replaces the fault on the link from one node to another. */
   setLink(from: NodeId, to: NodeId, fault: LinkFault): void;
   fault(from: NodeId, to: NodeId): LinkFault;
-  /** Lifts every fault. */
+  /** Clears all faults. */
   heal(): void;
 }
 
-/** As traces name it. */
+/** Returns the frame's kind as it appears in traces. */
 export function kindOfFrame(payload: Uint8Array): string {
   return payload[0] === FRAME_RAFT ? 'raft' : 'rpc';
 }

@@ -1,14 +1,15 @@
 /**
- * One direction of a connection in virtual time: what is sent arrives in order after a latency, and waits while the way is stopped.
+ * One direction of a connection in virtual time. Messages arrive in order after a delay, and queue up while
+ * the pipe is stopped.
  *
- * Invariant: nothing overtakes what had to wait.
+ * Invariant: a new message never overtakes a queued one.
  */
 import type { Scheduler } from '../core/scheduler.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 
 export interface PipeOptions {
   readonly scheduler: Scheduler;
-  /** Who receives; undefined: a machine that never stops. */
+  /** The receiving process, or undefined for a receiver that never pauses or crashes. */
   readonly receiver: SimProcess | undefined;
   readonly isStopped: () => boolean;
   readonly delayMs: () => number;
@@ -32,7 +33,7 @@ export class OrderedPipe {
     scheduler.at(this.#lastArrivalMs, this.#arrive, receiver);
   }
 
-  /** To be called when what has stopped the pipe is over. */
+  /** Delivers overdue messages. Call this once the pipe is no longer stopped. */
   resume(): void {
     const overdue = this.#overdue;
     this.#overdue = 0;
@@ -40,7 +41,7 @@ export class OrderedPipe {
     for (let i = 0; i < overdue; i++) scheduler.after(0, this.#arrive, receiver);
   }
 
-  /** What is under way is lost. */
+  /** Drops all messages in flight. */
   clear(): void {
     this.#underWay = [];
   }

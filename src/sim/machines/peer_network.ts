@@ -1,10 +1,12 @@
 /**
- * The network between simulated nodes: frames with latency, and links that lose, hold, delay, duplicate and reorder them.
+ * The network between simulated nodes. Links add latency and can drop, hold, duplicate and reorder frames.
  *
- * Invariants: a frame arrives as an event of the receiving process, so a paused one takes nothing and its links fill up to their bound; frames of one link keep their
- * order and arrive at most once, as the transport port promises, except that Raft's own frames may come twice or out of order where a link is told so (Raft must bear
- * it); what one link holds is bounded in bytes; payloads are copied, nodes share no memory. A link that is cut for longer than its nodes' patience is
- * a lost connection for both ends; it comes back some time after the cut is mended.
+ * Invariants:
+ * - Delivery is an event of the receiving process, so the links of a paused process fill up.
+ * - A link delivers in order and at most once, as the transport port requires. Faults may duplicate or
+ *   reorder only Raft frames, which Raft must tolerate.
+ * - Each link queues a bounded number of bytes. Payloads are copied, so nodes share no memory.
+ * - If a link stays blocked past the idle timeout, both ends disconnect. They reconnect after it heals.
  */
 
 import { crc32 } from 'node:zlib';
@@ -32,10 +34,10 @@ const DEFAULT_DELAY_MS: readonly [number, number] = [0.1, 0.6];
 const MIB = 1024 * 1024;
 const MAX_FRAME_BYTES = 64 * MIB;
 export const MAX_QUEUED_BYTES = 64 * MIB;
-/** A connection whose peer was silent for so long is given up. */
+/** A node closes a connection after its peer has been silent for this long. */
 const PATIENCE_MS: readonly [number, number] = [1_500, 3_000];
 const RECONNECT_MS: readonly [number, number] = [20, 300];
-/** How much later a reordered or repeated frame may come. */
+/** Extra delay of a reordered or duplicated frame. */
 const STRAY_MS: readonly [number, number] = [0, 20];
 
 /** One direction between two nodes. */
@@ -44,13 +46,13 @@ interface Link {
   readonly to: NodeId;
   fault: LinkFault;
   queuedBytes: number;
-  /** Grows when what is under way is forgotten. */
+  /** Incremented whenever the frames in flight are discarded. */
   epoch: number;
-  /** When the last frame that keeps the order arrives. */
+  /** Arrival time of the last in-order frame. */
   lastArrivalMs: number;
-  /** Frames that wait for the end of `held`. */
+  /** Deliveries that are deferred until `held` is cleared. */
   waiting: (() => void)[];
-  /** Counts the changes of `blocked`, so that a lapse of patience knows whether it still counts. */
+  /** Counts changes of `blocked`, so that a stale idle timeout can be ignored. */
   cuts: number;
 }
 
@@ -75,12 +77,12 @@ export class PeerNetwork implements NodeNetwork {
     this.#random = random;
   }
 
-  /** The end of a life of a node. */
+  /** Creates the network endpoint of one node incarnation. */
   transport({ nodeId }: Identity, address: string, process: SimProcess): NodeTransport {
     return new PeerEnd(this, nodeId, address, process);
   }
 
-  /** Sets what is the matter with the way from one node to another, in place of what was. */
+  /** Replaces the fault on the link from one node to another. */
   setLink(from: NodeId, to: NodeId, fault: LinkFault): void {
     const link = this.#link(from, to);
     const wasBlocked = link.fault.blocked === true;
@@ -102,12 +104,12 @@ export class PeerNetwork implements NodeNetwork {
     return this.#links.get(linkKey(from, to))?.fault ?? HEALTHY;
   }
 
-  /** Lifts every fault. */
+  /** Clears all faults. */
   heal(): void {
     for (const link of this.#links.values()) this.setLink(link.from, link.to, HEALTHY);
   }
 
-  /** What each link holds. */
+  /** Returns the number of bytes queued on each link. */
   queues(): LinkSizes[] {
     return [...this.#links.values()].map(({ from, to, queuedBytes }) => ({ from, to, queuedBytes }));
   }
@@ -118,7 +120,7 @@ export class PeerNetwork implements NodeNetwork {
     return end?.address === address ? end : undefined;
   }
 
-  /** @internal A node became reachable. */
+  /** @internal Makes a node reachable and schedules connections with its peers. */
   register(end: PeerEnd): void {
     const other = this.#ends.get(end.id);
     if (other !== undefined)
@@ -130,7 +132,7 @@ export class PeerNetwork implements NodeNetwork {
     }
   }
 
-  /** @internal A node's end is gone: its process ended (peers hear at once) or its machine went dark (they find out). */
+  /** @internal Removes an endpoint. Peers notice a process exit promptly, and power loss after a timeout. */
   unregister(end: PeerEnd, dark: boolean): void {
     if (this.#ends.get(end.id) !== end) return;
     this.#ends.delete(end.id);
@@ -140,7 +142,7 @@ export class PeerNetwork implements NodeNetwork {
     }
   }
 
-  /** @internal Both ends learn of each other, some time from now. */
+  /** @internal Schedules a reconnect in both directions. */
   #reconnect(a: NodeId, b: NodeId): void {
     for (const [from, to] of [
       [a, b],
@@ -181,7 +183,7 @@ export class PeerNetwork implements NodeNetwork {
     }
   }
 
-  /** @internal True when frames pass both ways, which a handshake needs. */
+  /** @internal Returns true if neither direction is blocked, as a handshake requires. */
   passable(a: NodeId, b: NodeId): boolean {
     return this.fault(a, b).blocked !== true && this.fault(b, a).blocked !== true;
   }
@@ -191,7 +193,7 @@ export class PeerNetwork implements NodeNetwork {
     return this.#links.get(linkKey(from, to))?.queuedBytes ?? 0;
   }
 
-  /** @internal Puts a frame on its way. False: it is lost already. */
+  /** @internal Sends a frame. Returns false if a fault drops it immediately. */
   carry(sender: PeerEnd, target: PeerEnd, payload: Uint8Array): boolean {
     const link = this.#link(sender.id, target.id);
     const { fault } = link;
@@ -242,7 +244,7 @@ export class PeerNetwork implements NodeNetwork {
     this.scheduler.at(arrivalMs, arrive, target.process);
   }
 
-  /** @internal What was under way to a dead life is lost. */
+  /** @internal Discards the frames in flight to a node whose process has ended. */
   forgetTo(id: NodeId): void {
     for (const link of this.#links.values()) {
       if (link.to !== id) continue;
@@ -263,14 +265,14 @@ export class PeerNetwork implements NodeNetwork {
   }
 }
 
-/** One life of a node on the network. */
+/** The network endpoint of one node incarnation. */
 class PeerEnd implements NodeTransport {
   readonly id: NodeId;
   readonly address: string;
   readonly process: SimProcess;
   readonly #network: PeerNetwork;
   readonly #peers = new Map<NodeId, string>();
-  /** The lives that this one is connected to. */
+  /** The endpoints of the currently connected peers. */
   readonly #connected = new Map<NodeId, PeerEnd>();
   #events: TransportEvents | undefined;
   #closed = false;
@@ -326,7 +328,7 @@ class PeerEnd implements NodeTransport {
   }
 
   flush(): void {
-    // Frames are on their way as soon as they are sent.
+    // Nothing to flush, because `send` does not buffer.
   }
 
   stats(): TransportStats {
@@ -363,12 +365,15 @@ class PeerEnd implements NodeTransport {
     this.#events?.frame({ from, payload });
   }
 
-  /** @internal Whether the handshake of this peer fails because it was removed. */
+  /** @internal Returns true if this node rejects the peer's handshake because the peer was removed. */
   refuses(peer: NodeId): boolean {
     return this.#events?.wasRemoved?.(peer) === true;
   }
 
-  /** @internal Connects to a peer where it can be reached; tried again whenever a node appears, a link is mended, or a connection was lost. */
+  /**
+   * @internal Connects to a peer if it is reachable. Retried when a node starts, a link heals or a connection
+   * is lost.
+   */
   connect(id: NodeId): void {
     const address = this.#peers.get(id);
     if (this.#closed || this.#events === undefined || address === undefined) return;
@@ -388,7 +393,7 @@ class PeerEnd implements NodeTransport {
     }
   }
 
-  /** @internal The other end is gone. */
+  /** @internal Called when the remote endpoint has closed. */
   lost(end: PeerEnd): void {
     if (this.#connected.get(end.id) !== end) return;
     this.disconnect(end.id, 'it closed');

@@ -1,7 +1,9 @@
 /**
- * Settings of simulated nodes: everything small, so that memtables freeze, tables are merged, segments end and snapshots are sent within a few thousand operations.
+ * Settings for simulated nodes. Sizes are small, so that a few thousand operations trigger memtable flushes,
+ * compactions, segment rotation and snapshot transfers.
  *
- * What is smaller here than a configuration may ask for is set after parsing: the limits of the settings are for users, the code must work below them.
+ * Values below the allowed minimum are set after parsing. Those minimums are for users, and the code must
+ * also work below them.
  */
 import { type Config, type ConfigInput, parseConfig } from '../../config.ts';
 import { KvError } from '../../errors.ts';
@@ -46,10 +48,10 @@ const SIM_INPUT = {
 const SMALL_MEMTABLE_BYTES = 256 * KIB;
 const SMALL_CHECKPOINT_BYTES = 96 * KIB;
 const SMALL_TABLE_BYTES = 64 * KIB;
-/** So that a watcher that is slow for a moment has to read history. */
+/** Small enough that a briefly slow watcher has to catch up from history. */
 const SMALL_WATCH_QUEUE_BYTES = 4 * KIB;
 
-/** The configuration of a simulated cluster; `input` overrides single settings. */
+/** Returns the configuration of a simulated cluster. `input` overrides individual settings. */
 export function simConfig(input: ConfigInput = {}): Config {
   const { replaceAfterMs = 0, ...membership } = input.membership ?? {};
   const config = parseConfig({
@@ -77,7 +79,7 @@ export function simConfig(input: ConfigInput = {}): Config {
   });
 }
 
-/** The first settings, with the second ones in place of those that both have. */
+/** Merges two sets of settings. Values in `by` take precedence. */
 export function overridden(settings: ConfigInput, by: ConfigInput = {}): ConfigInput {
   return {
     limits: { ...settings.limits, ...by.limits },

@@ -1,8 +1,11 @@
 /**
- * The disk of one simulated machine: a MemoryDisk that takes virtual time, may be slow or stuck, and is seen by each life of its node through a view of that life.
+ * The disk of a simulated machine: a MemoryDisk whose operations take virtual time and can be slow or stall.
+ * Each node incarnation uses its own view of it. The MemoryDisk (`memory`) simulates data loss, I/O errors
+ * and corruption.
  *
- * Invariants: the answer to an operation is an event of the process that asked: a paused process does not see it, a dead one never does; what a dead life had asked
- * for and was not done yet is never done. Losses, failures and damage are those of MemoryDisk (`memory`).
+ * Invariants:
+ * - An operation completes as an event of the calling process, so not while that process is paused.
+ * - Pending operations of a dead process never execute or complete.
  */
 import { type Disk, DiskError, type DiskFile } from '../../storage/disk/disk.ts';
 import { type DiskOperation, type LossRule, MemoryDisk } from '../../storage/disk/memory_disk.ts';
@@ -10,12 +13,12 @@ import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { Trace } from '../core/trace.ts';
 
-/** How long operations take, in milliseconds of virtual time: uniform between the two. */
+/** Latency ranges in virtual milliseconds, sampled uniformly. */
 export interface DiskSpeed {
   readonly readMs: readonly [number, number];
   readonly writeMs: readonly [number, number];
   readonly syncMs: readonly [number, number];
-  /** Names: create, rename, link, remove, makeDirectory, truncate. */
+  /** Metadata operations: create, rename, link, remove, makeDirectory, truncate. */
   readonly nameMs: readonly [number, number];
 }
 
@@ -38,12 +41,12 @@ export class SimDisk {
   readonly lane: string;
   readonly random: SeededRandom;
   speed: DiskSpeed;
-  /** Every operation takes so many times as long. */
+  /** Multiplies the latency of every operation. */
   slowness = 1;
   readonly #trace: Trace;
   #owner: SimProcess | undefined;
   #stuck = false;
-  /** Operations that wait for the disk to move again. */
+  /** Operations that are blocked until the stall ends. */
   #waiting: (() => void)[] = [];
 
   constructor(options: SimDiskOptions) {
@@ -60,7 +63,7 @@ export class SimDisk {
     };
   }
 
-  /** Operations that wait because the disk is stuck. */
+  /** Number of operations that are blocked because the disk is stuck. */
   get waiting(): number {
     return this.#waiting.length;
   }
@@ -69,7 +72,7 @@ export class SimDisk {
     return this.#stuck;
   }
 
-  /** From now on no asynchronous operation ends; false: all go on. */
+  /** True stalls all asynchronous operations. False resumes them. */
   setStuck(stuck: boolean): void {
     this.#stuck = stuck;
     if (stuck) return;
@@ -78,26 +81,29 @@ export class SimDisk {
     for (const go of waiting) go();
   }
 
-  /** Power loss: what was not synced is lost by the rule. The life that used the disk must be dead. */
+  /**
+   * Simulates power loss. `rule` determines which unsynced data is lost.
+   * REQUIRES: the process that used the disk is dead.
+   */
   crash(rule: LossRule): void {
     this.#waiting = [];
     this.#owner = undefined;
     this.memory.crash(rule, () => this.random.next());
   }
 
-  /** The process ended, the machine did not: what was written stays as it is, synced or not. */
+  /** Simulates a process exit without power loss. All written data survives, synced or not. */
   processEnded(): void {
     this.#waiting = [];
     this.#owner = undefined;
     this.memory.processEnded();
   }
 
-  /** The disk as one life of the node sees it. */
+  /** Returns a view of the disk for one node incarnation. */
   view(process: SimProcess): Disk {
     this.#owner = process;
     const { memory } = this;
     const alive = <T>(path: string, operation: () => Promise<T>): Promise<T> => {
-      // A dead process learns nothing more.
+      // Operations of a dead process never complete.
       if (!process.alive) return new Promise(() => undefined);
       if (this.#owner !== process)
         return Promise.reject(new DiskError('IO', path, `${path}: the disk has another owner`));
@@ -121,7 +127,7 @@ export class SimDisk {
 
   #delay(operation: DiskOperation | 'read'): Promise<void> | undefined {
     const process = this.#owner;
-    // Nobody's: a check of the directory by the test itself.
+    // No process owns the disk, so the test itself is inspecting the directory.
     if (process === undefined) return undefined;
     const [from, to] = this.#range(operation);
     const delayMs = this.random.between(from, to) * this.slowness;
@@ -148,7 +154,7 @@ export class SimDisk {
   }
 }
 
-/** An open file that does nothing any more once its process is dead. */
+/** Wraps an open file so that it performs no I/O once its process is dead. */
 function fileOfLife(file: DiskFile, process: SimProcess): DiskFile {
   const forever = new Promise<never>(() => undefined);
   const dead = (): DiskError => new DiskError('IO', file.path, `${file.path}: the process has ended`);

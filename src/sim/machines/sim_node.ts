@@ -1,7 +1,10 @@
 /**
- * One machine of the simulated world: its disk and its clocks, and the lives of the node that runs on it.
+ * A simulated machine: its disk, its clocks, and the successive incarnations of its node.
  *
- * Invariants: at most one life at a time; a crash ends a life between two events and nothing of it runs any more; the next life opens what the disk kept.
+ * Invariants:
+ * - At most one incarnation runs at a time.
+ * - A crash happens between two events, and no code of that incarnation runs afterwards.
+ * - The next incarnation opens the data that survived on disk.
  */
 import { startTcpDoor, type TcpDoor } from '../../api/tcp/door.ts';
 import type { Config } from '../../config.ts';
@@ -24,15 +27,16 @@ import { SimDisk } from './sim_disk.ts';
 import type { StreamNetwork } from './streams.ts';
 
 /**
- * - down: no process;
- * - starting: it opens its directory;
- * - up: it runs;
- * - failed: it ended by itself (`endedBy`) or could not start; the process is to be taken away by `crash`, `stop` or a new start;
- * - removed: it ended because it is no member any more.
+ * - down: no process exists.
+ * - starting: the node is opening its data directory.
+ * - up: the node is running.
+ * - failed: the node stopped with an error (`endedBy`) or could not start. The process remains until `crash`,
+ *   `stop` or `start`.
+ * - removed: the node stopped because it is no longer a member.
  */
 export type NodeStateName = 'down' | 'starting' | 'up' | 'failed' | 'removed';
 
-/** Cheap, and on this thread: when another one is done is nothing that a seed decides. */
+/** Hashes cheaply and on this thread, because the timing of another thread is not deterministic. */
 const PASSWORDS = new ScryptPasswords({ logN: 1, onThisThread: true });
 
 export interface SimNodeOptions {
@@ -42,7 +46,7 @@ export interface SimNodeOptions {
   readonly network: NodeNetwork;
   readonly trace: Trace;
   readonly random: SeededRandom;
-  /** Who to be when the directory is new. */
+  /** Returns the identity to use if the data directory is new. */
   readonly create: () => Promise<Identity>;
   readonly streams: StreamNetwork;
 }
@@ -51,19 +55,19 @@ export class SimNode {
   readonly id: number;
   readonly lane: string;
   readonly member: Member;
-  /** Of the lives that begin from now on. */
+  /** Changes take effect at the next start. */
   config: Config;
   readonly disk: SimDisk;
   readonly clock: MachineClock;
   state: NodeStateName = 'down';
   /** Why the node ended or did not start. */
   endedBy: KvError | Error | undefined;
-  /** Lives so far. */
+  /** Number of times the node has been started. */
   lives = 0;
   process: SimProcess | undefined;
-  /** Of the life that is up (or has failed). */
+  /** The current incarnation, whether it is running or has failed. */
   node: KvorumNode | undefined;
-  /** As the life before took it to be when it ended. */
+  /** The Raft configuration of the previous incarnation when it ended. */
   #configurationBefore: Configuration | undefined;
   readonly #options: SimNodeOptions;
   #transport: NodeTransport | undefined;
@@ -85,7 +89,7 @@ export class SimNode {
     return this.lane;
   }
 
-  /** In force as far as the node knows, or knew when it went down; undefined: it has never run. */
+  /** The node's current or last known Raft configuration. Undefined if the node has never run. */
   get configuration(): Configuration | undefined {
     return this.node?.parts.replication.raft.status().configuration ?? this.#configurationBefore;
   }
@@ -99,8 +103,9 @@ export class SimNode {
   }
 
   /**
-   * Begins a life. Resolves when the node runs and its door is open; never when the machine crashes before.
-   * @throws what KvorumNode.start throws: the state is `failed` then.
+   * Starts a new incarnation. Resolves when the node runs and its door listens. Never settles if the machine
+   * crashes first.
+   * @throws Any error of `KvorumNode.start`. The state is then `failed`.
    */
   async start(disk: (view: Disk) => Disk = (view) => view): Promise<KvorumNode> {
     const { scheduler, network, trace, random, member } = this.#options;
@@ -158,14 +163,14 @@ export class SimNode {
     }
   }
 
-  /** Power loss, or the end of the process alone: see World.crash. */
+  /** Simulates power loss or a process kill. See `World.crash`. */
   crash(rule: LossRule | 'process'): void {
     if (this.state === 'down') return;
     this.#options.trace.add('crash', this.lane, rule, this.lives);
     this.#bury(rule, rule !== 'process');
   }
 
-  /** Ends the life in good order. */
+  /** Shuts the node down gracefully. */
   async stop(): Promise<void> {
     const life = this.process;
     const { node } = this;
@@ -208,13 +213,13 @@ export class SimNode {
     this.#door = undefined;
     node?.halt();
     if (rule !== 'process') this.disk.crash(rule);
-    // The power went while it was stopping: not only the process is gone.
+    // The machine lost power during shutdown, so the disk crashes too.
     else if (this.disk.memory.down) this.disk.crash('random');
     else this.disk.processEnded();
   }
 }
 
-/** Warnings and errors, and changes of role, become events of the trace. */
+/** Returns a logger that records warnings, errors and role changes in the trace. */
 function traceLogger(trace: Trace, lane: string): Logger {
   const nothing = (): void => undefined;
   const note = (level: string) => (message: string, facts?: Facts) => {

@@ -1,10 +1,13 @@
 /**
- * Byte streams between clients and nodes, in virtual time: what TCP gives, with what goes wrong with it.
+ * Simulates TCP streams between clients and nodes, and their failures, in virtual time.
  *
- * Invariants: bytes arrive in order, once, or not at all; what one direction holds beyond the window counts as `writableLength` of its sender and is announced by `drain`
- * when it has left, so a receiver that takes nothing (paused stream or paused process) stops its sender; a way that is blocked is silence, as with a half-open
- * connection: bytes wait, like TCP's retransmissions, and go on when it is mended; a process that ends resets its streams, a machine that goes dark leaves them
- * silent until it is up again and answers with a reset. Events reach a stream only as events of its process.
+ * Invariants:
+ * - Bytes arrive in order and at most once. A stream's events run as events of its process.
+ * - Bytes beyond the window count in the sender's `writableLength` until `drain`, so a paused stream or
+ *   process applies backpressure.
+ * - A blocked link acts like a half-open connection. Bytes queue and arrive once it heals.
+ * - A process exit resets its streams. After power loss they stay silent until the machine is back up and
+ *   responds with a reset.
  */
 import { crc32 } from 'node:zlib';
 import { KvError } from '../../errors.ts';
@@ -15,23 +18,23 @@ import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { Trace } from '../core/trace.ts';
 
-/** What is the matter with one direction between a client and a node. */
+/** The faults injected into one direction between a client and a node. */
 export interface StreamFault {
-  /** Nothing arrives: silence. */
+  /** Nothing arrives, and no error is reported. */
   readonly blocked?: boolean | undefined;
-  /** New connections are refused (only looked at from the client to the node). */
+  /** Refuses new connections. Applies only in the client-to-node direction. */
   readonly refused?: boolean | undefined;
   readonly delayMs?: readonly [number, number] | undefined;
 }
 
 const HEALTHY: StreamFault = {};
 const DEFAULT_DELAY_MS: readonly [number, number] = [0.1, 0.6];
-/** Bytes that one direction carries before its sender has to wait. */
+/** Bytes that can be in flight in one direction before the sender must wait. */
 const WINDOW_BYTES = 64 * 1024;
 
 interface Way {
   fault: StreamFault;
-  /** What waits for the end of `blocked`. */
+  /** Deliveries that are deferred until `blocked` is cleared. */
   waiting: (() => void)[];
 }
 
@@ -46,7 +49,7 @@ export class StreamNetwork {
   readonly #random: SeededRandom;
   readonly #ways = new Map<string, Way>();
   readonly #listening = new Map<string, Listening>();
-  /** Lanes of machines without power: they don't even refuse. */
+  /** Lanes of powered-off machines. Connection attempts to them get no response. */
   readonly #dark = new Set<string>();
   readonly #open = new Set<SimStream>();
   #sent = 0;
@@ -57,19 +60,19 @@ export class StreamNetwork {
     this.#random = random;
   }
 
-  /** Streams that are not over, both ends counted. */
+  /** Number of open stream ends (two per connection). */
   get open(): number {
     return this.#open.size;
   }
 
-  /** Bytes that wait anywhere for a receiver. */
+  /** Returns the total bytes that are buffered or in flight. */
   queuedBytes(): number {
     let sum = 0;
     for (const stream of this.#open) sum += stream.heldBytes;
     return sum;
   }
 
-  /** How a process reaches nodes. */
+  /** Returns the function that a process uses to connect to nodes. */
   dialFrom(process: SimProcess): Dial {
     return (address) => {
       const stream = new SimStream(this, process, address.replace(/:\d+$/, ''));
@@ -79,7 +82,7 @@ export class StreamNetwork {
     };
   }
 
-  /** How a process is reached. */
+  /** Returns the function that a process uses to accept connections. */
   listenFor(process: SimProcess): Listen {
     return async (address, events) => {
       if (this.#listening.has(address))
@@ -94,7 +97,7 @@ export class StreamNetwork {
     };
   }
 
-  /** Sets what is the matter with the way from one lane to another, in place of what was. */
+  /** Replaces the fault on the link from one lane to another. */
   setWay(from: string, to: string, fault: StreamFault): void {
     const way = this.way(from, to);
     way.fault = fault;
@@ -108,7 +111,7 @@ export class StreamNetwork {
     return this.way(from, to).fault;
   }
 
-  /** Lifts every fault. */
+  /** Clears all faults. */
   heal(): void {
     for (const [key, way] of this.#ways) {
       if (way.fault === HEALTHY) continue;
@@ -117,7 +120,7 @@ export class StreamNetwork {
     }
   }
 
-  /** Breaks the streams between two lanes: both ends hear of a reset. */
+  /** Resets both ends of every stream between two lanes. Returns the number of streams. */
   reset(laneA: string, laneB: string): number {
     let broken = 0;
     for (const stream of [...this.#open]) {
@@ -128,7 +131,7 @@ export class StreamNetwork {
     return broken;
   }
 
-  /** A process has ended: its listeners and streams are gone. `dark`: without anybody being told. */
+  /** Removes a dead process's listeners and streams. With `dark`, peers are not notified. */
   processEnded(process: SimProcess, dark: boolean): void {
     if (dark) this.#dark.add(process.lane);
     for (const [address, listening] of [...this.#listening]) {
@@ -139,7 +142,7 @@ export class StreamNetwork {
     }
   }
 
-  /** A machine has power (again): it answers for processes that are gone. */
+  /** Powers a machine on, so that it refuses or resets connections to dead processes. */
   powerOn(lane: string): void {
     this.#dark.delete(lane);
   }
@@ -176,7 +179,7 @@ export class StreamNetwork {
     this.#open.delete(stream);
   }
 
-  /** The first packet: taken by the machine itself, even while the process that listens is paused. */
+  /** Sends the SYN. The remote machine accepts it even while the listening process is paused. */
   #call(stream: SimStream, address: string): void {
     const there = this.way(stream.process.lane, stream.peerLane);
     const back = this.way(stream.peerLane, stream.process.lane);
@@ -210,7 +213,7 @@ export class StreamNetwork {
   }
 }
 
-/** A piece of a stream; undefined: its end. */
+/** A chunk of stream data. Undefined marks the end of the stream. */
 type Piece = Uint8Array | undefined;
 
 /** One end of a stream. */
@@ -221,15 +224,15 @@ class SimStream extends StreamEvents implements ByteStream {
   readonly #network: StreamNetwork;
   readonly #way: Way;
   #peer: SimStream | undefined;
-  /** Given to write and not sent yet. */
+  /** Chunks that are written but not yet sent. */
   #outgoing: Piece[] = [];
   #outgoingBytes = 0;
-  /** Sent and not yet taken by the other side's reader. */
+  /** Bytes that are sent but not yet read by the peer. */
   #underWayBytes = 0;
-  /** Sent and not yet at the other side, oldest first. */
+  /** Chunks that are sent but have not arrived, oldest first. */
   readonly #underWay: (readonly [piece: Piece, id: number])[] = [];
   #lastArrivalMs = 0;
-  /** Arrived while this end was not reading. */
+  /** Chunks that arrived while this end was paused. */
   #arrived: Piece[] = [];
   #reading = true;
   #owesDrain = false;
@@ -248,7 +251,7 @@ class SimStream extends StreamEvents implements ByteStream {
     return this.#outgoingBytes;
   }
 
-  /** Waiting at this end or under way from it. */
+  /** Outgoing bytes that are buffered or in flight. */
   get heldBytes(): number {
     return this.#outgoingBytes + this.#underWayBytes;
   }
@@ -272,7 +275,7 @@ class SimStream extends StreamEvents implements ByteStream {
   destroy(): void {
     if (this.destroyed) return;
     this.#closeSoon();
-    // What has left arrives; what has not is lost, and so is the order to end.
+    // Chunks in flight still arrive. The unsent ones were dropped, including any end marker, so send one.
     this.#transmit(undefined);
   }
 
@@ -286,7 +289,7 @@ class SimStream extends StreamEvents implements ByteStream {
     if (this.#arrived.length > 0) this.process.after(0, () => this.#readOn());
   }
 
-  /** @internal The connection stands, as this end sees it. */
+  /** @internal Marks the connection as established at this end. */
   joinTo(peer: SimStream): void {
     if (this.#peer !== undefined) return;
     this.#peer = peer;
@@ -294,7 +297,7 @@ class SimStream extends StreamEvents implements ByteStream {
     else this.#send();
   }
 
-  /** @internal An error ends this end. */
+  /** @internal Closes this end with an error. */
   fail(message: string): void {
     if (this.destroyed) return;
     this.#closeSoon();
@@ -302,14 +305,14 @@ class SimStream extends StreamEvents implements ByteStream {
     this.emit('error', error);
   }
 
-  /** @internal A reset from the network. */
+  /** @internal Simulates a connection reset at both ends. */
   breakBoth(): void {
     const peer = this.#peer;
     this.process.after(0, () => this.fail('read ECONNRESET'));
     peer?.process.after(0, () => peer.fail('read ECONNRESET'));
   }
 
-  /** @internal The process is gone. */
+  /** @internal Called when the owning process ends. */
   vanish(dark: boolean): void {
     const peer = this.#peer;
     this.destroyed = true;
@@ -317,7 +320,7 @@ class SimStream extends StreamEvents implements ByteStream {
     if (!dark && peer !== undefined) this.#resetFrom(peer);
   }
 
-  /** The other side learns, after a packet's time, that this end is no more. */
+  /** Delivers a reset to the peer after the link's latency. */
   #resetFrom(peer: SimStream): void {
     const way = this.#way;
     const arrive = (): void => {
@@ -339,7 +342,7 @@ class SimStream extends StreamEvents implements ByteStream {
     });
   }
 
-  /** Sends what the window allows. */
+  /** Sends as many chunks as the window allows. */
   #send(): void {
     if (this.#peer === undefined) return;
     while (
@@ -376,7 +379,7 @@ class SimStream extends StreamEvents implements ByteStream {
     network.trace.add('send', lane, 'bytes', sum, this.peerLane, id, text);
     this.#underWayBytes += size;
     this.#underWay.push([piece, id]);
-    // Each arrival brings the oldest piece: what was held up by a fault is not overtaken by what was sent right before its end.
+    // Always deliver the oldest chunk, so that a newer one cannot overtake a chunk delayed by a fault.
     const arrive = (): void => {
       if (way.fault.blocked === true) {
         way.waiting.push(depart);
@@ -391,7 +394,7 @@ class SimStream extends StreamEvents implements ByteStream {
     const depart = (): void => {
       const dueMs = network.scheduler.nowMs + network.delayMs(way);
       this.#lastArrivalMs = Math.max(dueMs, this.#lastArrivalMs);
-      // A process that has ended takes no events, but its machine answers once it is up again.
+      // A dead process receives no events, but its machine sends a reset once it is up again.
       network.scheduler.at(this.#lastArrivalMs, arrive, peer.process.alive ? peer.process : undefined);
     };
     depart();
@@ -418,7 +421,7 @@ class SimStream extends StreamEvents implements ByteStream {
   #deliver(piece: Piece): void {
     if (piece === undefined) {
       this.emit('end');
-      // As sockets do unless told otherwise: what ends on one side ends on the other.
+      // Like a socket without `allowHalfOpen`, end this side when the peer ends.
       if (this.destroyed) return;
       if (this.#ending) this.destroy();
       else this.end(() => this.destroy());
@@ -428,7 +431,7 @@ class SimStream extends StreamEvents implements ByteStream {
     this.emit('data', piece);
   }
 
-  /** @internal The reader has taken so many bytes: the window opens. */
+  /** @internal Opens the window by the number of bytes that the peer has read. */
   taken(size: number): void {
     this.#underWayBytes -= size;
     if (this.#outgoing.length > 0 && !this.destroyed) this.process.after(0, () => this.#send());

@@ -1,4 +1,7 @@
-/** What a client of the simulated broker wants to hear: a subject, with wildcards, and the queue group that it shares messages with. */
+/**
+ * A subscription at the simulated broker: a subject, which may contain wildcards, and an optional queue
+ * group.
+ */
 import type { BusMessage } from '../../nats/bus.ts';
 
 export class Subscription {
@@ -12,7 +15,7 @@ export class Subscription {
     this.queue = queue;
   }
 
-  /** `*` stands for one token, `>` for one or more at the end. */
+  /** `*` matches one token. A trailing `>` matches one or more. */
   matches(subject: readonly string[]): boolean {
     const own = this.#tokens;
     if (own.at(-1) === '>' ? subject.length < own.length : subject.length !== own.length) return false;

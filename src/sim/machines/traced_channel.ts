@@ -1,4 +1,7 @@
-/** A store's channel that tells the trace of every call and its outcome. Invariant: calls and answers pass through as they are. */
+/**
+ * Wraps a store's channel and records every call and its outcome in the trace. Requests and responses pass
+ * through unchanged.
+ */
 import type { AuthCalls, Channel, ChannelOptions, LeaseCalls } from '../../client/types/channel.ts';
 import { KvError } from '../../errors.ts';
 import type { CommandResult } from '../../kv/model/command.ts';

@@ -1,4 +1,7 @@
-/** Calls of clients and their answers in a few words, for timelines. Invariants: bounded, whatever keys and values hold; only called where a run is recorded. */
+/**
+ * Formats client calls and responses for timelines. Output is bounded for any key or value. Used only in
+ * recorded runs.
+ */
 import type { CommandResult, Compare, Operation, TxnBody } from '../../kv/model/command.ts';
 import { USER_SPACE_END, userKey } from '../../kv/model/keyspace.ts';
 import type { StoredRecord } from '../../record.ts';
@@ -47,7 +50,10 @@ export function describeRange({ key, end, level, countOnly }: RangeRequest): str
   return `${countOnly ? 'count' : 'range'} from ${keyText(key)}${endText(end)} (${level})`;
 }
 
-/** An encoded command. @throws KvError PROTOCOL when it is none */
+/**
+ * Describes an encoded command.
+ * @throws KvError PROTOCOL if the bytes are not a valid command.
+ */
 export function describeCommand(bytes: Uint8Array): string {
   const command = decodeCommand(bytes);
   if (command.type === 'write') return describeOperation(command.operation);

@@ -1,7 +1,8 @@
 /**
- * Frames between nodes in a few words, for timelines: kind, term, indexes, entries.
+ * Summarizes frames between nodes for timelines: kind, term, indexes and entries.
  *
- * Invariants: never throws, whatever the bytes; changes nothing. Only called where a run is recorded: decoding costs more than carrying the frame.
+ * Formatting never throws and has no side effects. It is used only in recorded runs, because decoding a frame
+ * costs more than delivering it.
  */
 import { KvError } from '../../errors.ts';
 import type { AppendRequest, AppendResponse, Message } from '../../raft/types.ts';
@@ -30,7 +31,7 @@ import {
 } from '../../wire/peer_codec.ts';
 import { decodeMessage } from '../../wire/raft_codec.ts';
 
-/** What a frame is about, for folding and filtering. `client`: bytes of a client's connection. */
+/** Message categories for folding and filtering. `client` is traffic on a client connection. */
 export const MESSAGE_KINDS = [
   'vote',
   'append',
@@ -58,7 +59,7 @@ const OPERATIONS: ReadonlyMap<number, string> = new Map([
   [PEER_LEASE_RENEW, 'renew leases'],
 ]);
 
-/** First words of the texts below. */
+/** Maps the first word of each description below to its message kind. */
 const KIND_OF_WORD: ReadonlyMap<string, MessageKind> = new Map<string, MessageKind>([
   ['pre-vote', 'vote'],
   ['vote', 'vote'],
@@ -74,13 +75,13 @@ const KIND_OF_WORD: ReadonlyMap<string, MessageKind> = new Map<string, MessageKi
   ['bytes', 'client'],
 ]);
 
-/** The kind of a message, by the text that the trace has of it. */
+/** Derives a message's kind from its trace text. */
 export function messageKindOf(text: string): MessageKind {
   const space = text.indexOf(' ');
   return KIND_OF_WORD.get(space < 0 ? text : text.slice(0, space)) ?? 'other';
 }
 
-/** A frame between two nodes in a few words. */
+/** Returns a short description of a frame between two nodes. */
 export function describeFrame(payload: Uint8Array): string {
   try {
     switch (payload[0]) {

@@ -1,9 +1,12 @@
 /**
- * What the events of a trace mean together: messages with their fate, calls with their outcome, what each node was when, which links were cut. Text and page are drawn
- * from this.
+ * Builds a timeline from trace events: messages and their delivery, calls and their outcomes, node states
+ * over time, and blocked links. The text and HTML views render it.
  *
- * Invariants: pure; every send is a message at least once (once more for each repeated delivery); spans of one lane do not overlap; any list of events is
- * accepted, one that was cut off at either end too.
+ * Invariants:
+ * - Building has no side effects.
+ * - Every send yields one message, plus one for each duplicate delivery.
+ * - Spans on one lane do not overlap.
+ * - Any event list is accepted, even if truncated at either end.
  */
 
 import type { Lane, TraceEvent } from '../core/trace.ts';
@@ -15,12 +18,12 @@ export type LaneKind = 'faults' | 'node' | 'client' | 'world';
 export type Fate = 'delivered' | 'repeated' | 'lost' | 'under way';
 
 export interface TimelineMessage {
-  /** Of the event of sending. */
+  /** Sequence number of the send event. */
   readonly seq: number;
   readonly from: Lane;
   readonly to: Lane;
   readonly sentMs: number;
-  /** Where it ended: arrival or loss; undefined: it never did. */
+  /** When the message arrived or was lost. Undefined if it is still in flight. */
   readonly endMs: number | undefined;
   readonly fate: Fate;
   readonly kind: MessageKind;
@@ -31,13 +34,13 @@ export interface TimelineCall {
   readonly seq: number;
   readonly lane: Lane;
   readonly fromMs: number;
-  /** undefined: it was never answered. */
+  /** Undefined if the call never got a response. */
   readonly toMs: number | undefined;
   readonly outcome: 'ok' | 'fail' | 'info' | 'open';
   readonly text: string;
 }
 
-/** `down`: no process; `starting`: a process that has told nothing of its role yet. */
+/** `down` means no process. `starting` means that the process has not logged a role yet. */
 export type NodeState = 'down' | 'starting' | 'follower' | 'preCandidate' | 'candidate' | 'leader' | 'paused';
 
 export interface NodeSpan {
@@ -56,7 +59,7 @@ export interface FaultSpan {
   readonly text: string;
 }
 
-/** Anything else: an instant on a lane. */
+/** An instantaneous event on a lane. */
 export interface Mark {
   readonly seq: number;
   readonly lane: Lane;
@@ -85,14 +88,14 @@ const ROLES: ReadonlyMap<string, NodeState> = new Map<string, NodeState>([
   ['leader', 'leader'],
 ]);
 
-/** Puts the events of a recorded run together. */
+/** Builds the timeline of a recorded run. */
 export function timelineOf(events: readonly TraceEvent[]): Timeline {
   const reader = new Reader(events.at(-1)?.atMs ?? 0);
   for (const event of events) reader.take(event);
   return reader.finish(events[0]?.atMs ?? 0);
 }
 
-/** Faults, nodes, clients, the rest; each by name, numbers as numbers. */
+/** Classifies a lane by its name. */
 export function laneKindOf(lane: Lane): LaneKind {
   if (lane === 'faults') return 'faults';
   if (/^node-\d+$/.test(lane)) return 'node';
@@ -110,7 +113,7 @@ function compareLanes(a: Lane, b: Lane): number {
   return Number(numberA) - Number(numberB);
 }
 
-/** What a node is at present. */
+/** A node's state as of the last event processed. */
 interface NodeNow {
   state: NodeState;
   text: string;
@@ -126,11 +129,11 @@ interface OpenCall {
 
 class Reader {
   readonly #endMs: number;
-  /** When each was first heard of. */
+  /** The time at which each lane first appears. */
   readonly #lanes = new Map<Lane, number>();
   readonly #messages: TimelineMessage[] = [];
   readonly #sent = new Map<string, TraceEvent>();
-  /** Keys of sends whose end is known. */
+  /** Keys of the messages that were delivered or lost. */
   readonly #taken = new Set<string>();
   readonly #calls: TimelineCall[] = [];
   readonly #openCalls = new Map<string, OpenCall & { readonly lane: Lane }>();
@@ -179,7 +182,7 @@ class Reader {
 
   #arrived(key: string, event: TraceEvent, fate: 'delivered' | 'lost'): void {
     const send = this.#sent.get(key);
-    // Sent before the trace begins.
+    // The message was sent before the trace starts.
     if (send === undefined) return;
     const again = fate === 'delivered' && this.#taken.has(key);
     this.#taken.add(key);
@@ -198,7 +201,9 @@ class Reader {
     this.#openCalls.set(key, { seq, lane, fromMs: atMs, text: label });
   }
 
-  /** A client of the same name that began anew counts its calls from one. */
+  /**
+   * Records an open call as unanswered. Call IDs can repeat, because a restarted client counts from 1 again.
+   */
   #unanswered(key: string): void {
     const open = this.#openCalls.get(key);
     if (open === undefined) return;

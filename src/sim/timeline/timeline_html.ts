@@ -1,8 +1,13 @@
 /**
- * A recorded run as one HTML page that needs nothing but a browser: lanes for faults, nodes and clients, arrows for messages, bars for calls; zoom, filters, search.
+ * Renders a recorded run as a self-contained HTML page. It has lanes for faults, nodes and clients, arrows
+ * for messages and bars for calls, with zoom, filters and search.
  *
- * Invariants: nothing is loaded from anywhere (the page's own policy forbids it); whatever keys, values and errors hold, it stays data: it is JSON in which `<`, `>`, `&`, `/` and
- * `=` are escapes, and reaches the document as text only; no more than `maxEvents` messages, calls and marks each, frequent noise first left out, then the oldest.
+ * Invariants:
+ * - The page loads no external resources. Its Content-Security-Policy forbids them.
+ * - Keys, values and errors never become markup. They are embedded as JSON with `<`, `>`, `&`, `/` and `=`
+ *   escaped, and enter the document only as text.
+ * - Messages, calls and marks are each limited to `maxEvents`. Routine events are dropped first, then the
+ *   oldest.
  */
 
 import type { Lane, TraceEvent } from '../core/trace.ts';
@@ -29,16 +34,16 @@ export interface HtmlTimelineOptions {
   readonly title?: string | undefined;
   /** Lines below the title. */
   readonly notes?: readonly string[] | undefined;
-  /** Most messages, and most calls, and most marks. Default: 100,000. */
+  /** Limit that applies separately to messages, calls and marks. Default: 100,000. */
   readonly maxEvents?: number | undefined;
-  /** What is marked as violated where the events have no violation of their own. */
+  /** The failure to mark if the trace contains no violation event. */
   readonly failure?:
     | { readonly invariant: string; readonly message: string; readonly atMs: number }
     | undefined;
 }
 
 const DEFAULT_MAX_EVENTS = 100_000;
-/** Of one text of an event. */
+/** Maximum length of an event's text. */
 const MAX_TEXT = 500;
 const MARK_KINDS: readonly Mark['kind'][] = [
   'fault',
@@ -54,7 +59,7 @@ const MARK_KINDS: readonly Mark['kind'][] = [
 const KINDS: readonly string[] = [...MESSAGE_KINDS, ...MARK_KINDS];
 const FATES = { delivered: 0, repeated: 1, lost: 2, 'under way': 3 } as const;
 const OUTCOMES = { ok: 0, fail: 1, info: 2, open: 3 } as const;
-/** The script: these functions as they are, and a call. */
+/** The page's script consists of the source text of these functions and a call to `showTimeline`. */
 const SCRIPT_FUNCTIONS: readonly ((...args: never[]) => unknown)[] = [
   lanesIn,
   ticksIn,
@@ -72,7 +77,7 @@ const SCRIPT_FUNCTIONS: readonly ((...args: never[]) => unknown)[] = [
   showTimeline,
 ];
 
-/** Gives the page's text. */
+/** Returns the HTML of the timeline page. */
 export function htmlTimeline(events: readonly TraceEvent[], options: HtmlTimelineOptions = {}): string {
   const data = pageData(timelineOf(events), options);
   const script = SCRIPT_FUNCTIONS.map((part) => part.toString()).join('\n');
@@ -107,7 +112,7 @@ showTimeline(document, window, JSON.parse(document.getElementById('data').textCo
 `;
 }
 
-/** The data of the page. */
+/** Converts a timeline to the compact form that is embedded in the page. */
 export function pageData(timeline: Timeline, options: HtmlTimelineOptions = {}): PageData {
   const { title = 'A simulated run', notes = [], maxEvents = DEFAULT_MAX_EVENTS, failure } = options;
   const strings = new Strings();
@@ -176,7 +181,7 @@ export function pageData(timeline: Timeline, options: HtmlTimelineOptions = {}):
     marks: marks.map((mark) => [
       lane(mark.lane),
       ms(mark.atMs),
-      // Kinds of marks come after those of messages, some with the same name.
+      // In `KINDS`, the mark kinds follow the message kinds.
       MESSAGE_KINDS.length + MARK_KINDS.indexOf(mark.kind),
       strings.number(mark.text),
     ]),
@@ -184,7 +189,7 @@ export function pageData(timeline: Timeline, options: HtmlTimelineOptions = {}):
   };
 }
 
-/** Each text once. */
+/** Interns strings so that the page stores each text once. */
 class Strings {
   readonly list: string[] = [];
   readonly #numbers = new Map<string, number>();
@@ -214,7 +219,7 @@ function marksWith(
   return [...marks, { seq, lane, atMs, kind: 'violation', text: `${invariant}: ${message}` }];
 }
 
-/** Not more than `max`: the noise goes first, then the oldest. */
+/** Trims a list to `max` items. Drops noise first, then the oldest items. */
 function bounded<T>(list: readonly T[], max: number, isNoise: (item: T) => boolean): readonly T[] {
   let excess = list.length - max;
   if (excess <= 0) return list;
@@ -222,7 +227,7 @@ function bounded<T>(list: readonly T[], max: number, isNoise: (item: T) => boole
   return kept.length <= max ? kept : kept.slice(kept.length - max);
 }
 
-/** Which of the rows of its lane each call is drawn in, so that calls of one time do not cover each other. */
+/** Assigns each call a row in its lane, so that concurrent calls do not overlap. */
 function rowsOf(calls: readonly TimelineCall[], endMs: number): { rows: number[]; count: Map<Lane, number> } {
   const busyUntil = new Map<Lane, number[]>();
   const rows = calls.map(({ lane, fromMs, toMs = endMs }) => {
@@ -247,7 +252,7 @@ function escapeHtml(text: string): string {
   return text.replace(/[&<>"'=/]/g, (character) => `&#${character.charCodeAt(0)};`);
 }
 
-/** JSON that no HTML parser takes for anything else, and that names no address. */
+/** Escapes JSON so that it contains no HTML markup and no literal URLs. */
 function escapeJson(json: string): string {
   return json.replace(
     /[<>&=/\u2028\u2029]/g,
@@ -269,7 +274,7 @@ const LEGEND = [
   '<i class="lost"></i> lost message',
 ].join(' ');
 
-/** Custom properties are the tones of the shapes. */
+/** The CSS custom properties define the color of each shape `tone`. */
 const STYLE = `
 :root{color-scheme:light dark;--paper:#fff;--ink:#1b1f24;--soft:#6a737d;--grid:#e3e6ea;--leader:#1f77d0;--onLeader:#fff;--follower:#b9cbdc;
 --candidate:#f0b429;--preCandidate:#f6d98a;--starting:#dcdfe3;--paused:#9a86c9;--down:#c62828;--apart:#f9d5d3;--cut:#fbeedb;--fault:#d9480f;--start:#2e7d32;--crash:#c62828;

@@ -1,14 +1,15 @@
 /**
- * Which ways between nodes were cut when, and who was apart from whom, from the fault events of a trace. Invariant: changes at one instant count as one.
+ * Derives from a trace's fault events when links were blocked and which nodes were partitioned. Changes with
+ * the same timestamp are applied together.
  */
 import type { Lane } from '../core/trace.ts';
 
-/** A stretch in which ways from or to a node were cut. */
+/** A period in which links from or to a node were blocked. */
 export interface CutSpan {
   readonly lane: Lane;
   readonly fromMs: number;
   readonly toMs: number;
-  /** True while the node is apart from the greatest group of nodes that reach each other. */
+  /** True if the node is outside the largest connected group of nodes. */
   readonly apart: boolean;
   readonly text: string;
 }
@@ -24,13 +25,13 @@ export class Links {
   readonly #changes: Change[] = [];
   readonly #cut = new Map<string, Change>();
 
-  /** Takes a link's new fault, as JSON. False: the text is none. */
+  /** Records a link's new fault, given as JSON. Returns false if the text is not a JSON object. */
   set(from: Lane, to: Lane, text: string, atMs: number): boolean {
     let fault: unknown;
     try {
       fault = JSON.parse(text);
     } catch {
-      // Not written by the simulator: an event like any other.
+      // Not a link fault from the simulator. The caller treats it as an ordinary event.
       return false;
     }
     if (typeof fault !== 'object' || fault === null) return false;
@@ -51,7 +52,10 @@ export class Links {
     else this.#cut.delete(key);
   }
 
-  /** The stretches in which something was cut, for each node concerned. @param since when each node was first heard of. */
+  /**
+   * Returns the periods with blocked links for each affected node.
+   * @param since The time at which each node first appears in the trace.
+   */
   cuts(since: ReadonlyMap<Lane, number>, endMs: number): CutSpan[] {
     const spans: CutSpan[] = [];
     const open = new Map<Lane, CutSpan>();
@@ -89,7 +93,10 @@ function describeCut(lane: Lane, nodes: readonly Lane[], cut: ReadonlySet<string
   return parts.join('; ');
 }
 
-/** Nodes that reach each other both ways, directly or over others; of two equal groups the one with the first node. */
+/**
+ * Returns the largest group of nodes connected by two-way links, directly or transitively. On a tie, the
+ * group with the earliest node wins.
+ */
 function greatestGroup(nodes: readonly Lane[], cut: ReadonlySet<string>): Set<Lane> {
   let greatest = new Set<Lane>();
   const seen = new Set<Lane>();

@@ -1,12 +1,14 @@
 /**
- * The script of the timeline page: draws the shapes of the view on a canvas, and moves the view. It runs in a browser, where timeline_html.ts puts its source text:
- * the rules of timeline_shapes.ts hold here too.
+ * The script of the timeline page. It draws shapes on a canvas and handles pan and zoom. timeline_html.ts
+ * embeds its source text, so the restrictions of timeline_shapes.ts apply here too.
  *
- * Invariants: text of the run reaches the document by `textContent` and the canvas only, never as markup; one drawing for each frame at most, however many events come.
+ * Invariants:
+ * - Text from the run is shown only through `textContent` and the canvas, never as markup.
+ * - The page redraws at most once per animation frame.
  */
 import { lanesIn, type PageData, type Shape, shapeAt, shapesIn, zoomed } from './timeline_shapes.ts';
 
-/** What of a browser's document the script uses. */
+/** The subset of the DOM element API that the script uses. */
 export interface PageElement {
   textContent: string | null;
   className: string;
@@ -63,7 +65,7 @@ export interface PageWindow {
   matchMedia(query: string): { addEventListener(type: string, listener: () => void): void };
 }
 
-/** Draws shapes on a canvas; `colour` gives a tone's colour. */
+/** Draws shapes on a canvas. `colour` maps a tone to its CSS color. */
 export function paint(canvas: Canvas, shapes: readonly Shape[], colour: (tone: string) => string): void {
   canvas.font = '12px system-ui, sans-serif';
   for (const { form, x1, y1, x2, y2, tone, text } of shapes) {
@@ -98,7 +100,7 @@ export function paint(canvas: Canvas, shapes: readonly Shape[], colour: (tone: s
   }
 }
 
-/** Sets the page up. @param document @param window the browser's own */
+/** Initializes the page. `document` and `window` are the browser's globals. */
 export function showTimeline(document: PageDocument, window: PageWindow, data: PageData): void {
   const surface = document.getElementById('canvas');
   const canvas = surface.getContext('2d');
@@ -188,7 +190,7 @@ export function showTimeline(document: PageDocument, window: PageWindow, data: P
     });
   }
 
-  /** The next call, message or mark whose text holds what is asked for. */
+  /** Jumps to the next call, message or mark whose text contains the query. */
   function search(): void {
     const wanted = query.value.toLowerCase();
     if (wanted === '') return;

@@ -1,13 +1,18 @@
 /**
- * From a timeline's data to what is drawn of it in a view: boxes, lines, arrows and crosses in pixels.
+ * Lays out timeline data as boxes, lines, arrows and crosses in pixel coordinates.
  *
- * These functions run in the page too: timeline_html.ts puts their source text there. So each of them may use the others and the language, and nothing else: no imports but types, no
- * constants outside of functions.
+ * timeline_html.ts embeds the source text of these functions in the page. They may therefore use only each
+ * other and JavaScript built-ins: no value imports and no module-level constants.
  *
- * Invariants: pure; only what is in the view becomes a shape; never more arrows than `maxArrows` and no two marks of one kind on one pixel (the rest is counted).
+ * Invariants:
+ * - Layout is pure, and only visible items become shapes.
+ * - A view has at most `maxArrows` arrows, and one mark per kind and pixel. Omitted items are counted.
  */
 
-/** Strings are numbers in `strings`; lanes are numbers in `lanes`; a time of -1 is none. */
+/**
+ * In the tuples, a text is an index into `strings` and a lane is an index into `lanes`. A time of -1 means
+ * none.
+ */
 export interface PageData {
   readonly title: string;
   readonly notes: readonly string[];
@@ -16,39 +21,39 @@ export interface PageData {
   readonly lanes: readonly {
     readonly name: string;
     readonly kind: string;
-    /** How many calls go on at once at most. */
+    /** Maximum number of concurrent calls on this lane. */
     readonly rows: number;
   }[];
   readonly strings: readonly string[];
-  /** What can be hidden: kinds of messages, then of marks. */
+  /** The kinds that the user can hide: message kinds, followed by mark kinds. */
   readonly kinds: readonly string[];
-  /** from, to, sent, end, kind, fate (0 delivered, 1 repeated, 2 lost, 3 under way), text */
+  /** [from, to, sentMs, endMs, kind, status, text]. Status: 0 delivered, 1 duplicate, 2 lost, 3 in flight. */
   readonly messages: readonly (readonly [number, number, number, number, number, number, number])[];
-  /** lane, from, to, outcome (0 ok, 1 fail, 2 info, 3 never answered), row, text */
+  /** [lane, fromMs, toMs, outcome, row, text]. Outcome: 0 ok, 1 fail, 2 info, 3 no response. */
   readonly calls: readonly (readonly [number, number, number, number, number, number])[];
-  /** lane, from, to, tone (a state's name), text */
+  /** [lane, fromMs, toMs, tone, text]. The tone is the name of the node's state. */
   readonly spans: readonly (readonly [number, number, number, string, number])[];
-  /** lane, from, to, apart (1) or not, text */
+  /** [lane, fromMs, toMs, partitioned (0 or 1), text] */
   readonly cuts: readonly (readonly [number, number, number, number, number])[];
-  /** lane, from, to, text */
+  /** [lane, fromMs, toMs, text] */
   readonly faults: readonly (readonly [number, number, number, number])[];
-  /** lane, at, kind, text */
+  /** [lane, atMs, kind, text] */
   readonly marks: readonly (readonly [number, number, number, number])[];
 }
 
 export interface PageView {
   readonly fromMs: number;
   readonly toMs: number;
-  /** Of the whole drawing. */
+  /** Total width, including the left margin. */
   readonly widthPx: number;
-  /** Room for the lanes' names. */
+  /** Left margin for the lane names. */
   readonly leftPx: number;
   readonly hiddenLanes: ReadonlySet<number>;
   readonly hiddenKinds: ReadonlySet<number>;
   readonly maxArrows: number;
 }
 
-/** What is drawn: `tone` names a colour, `text` is told where the pointer is; 'note' forms write `text` itself. */
+/** A shape to draw. `tone` names its color. `text` is its tooltip or, for a 'note', the text to draw. */
 export interface Shape {
   readonly form: 'box' | 'line' | 'arrow' | 'cross' | 'tick' | 'note';
   readonly x1: number;
@@ -65,7 +70,7 @@ export interface PageLane {
   readonly heightPx: number;
 }
 
-/** Where the visible lanes lie, from top to bottom. */
+/** Returns the positions of the visible lanes, from top to bottom. */
 export function lanesIn(data: PageData, hiddenLanes: ReadonlySet<number>): PageLane[] {
   const lanes: PageLane[] = [];
   let topPx = 24;
@@ -78,7 +83,7 @@ export function lanesIn(data: PageData, hiddenLanes: ReadonlySet<number>): PageL
   return lanes;
 }
 
-/** Round instants for the axis: at most about ten. */
+/** Returns up to about ten round timestamps for the time axis. */
 export function ticksIn(fromMs: number, toMs: number): number[] {
   const wantedMs = (toMs - fromMs) / 8;
   const scale = 10 ** Math.floor(Math.log10(Math.max(wantedMs, 1e-6)));
@@ -89,14 +94,14 @@ export function ticksIn(fromMs: number, toMs: number): number[] {
   return ticks;
 }
 
-/** What the functions below draw on. */
+/** The drawing context shared by the functions below. */
 export interface Stage {
   readonly data: PageData;
   readonly view: PageView;
   readonly byLane: ReadonlyMap<number, PageLane>;
   readonly bottomPx: number;
   readonly xOf: (ms: number) => number;
-  /** Takes a shape: form, x1, y1, x2, y2, tone, text. */
+  /** Appends a shape to the output. */
   readonly add: (
     form: Shape['form'],
     x1: number,
@@ -108,7 +113,7 @@ export interface Stage {
   ) => void;
 }
 
-/** All that is in the view, in the order in which it is to be drawn, and how many arrows and marks were left out. */
+/** Returns the visible shapes in drawing order, and the number of omitted arrows and marks. */
 export function shapesIn(data: PageData, view: PageView): { shapes: Shape[]; leftOut: number } {
   const { fromMs, toMs, widthPx, leftPx } = view;
   const scale = (widthPx - leftPx) / (toMs - fromMs);
@@ -135,7 +140,7 @@ export function timeSpan(fromMs: number, toMs: number): string {
   return `${fromMs.toFixed(3)} – ${toMs.toFixed(3)} ms (${(toMs - fromMs).toFixed(1)} ms)`;
 }
 
-/** Axis, lanes and their names. */
+/** Adds the time axis, the lane separators and the lane names. */
 export function addFrame({ data, view, byLane, bottomPx, xOf, add }: Stage): void {
   for (const ms of ticksIn(view.fromMs, view.toMs)) {
     add('line', xOf(ms), 20, xOf(ms), bottomPx, 'grid', '');
@@ -147,7 +152,7 @@ export function addFrame({ data, view, byLane, bottomPx, xOf, add }: Stage): voi
   }
 }
 
-/** Cuts as bands, states as boxes, faults that last. */
+/** Adds bands for blocked links, and boxes for node states and for faults with a duration. */
 export function addNodes({ data, view, byLane, xOf, add }: Stage): void {
   const { fromMs, toMs } = view;
   for (const [lane, begin, end, apart, text] of data.cuts) {
@@ -189,11 +194,11 @@ export function addCalls({ data, view, byLane, xOf, add }: Stage): void {
   }
 }
 
-/** Arrows of the messages in view; with too many of them, every so many-th of those that arrived. Gives how many were left out. */
+/** Adds arrows for the visible messages, sampling them if there are too many. Returns the number omitted. */
 export function addMessages(stage: Stage): number {
   const { data, view, byLane } = stage;
   const { fromMs, toMs, hiddenKinds } = view;
-  // All are looked at for every drawing: by index, since taking a tuple apart is many times slower.
+  // This scans all messages on every redraw. Indexing is many times faster than destructuring.
   const inView = data.messages.filter((message) => {
     const sent = message[2];
     if (sent > toMs || (message[3] < 0 ? sent : message[3]) < fromMs) return false;
@@ -202,7 +207,7 @@ export function addMessages(stage: Stage): number {
   const stride = Math.max(1, Math.ceil(inView.length / view.maxArrows));
   let drawn = 0;
   for (let i = 0; i < inView.length; i += stride) {
-    // Of the ones that this arrow stands for, one that was lost says most.
+    // Prefer a lost message as the sample of its group, because it is the most informative.
     let message = inView[i];
     for (let j = i + 1; j < i + stride && j < inView.length; j++) {
       const other = inView[j];
@@ -215,7 +220,7 @@ export function addMessages(stage: Stage): number {
   return inView.length - drawn;
 }
 
-/** One arrow. It is cut where it leaves the view; that of a lost message ends on its way. */
+/** Adds one arrow, clipped to the view. The arrow of a lost message stops short of its target. */
 export function addArrow(
   { data, view, byLane, xOf, add }: Stage,
   [from, to, sent, end, kind, fate, text]: PageData['messages'][number],
@@ -240,7 +245,7 @@ export function addArrow(
   if (lost) add('cross', xOf(ends), y2, 4, 0, 'lost', told);
 }
 
-/** Instants, one of a kind for each pixel of a lane. Gives how many were left out. */
+/** Adds point events, at most one per lane, kind and pixel. Returns the number omitted. */
 export function addMarks({ data, view, byLane, bottomPx, xOf, add }: Stage): number {
   const taken = new Set<number>();
   let leftOut = 0;
@@ -268,7 +273,7 @@ export function addMarks({ data, view, byLane, bottomPx, xOf, add }: Stage): num
   return leftOut;
 }
 
-/** The topmost shape that tells something at a point; undefined: none. */
+/** Returns the topmost shape with a tooltip at a point, or undefined if there is none. */
 export function shapeAt(shapes: readonly Shape[], x: number, y: number): Shape | undefined {
   for (let i = shapes.length - 1; i >= 0; i--) {
     const shape = shapes[i];
@@ -290,7 +295,7 @@ export function shapeAt(shapes: readonly Shape[], x: number, y: number): Shape |
   return undefined;
 }
 
-/** A view that shows less (factor below 1) or more of the time around an instant, kept within the run. */
+/** Returns the time range zoomed around `aroundMs` and clamped to the run. A factor below 1 zooms in. */
 export function zoomed(
   data: PageData,
   fromMs: number,

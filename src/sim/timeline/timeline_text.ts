@@ -1,10 +1,13 @@
 /**
- * A recorded run as text: one line for what matters, folded counts for what happens all the time, everything right before the violation.
+ * Renders a recorded run as text. Significant events get one line each, and routine events are folded into
+ * counts. The events just before the violation are shown in full.
  *
  *     line := atMs, lane, what        "    412.118  node-2    role leader in term 3"
  *
- * Invariants: lines are in the order of the events; no more than `maxLines` (what is left out is counted); the same events and options give the same text; control
- * characters of keys and values never reach the terminal.
+ * Invariants:
+ * - Lines are in event order and limited to `maxLines`. Omitted lines are counted.
+ * - The same events and options produce the same text.
+ * - Control characters in keys and values are escaped.
  */
 
 import type { Lane, TraceEvent } from '../core/trace.ts';
@@ -12,18 +15,18 @@ import type { MessageKind } from './frame_text.ts';
 import { type TimelineCall, type TimelineMessage, timelineOf } from './timeline.ts';
 
 export interface TextTimelineOptions {
-  /** Lines that come first, one for each entry. */
+  /** Lines to print before the events. */
   readonly header?: readonly string[] | undefined;
   /** Only events of these lanes, and messages to or from them. Default: all. */
   readonly lanes?: readonly Lane[] | undefined;
   /** Virtual time of the first and last event shown. */
   readonly fromMs?: number | undefined;
   readonly toMs?: number | undefined;
-  /** Most lines of events. Default: 2,000. */
+  /** Maximum number of event lines. Default: 2,000. */
   readonly maxLines?: number | undefined;
-  /** Events right before the violation (or the end) of which none is folded away. Default: 200. */
+  /** Number of events before the violation (or the end) that are never folded. Default: 200. */
   readonly contextEvents?: number | undefined;
-  /** What is shown at the end where the events have no violation of their own. */
+  /** The failure to print after the events. */
   readonly failure?:
     | { readonly invariant: string; readonly message: string; readonly atMs: number }
     | undefined;
@@ -33,15 +36,15 @@ const DEFAULT_MAX_LINES = 2_000;
 const DEFAULT_CONTEXT_EVENTS = 200;
 const MAX_TEXT = 300;
 const MAX_VERDICT_LINES = 40;
-/** A message or an answer that takes longer has a line of its own when it comes. */
+/** A message or response that takes at least this long gets an extra line when it arrives. */
 const LATE_MS = 20;
-/** Fewer folded events than that have no line of their own. */
+/** Minimum number of folded events for a summary line. */
 const MIN_FOLD = 10;
 const CALLS_IN_A_FOLD = 10;
-/** Share of the lines that shows the beginning, when not all can be shown. */
+/** Fraction of the lines taken from the start of the run when the output is truncated. */
 const HEAD_SHARE = 0.25;
 
-/** Gives the timeline, lines ended by line feeds. */
+/** Returns the timeline as newline-terminated lines. */
 export function textTimeline(events: readonly TraceEvent[], options: TextTimelineOptions = {}): string {
   const writer = new Writer(events, options);
   const lines = bounded(writer.lines(), options.maxLines ?? DEFAULT_MAX_LINES);
@@ -57,7 +60,7 @@ function bounded(lines: readonly string[], maxLines: number): readonly string[] 
   return [...lines.slice(0, head), gap, ...lines.slice(lines.length - tail)];
 }
 
-/** What was folded since the last line. */
+/** Counts of the events folded since the last summary line. */
 interface Fold {
   messages: number;
   disk: number;
@@ -109,7 +112,7 @@ class Writer {
     return this.#lines;
   }
 
-  /** The last lines: what was violated. */
+  /** Returns the closing lines that describe the violation. */
   verdict(): string[] {
     const { failure } = this.#options;
     if (failure === undefined) return [];
@@ -168,7 +171,7 @@ class Writer {
     this.#line(event, `-> ${event.to}  ${event.label}  [${fates.map(fateOf).join(', ')}]`);
   }
 
-  /** Messages are told of when they are sent; only one that took long is told of again. */
+  /** Prints the arrival of a late message. Other messages are printed only when sent. */
   #ended(event: TraceEvent): void {
     if (event.kind !== 'deliver' || event.id === undefined) return;
     const message = this.#lateMessage(event);
@@ -200,7 +203,7 @@ class Writer {
     const answer = answerOf(call.text, event.label);
     const outcome = answer === '' ? call.outcome : `${call.outcome}: ${answer}`;
     const text = `${event.label}  [${soon ? `${outcome}, ` : ''}after ${tookMs.toFixed(1)} ms]`;
-    // What is folded goes on over calls that go well, for some of them.
+    // A fold may span a limited number of fast, successful calls.
     if (soon && call.outcome === 'ok' && !whole && ++this.#callsOver < CALLS_IN_A_FOLD)
       this.#write(event, text);
     else this.#line(event, text);
@@ -227,7 +230,7 @@ class Writer {
     this.#lines.push(`${time}  ${shown(lane, 40).padEnd(this.#nameWidth)}  ${shown(text, MAX_TEXT)}`);
   }
 
-  /** What is less than `least` waits for more. */
+  /** Prints a summary line once the number of folded events reaches `least`. */
   #unfold(least: number): void {
     this.#callsOver = 0;
     const { messages, disk, kinds } = this.#fold;
@@ -249,13 +252,13 @@ function fateOf({ fate, sentMs, endMs }: TimelineMessage): string {
   return `${fate === 'repeated' ? 'again ' : ''}after ${(endMs - sentMs).toFixed(1)} ms`;
 }
 
-/** What an answer says over the call's own words. */
+/** Strips the call's description from the start of its response text. */
 function answerOf(text: string, call: string): string {
   if (text === call) return '';
   return text.startsWith(`${call}: `) ? text.slice(call.length + 2) : text;
 }
 
-/** One line, bounded, without anything that a terminal would take for a command. */
+/** Escapes control characters and truncates the text, so that it prints safely on one line. */
 function shown(text: string, maxLength: number): string {
   // biome-ignore lint/suspicious/noControlCharactersInRegex: these are what must not get out
   const plain = text.replace(/[\u0000-\u001f\u007f-\u009f\u2028-\u202e\u2066-\u2069]/g, (character) => {

@@ -1,11 +1,15 @@
 /**
- * Exclusive use of a directory by one opener at a time: over processes, containers that share a volume, and hosts that share it over NFS.
+ * Locks a directory exclusively across processes, containers that share a volume, and hosts that share it
+ * over NFS.
  *
- * LOCK (docs/formats/lock.md) is locked by the kernel (file_lock.ts) and says who the holder is. Where files cannot be locked, a socket in the directory takes its place
- * (lock_socket.ts). The kernel frees both when the holder dies, however it dies, so nothing that is left behind keeps a store shut.
+ * The LOCK file (docs/formats/lock.md) carries a kernel file lock (file_lock.ts) and identifies the holder.
+ * If file locks are unavailable, a socket in the directory is used instead (lock_socket.ts). The kernel
+ * releases both when the holder dies, so leftover files never block a store.
  *
- * Earlier releases know neither. They and this one keep each other out by what they do use: on Linux an abstract unix socket named after the directory's device and inode,
- * which is seen within one network namespace, and the process number in LOCK, which means something within one pid namespace. Windows has a named pipe instead.
+ * Earlier releases use neither, so this module also honors their two mechanisms:
+ * - An abstract Unix socket named after the directory's device and inode, visible within one Linux network
+ *   namespace. Windows uses a named pipe.
+ * - The PID in LOCK, valid within one PID namespace.
  */
 
 import * as fs from 'node:fs';
@@ -18,18 +22,24 @@ import { type FileLock, isAt, openLocked } from './file_lock.ts';
 import { errnoOf, type Holder, type LockKind, lifeOf, readHolder, thisProcess } from './lock_holder.ts';
 import { claimSocket, hasLivingSocket, listen, type Release, stopListening } from './lock_socket.ts';
 
-/** A process that was killed has its files until the last of its threads has ended, which is after it counts as dead: whoever starts it again at once waits up to two and a half seconds for them. */
+/**
+ * A killed process looks dead before its last thread exits and releases its files. An immediate restart
+ * therefore retries for up to 2.5 seconds.
+ */
 const FIRST_WAIT_MS = 10;
 const LAST_WAIT_MS = 1_280;
 
 export interface LockOptions {
-  /** Whether to take the abstract socket or named pipe as well, where the platform has them. Only a test says no. */
+  /**
+   * Whether to also bind the abstract socket or named pipe, if the platform has one. Only tests disable this.
+   */
   readonly sockets?: boolean;
 }
 
 /**
- * Takes `path` for this opener. Throws DiskError LOCKED, naming the holder, while somebody else (this process too) has it.
- * REQUIRES: the directory exists, and `lockFile` is LOCK in it.
+ * Locks the directory `path` exclusively.
+ * REQUIRES: the directory exists, and `lockFile` is the path of its LOCK file.
+ * @throws DiskError LOCKED, naming the holder, if it is already locked, even by this process.
  */
 export async function lockDirectory(
   path: string,
@@ -57,7 +67,7 @@ export async function lockDirectory(
   }
 }
 
-/** What an opener has so far, given back in reverse order. */
+/** The resources acquired so far. They are released in reverse order. */
 class Taken {
   readonly #releases: (() => void | Promise<void>)[] = [];
 
@@ -78,7 +88,7 @@ class Taken {
   }
 }
 
-/** False when somebody else has the directory. */
+/** Acquires all locks. Returns false if another opener holds the directory. */
 async function takeAll(
   taken: Taken,
   path: string,
@@ -106,14 +116,15 @@ async function takeAll(
     if (socket !== 'impossible') taken.add(socket);
   }
   const holder = readHolder(lockFile);
-  // Somebody has had the directory since we asked. We are refused even if it is free again: the answer must not depend on how long it takes to lock.
+  // The holder changed during this call. Fail even if the directory is free again, so that the result does
+  // not depend on how long locking takes.
   if (before !== undefined && !isDeepStrictEqual(holder, before)) return false;
   if (holder !== undefined) await assertLeftBehind(path, lockFile, holder, lock, kernelName);
   if (fd !== undefined) {
     taken.add(() => {
-      // Another directory may have this one's name by now.
+      // The path may refer to a different directory by now.
       if (!isAt(lockFile, fd)) return;
-      // Windows removes no file that is open.
+      // Windows cannot remove an open file.
       if (process.platform === 'win32') close();
       fs.rmSync(lockFile, { force: true });
     });
@@ -131,7 +142,7 @@ function once(run: () => void): () => void {
   };
 }
 
-/** A full disk may have no room for LOCK. A node has to start all the same: it could not make room either. */
+/** Opens and locks LOCK. Tolerates a full disk, because a node must start before it can free space. */
 async function openLockFile(
   lockFile: string,
 ): Promise<FileLock | { state: 'unlocked'; fd: undefined; why: string }> {
@@ -147,7 +158,10 @@ function isFull(error: unknown): boolean {
   return ['ENOSPC', 'EDQUOT'].includes(errnoOf(error));
 }
 
-/** undefined: somebody else has the directory. `impossible`: only openers in the same network or pid namespace are kept out. */
+/**
+ * Locks the directory with a socket. Returns undefined if another opener holds it. Returns `impossible` if no
+ * socket can be created, in which case only openers in the same network or PID namespace are excluded.
+ */
 async function claimSocketOrWarn(
   path: string,
   why: string,
@@ -163,7 +177,10 @@ async function claimSocketOrWarn(
   }
 }
 
-/** The locks are ours. What LOCK said before may still name a holder that they don't show: one of an earlier release, or one whose lock can't be tried from here. */
+/**
+ * Throws LOCKED unless the holder recorded in LOCK is stale. Acquiring the locks does not prove that: the
+ * holder may run an earlier release, or use a lock that this process cannot test.
+ */
 async function assertLeftBehind(
   path: string,
   lockFile: string,
@@ -171,10 +188,11 @@ async function assertLeftBehind(
   lock: LockKind,
   kernelName: string | undefined,
 ): Promise<void> {
-  // Without a start time the process number may be anybody's by now, and the locks know better.
+  // Without a start time, a reused PID cannot be detected, so trust the locks.
   if (holder.startTime === '' && holder.lock !== '') return;
   const life = await lifeOf(holder, lockFile);
-  // What this process left behind itself: if it had the directory open, it would have the kernel's name for it, too.
+  // Our own PID is a stale record: if this process still held the directory, binding `kernelName` would have
+  // failed.
   const isOwn = kernelName !== undefined && holder.pid === process.pid;
   if (life === 'alive' && !isOwn) throw locked(path, holder);
   if (life === 'unknown' && holder.lock === 'file' && lock !== 'file') {
@@ -193,7 +211,10 @@ function locked(path: string, holder: Holder | undefined, hint = ''): DiskError 
   return new DiskError('LOCKED', path, `${path} is in use by ${who}${hint}`);
 }
 
-/** Written where it lies, so that it stays the file that is locked; blanks take the place of a longer text. On a full disk LOCK may stay empty. */
+/**
+ * Overwrites LOCK in place to keep the locked inode, padding with spaces to the old length. On a full disk
+ * LOCK may stay empty.
+ */
 function writeHolder(fd: number, holder: Holder): void {
   try {
     fs.writeSync(fd, `${JSON.stringify(holder)}\n`.padEnd(fs.fstatSync(fd).size), 0);
@@ -202,7 +223,7 @@ function writeHolder(fd: number, holder: Holder): void {
   }
 }
 
-/** What openers of this release and of earlier ones leave behind when they are killed while they try. */
+/** Matches temporary files that this or an earlier release leaves behind if it is killed while locking. */
 const LEFTOVER = /^LOCK\.(?:[0-9a-f]{12}|(?:\d+|stale)\.[0-9a-f-]{36})$/;
 
 function sweep(path: string): void {
@@ -211,7 +232,10 @@ function sweep(path: string): void {
   }
 }
 
-/** Nothing on the disk, and free at the moment the holder dies; undefined where the platform has no such names. */
+/**
+ * Returns the directory's abstract socket or named pipe address, or undefined if the platform has neither. It
+ * needs no file and is released as soon as the holder dies.
+ */
 function kernelNameOf(path: string): string | undefined {
   if (process.platform !== 'linux' && process.platform !== 'win32') return undefined;
   const { dev, ino } = fs.statSync(path, { bigint: true });

@@ -1,9 +1,11 @@
 /**
- * The disk port: all that the storage rooms ask of a file system. node_disk.ts is the real one; memory_disk.ts models what a real disk may
- * lose (data that was not synced, and creates, renames, links and removals whose directory was not synced) and can be told to fail.
+ * The file system interface of the storage layer. node_disk.ts uses the real file system. memory_disk.ts
+ * injects failures and models the loss of unsynced data and unsynced directory changes (create, rename, link,
+ * remove).
  *
- * Invariants: a write answers only when all bytes were taken (short writes are continued inside); errors carry a code of
- * `DiskError`, never a bare errno string.
+ * Invariants:
+ * - A write completes only when all bytes are written. Implementations continue short writes.
+ * - Errors carry a `DiskError` code, never a raw errno string.
  */
 import type { MaybePromise } from '../../record.ts';
 
@@ -22,14 +24,20 @@ export class DiskError extends Error {
 
 export interface DiskFile {
   readonly path: string;
-  /** Reads up to target.length bytes at `offset`; gives the number read (less only at the end of the file). */
+  /**
+   * Reads up to `target.length` bytes at `offset`. Returns the number read, which is less only at the end of
+   * the file.
+   */
   readSync(target: Uint8Array, offset: number): number;
   read(target: Uint8Array, offset: number): Promise<number>;
-  /** Gathered positional write, at once. */
+  /** Vectored positional write that blocks the event loop. */
   writeSync(parts: readonly Uint8Array[], offset: number): void;
-  /** Gathered positional write, off the event loop. */
+  /** Vectored positional write that runs off the event loop. */
   write(parts: readonly Uint8Array[], offset: number): Promise<void>;
-  /** fdatasync. After a failure the file's state is unknown: never call it again (known failure 1). */
+  /**
+   * Calls fdatasync. Never retry after a failure: the kernel may have discarded the dirty pages, so a retry
+   * can succeed although the data is lost.
+   */
   sync(): Promise<void>;
   syncSync(): void;
   truncate(sizeBytes: number): Promise<void>;
@@ -38,23 +46,29 @@ export interface DiskFile {
 }
 
 export interface Disk {
-  /** 'read': must exist. 'create': must not exist. 'open': created when missing. */
+  /**
+   * Opens a file. 'read' requires that it exists, 'create' requires that it does not, and 'open' creates it
+   * if needed.
+   */
   open(path: string, mode: 'read' | 'create' | 'open'): Promise<DiskFile>;
   readFile(path: string): Promise<Uint8Array>;
-  /** Names in a directory, sorted. NOT_FOUND when it is missing. */
+  /** Returns the sorted names in a directory. Throws NOT_FOUND if the directory is missing. */
   list(path: string): Promise<string[]>;
   exists(path: string): Promise<boolean>;
   makeDirectory(path: string): Promise<void>;
   rename(from: string, to: string): Promise<void>;
-  /** Gives a file a second name; both must be on one file system. EXISTS when `to` is there. */
+  /** Creates a hard link on the same file system. Throws EXISTS if `to` already exists. */
   link(from: string, to: string): Promise<void>;
   remove(path: string): Promise<void>;
-  /** Removes a directory and all in it; fine when it is missing. */
+  /** Removes a directory recursively. Does nothing if it is missing. */
   removeTree(path: string): Promise<void>;
   /** Makes creates, renames, links and removals in a directory durable. */
   syncDirectory(path: string): Promise<void>;
   spaceLeftBytes(path: string): Promise<number>;
-  /** Exclusive use of a directory until released or the process ends; LOCKED names the holder. */
+  /**
+   * Locks a directory exclusively until release or process exit. Throws LOCKED, naming the holder, if it is
+   * in use.
+   */
   lock(path: string): Promise<{ release(): Promise<void> }>;
 }
 

@@ -1,7 +1,7 @@
-/** Creating directories so that a power loss can't take them (and all that was synced inside them) away again. */
+/** Creates directories durably, so that they and the files synced inside them survive a power loss. */
 import type { Disk } from './disk.ts';
 
-/** Creates a directory and what is missing above it, and syncs each directory that got a new name in it (known as the missing directory fsync). */
+/** Creates a directory and its missing ancestors, then fsyncs the parent of each new directory. */
 export async function makeDurableDirectory(disk: Disk, path: string): Promise<void> {
   const missing: string[] = [];
   for (let at = path; at !== '' && at !== '/' && !(await disk.exists(at)); at = parentOf(at))
@@ -11,7 +11,7 @@ export async function makeDurableDirectory(disk: Disk, path: string): Promise<vo
   for (const directory of missing) await disk.syncDirectory(parentOf(directory) || '.');
 }
 
-/** '' for a name without a directory. */
+/** Returns the parent directory, or '' if the path has no directory part. */
 export function parentOf(path: string): string {
   const trimmed = path.replace(/\/+$/, '');
   const slash = trimmed.lastIndexOf('/');

@@ -1,11 +1,11 @@
 /**
- * An exclusive lock on a file that the kernel keeps for as long as this process has the file open: flock(2) or, on Windows, an open that shares nothing. Every
- * process that reaches the file sees it, whatever its network or pid namespace, and over NFS other hosts do. However the holder ends, the lock ends with it; a
- * paused holder keeps it.
+ * An exclusive kernel lock on a file, held while this process keeps the file open: flock(2), or a non-shared
+ * open on Windows. It works across network and PID namespaces, and across hosts over NFS. The kernel releases
+ * it when the holder exits for any reason. A paused holder keeps it.
  *
- * Node has no call for flock. macOS and the BSDs lock within open(2) by a flag. On Linux the command `flock` (util-linux, busybox) locks the open file that it
- * inherits: such a lock belongs to the open file and not to the process that asked for it, so it stays when the command has ended. Node opens files with
- * O_CLOEXEC, so no other child keeps it.
+ * Node has no flock binding. macOS and the BSDs lock through an open(2) flag. On Linux, the `flock` command
+ * (util-linux, busybox) locks a descriptor that it inherits. The lock belongs to the open file description,
+ * so it outlives the command. Node opens files with O_CLOEXEC, so no other child inherits it.
  */
 import { spawn } from 'node:child_process';
 import * as fs from 'node:fs';
@@ -22,34 +22,39 @@ const LOCK_AT_OPEN: Readonly<Partial<Record<NodeJS.Platform, number>>> = {
 
 const OPEN_OR_CREATE = fs.constants.O_RDWR | fs.constants.O_CREAT;
 
-/** How an open says that somebody else has the lock. */
+/** Error codes with which `open` reports that the lock is already held. */
 const IN_USE = ['EAGAIN', 'EWOULDBLOCK', 'EBUSY'];
 
-/** `unlocked`: the file is open, but nothing here can lock it; `why` says so. */
+/**
+ * The result of a lock attempt. `unlocked` means that the file is open but locking is unavailable, for the
+ * reason in `why`.
+ */
 export type FileLock =
   | { readonly state: 'locked'; readonly fd: number }
   | { readonly state: 'unlocked'; readonly fd: number; readonly why: string }
   | { readonly state: 'held'; readonly fd: number | undefined };
 
-/** Opens the file, which is created when missing, and locks it. Never waits for another holder; `held` leaves nothing open. */
+/**
+ * Opens or creates the file and locks it without waiting. If the result is `held`, no descriptor stays open.
+ */
 export async function openLocked(path: string): Promise<FileLock> {
   for (;;) {
     const lock = lockAtOpen(path) ?? (await lockByCommand(path));
-    // A holder removes its file before it unlocks it: a lock on a file that has lost its name keeps nobody out.
+    // A holder unlinks its file before unlocking it. A lock on an unlinked file excludes nobody, so retry.
     const isCurrent = lock.fd === undefined || isAt(path, lock.fd);
     if (lock.fd !== undefined && (lock.state === 'held' || !isCurrent)) fs.closeSync(lock.fd);
     if (isCurrent) return lock;
   }
 }
 
-/** undefined where an open does not lock. */
+/** Locks through an open flag. Returns undefined if the platform or file system does not support that. */
 function lockAtOpen(path: string): FileLock | undefined {
   const lockFlag = LOCK_AT_OPEN[process.platform];
   if (lockFlag === undefined) return undefined;
   const flags = OPEN_OR_CREATE | lockFlag | (fs.constants.O_NONBLOCK ?? 0);
   const fd = openUnlessInUse(path, flags);
   if (fd === undefined) return { state: 'held', fd };
-  // A file system that ignores the flag lets the second one in, too.
+  // If a second open also succeeds, the file system ignores the flag.
   const second = openUnlessInUse(path, flags);
   if (second === undefined) return { state: 'locked', fd };
   fs.closeSync(second);
@@ -79,14 +84,17 @@ function openUnlessInUse(path: string, flags: number): number | undefined {
   }
 }
 
-/** Whether `path` still names the open file. */
+/** Returns true if `path` still refers to the open file. */
 export function isAt(path: string, fd: number): boolean {
   const open = fs.fstatSync(fd, { bigint: true });
   const named = fs.statSync(path, { bigint: true, throwIfNoEntry: false });
   return named !== undefined && named.ino === open.ino && named.dev === open.dev;
 }
 
-/** Without the command, or the right to run one, the complaint says so. Other reasons (no descriptors, no memory) may pass, and are thrown. */
+/**
+ * Runs `flock` on the descriptor. Resolves with status 'missing' if the command is absent or not permitted.
+ * Rejects on other spawn errors (out of descriptors or memory), which may be transient.
+ */
 function runFlock(fd: number): Promise<{ readonly status: number | string; readonly complaint: string }> {
   return new Promise((resolve, reject) => {
     const failed = (error: unknown): void => {

@@ -1,19 +1,21 @@
 /**
- * Gathered writes that answer only when every byte was taken: an operating system may take fewer bytes than it was given (a short
- * write) and no more than IOV_MAX buffers in one call. The loop is here once, for the real disk and for the one in memory.
+ * Vectored writes that complete only when every byte is written. The OS may perform a short write, and
+ * accepts at most IOV_MAX buffers per call. The real disk and the in-memory disk share this loop.
  */
 
-/** Buffers that one writev takes on every system that Node runs on (POSIX asks for 16; Linux, macOS and Windows' emulation take 1024). */
+/**
+ * Maximum buffers per writev. POSIX guarantees only 16, but Linux, macOS and the Windows emulation accept
+ * 1024.
+ */
 export const MAX_WRITE_PARTS = 1024;
 
-/** The sum of the parts' lengths. */
 export function totalBytes(parts: readonly Uint8Array[]): number {
   let total = 0;
   for (let i = 0; i < parts.length; i++) total += parts[i]!.byteLength;
   return total;
 }
 
-/** What is left of `parts` after `written` bytes, at most MAX_WRITE_PARTS of it. */
+/** Returns up to `MAX_WRITE_PARTS` buffers that remain after the first `written` bytes. */
 function remainingParts(parts: readonly Uint8Array[], written: number): Uint8Array[] {
   const rest: Uint8Array[] = [];
   let skip = written;
@@ -33,7 +35,9 @@ function noProgress(): Error {
   return new Error('a write took no bytes and gave no error');
 }
 
-/** Calls `writev` until all of `parts` lies at `offset`. `writev` gives the number of bytes it took. */
+/**
+ * Calls `writev` until all of `parts` is written at `offset`. `writev` returns the number of bytes it wrote.
+ */
 export function writeFullySync(
   writev: (parts: readonly Uint8Array[], offset: number) => number,
   parts: readonly Uint8Array[],
@@ -48,7 +52,7 @@ export function writeFullySync(
   }
 }
 
-/** The same with a `writev` that answers later. */
+/** Asynchronous version of `writeFullySync`. */
 export async function writeFully(
   writev: (parts: readonly Uint8Array[], offset: number) => Promise<number>,
   parts: readonly Uint8Array[],

@@ -1,31 +1,37 @@
 /**
- * Who LOCK names, and whether that process still runs.
+ * Reads the holder recorded in LOCK (docs/formats/lock.md) and checks whether that process is still running.
  *
- * Invariant: a process is called dead only on proof. The format is in docs/formats/lock.md.
+ * Invariant: a process is reported as dead only if that is certain.
  */
 import { execFile } from 'node:child_process';
 import * as fs from 'node:fs';
 import { hostname } from 'node:os';
 import { dirname, join } from 'node:path';
 
-/** What keeps other openers out for a holder; '' in a LOCK of an earlier release. */
+/** The locking mechanism that a holder uses. Empty if an earlier release wrote LOCK. */
 export type LockKind = 'file' | 'socket' | 'process' | '';
 
 export interface Holder {
   readonly pid: number;
-  /** Field 22 of /proc/PID/stat, in clock ticks since the boot: a process that gets the same number later has another one. '' without /proc. */
+  /**
+   * Start time in clock ticks since boot (field 22 of /proc/PID/stat), used to detect PID reuse. Empty
+   * without /proc.
+   */
   readonly startTime: string;
   readonly bootId: string;
-  /** Where `pid` means something; '' when not known. */
+  /** The namespace in which `pid` is valid. Empty if unknown. */
   readonly pidNamespace: string;
-  /** For people: the name of a container, as a rule. */
+  /** The hostname, usually a container name. Used only in messages. */
   readonly host: string;
   readonly lock: LockKind;
 }
 
 const LSOF_LIMIT_MS = 5_000;
 
-/** Not by `instanceof Error`: under test runners with contexts of their own Node's errors are none. */
+/**
+ * Returns an error's `code`, or ''. Avoids `instanceof Error`, which fails for Node's errors in test runners
+ * that use VM contexts.
+ */
 export function errnoOf(error: unknown): string {
   return typeof error === 'object' && error !== null && 'code' in error ? String(error.code) : '';
 }
@@ -34,15 +40,16 @@ function readText(path: string): string | undefined {
   try {
     return fs.readFileSync(path, 'utf8');
   } catch (error) {
-    // EBUSY: Windows, where a locked file cannot be read either.
+    // Windows reports EBUSY because a locked file cannot be read.
     if (['ENOENT', 'ESRCH', 'EBUSY'].includes(errnoOf(error))) return undefined;
     throw error;
   }
 }
 
 /**
- * The command name in field 2 may hold spaces and parentheses, so count from the last ')'. undefined, too, for a process that has ended and whose parent has not
- * asked how (field 3): a parent that never asks must not keep a store shut.
+ * Returns a process's start time, or undefined if it is gone or a zombie (field 3), so that an unreaped
+ * process cannot keep a store locked. Fields are counted from the last ')' because the command name in field
+ * 2 may contain spaces and parentheses.
  */
 function startTimeOf(pid: number): string | undefined {
   const stat = readText(`/proc/${pid}/stat`);
@@ -61,7 +68,7 @@ export function thisProcess(): Omit<Holder, 'lock'> {
   };
 }
 
-/** undefined when there is no LOCK or it says nothing (a crash while it was written). */
+/** Parses LOCK. Returns undefined if it is missing or invalid, for example after a crash during the write. */
 export function readHolder(lockFile: string): Holder | undefined {
   let value: unknown;
   try {
@@ -84,7 +91,7 @@ export function readHolder(lockFile: string): Holder | undefined {
   return { pid, startTime, bootId, pidNamespace: text('pidNamespace'), host: text('host'), lock };
 }
 
-/** `unknown`: its number belongs to another pid namespace, so nothing can be said from here. */
+/** Checks whether the holder is still running. Returns `unknown` if it is in another PID namespace. */
 export async function lifeOf(holder: Holder, lockFile: string): Promise<'alive' | 'dead' | 'unknown'> {
   const me = thisProcess();
   if (holder.bootId !== me.bootId) return 'dead';
@@ -95,15 +102,16 @@ export async function lifeOf(holder: Holder, lockFile: string): Promise<'alive' 
   try {
     process.kill(holder.pid, 0);
   } catch (error) {
-    // EPERM: it is there, under another user.
+    // EPERM means that the process exists but belongs to another user.
     if (errnoOf(error) === 'ESRCH') return 'dead';
   }
   return (await hasDirectoryOpen(holder, lockFile)) ? 'alive' : 'dead';
 }
 
 /**
- * Whether the process has files open in the directory of `lockFile`, as every holder does: after a power loss its number may belong to any program. A holder of an earlier release does
- * not keep LOCK itself open, but whoever asks does. True when it can't be found out.
+ * Returns true if the process has a file open in the directory of `lockFile`, or if that cannot be
+ * determined. Every holder has one, so this detects a PID reused after a power loss. LOCK itself does not
+ * count for holders from earlier releases: they do not keep it open, but contenders do.
  */
 async function hasDirectoryOpen({ pid, lock }: Holder, lockFile: string): Promise<boolean> {
   const path = fs.realpathSync(lockFile);
@@ -119,12 +127,12 @@ async function openFilesOf(pid: number): Promise<readonly string[] | undefined> 
       return links.flatMap((link) => (fs.existsSync(link) ? [fs.readlinkSync(link)] : []));
     }
   } catch {
-    // Another user's process, or one that ends just now.
+    // The process belongs to another user or is exiting.
     return undefined;
   }
   return new Promise((resolve) => {
     const options = { timeout: LSOF_LIMIT_MS, maxBuffer: 64 * 1024 * 1024 };
-    // One line a file: n and its path.
+    // With -Fn, lsof prints one line per file: 'n' followed by the path.
     execFile('lsof', ['-nPw', '-Fn', '-p', String(pid)], options, (error, stdout) => {
       const lines = stdout.split('\n').filter((line) => line.startsWith('n'));
       resolve(error !== null && lines.length === 0 ? undefined : lines.map((line) => line.slice(1)));

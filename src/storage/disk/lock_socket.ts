@@ -1,13 +1,15 @@
 /**
- * An exclusive lock on a directory by a unix socket that lies in it, for systems that cannot lock files. Every process of the host that reaches the directory can
- * connect to the socket, whatever its namespaces, for as long as its holder lives, paused or not; the kernel refuses the connection once the holder is dead.
+ * Locks a directory with a Unix socket inside it, for systems without file locks. While the holder is alive,
+ * even if paused, any process on the host that can access the directory can connect, regardless of
+ * namespaces. Once the holder is dead, the kernel refuses connections.
  *
  *     LOCK.socket/ID   the holder's socket
- *     LOCK.ID/ID       the socket of an opener, until it wins or gives up
+ *     LOCK.ID/ID       a contender's socket, until it wins or gives up
  *
- * An opener listens in a directory of its own and renames that to LOCK.socket, which the file system allows only while there is no LOCK.socket or an empty one. So one
- * opener wins, and it is seen as alive from the first moment. What a dead holder left is removed by its own name, which no other socket ever has: nobody can remove the
- * socket of a living one by mistake. Whoever has the lock may remove all other LOCK.ID: their openers have lost.
+ * A contender listens in a private directory and renames that to LOCK.socket. The rename succeeds only if
+ * LOCK.socket is missing or empty, so one contender wins and is already listening. A stale socket is removed
+ * by its unique name, so a live one is never removed by mistake. The holder may remove all other LOCK.ID
+ * directories, because their contenders have lost.
  */
 import { randomBytes } from 'node:crypto';
 import * as fs from 'node:fs';
@@ -17,7 +19,7 @@ import { join } from 'node:path';
 import { errnoOf } from './lock_holder.ts';
 
 const HOLDERS = 'LOCK.socket';
-/** Bytes of a socket's path on macOS; Linux takes 107. Node cuts a longer one off without a word. */
+/** The socket path limit on macOS (107 on Linux). Node silently truncates longer paths. */
 const MAX_SOCKET_PATH_BYTES = 103;
 
 const LOST_RACE = ['ENOTEMPTY', 'EEXIST', 'ENOENT'];
@@ -26,7 +28,7 @@ const newId = (): string => randomBytes(6).toString('hex');
 
 export type Release = () => Promise<void>;
 
-/** Listens; undefined when somebody else has the name. */
+/** Listens on a local socket. Returns undefined if the address is in use. */
 export function listen(path: string): Promise<Server | undefined> {
   return new Promise((resolve, reject) => {
     const server = createServer((socket) => socket.destroy());
@@ -48,7 +50,10 @@ export function stopListening(server: Server): Promise<void> {
   });
 }
 
-/** undefined: somebody else has the directory. Fails where the file system has no sockets, or no room for one. */
+/**
+ * Acquires the socket lock. Returns undefined if another opener holds it. Throws if the file system is full
+ * or does not support sockets.
+ */
 export async function claimSocket(directory: string): Promise<Release | undefined> {
   if (await hasLivingSocket(directory)) return undefined;
   const id = newId();
@@ -62,7 +67,8 @@ export async function claimSocket(directory: string): Promise<Release | undefine
   try {
     server = await withShortPath(directory, (short) => listen(join(short, `LOCK.${id}`, id)));
     fs.renameSync(own, join(directory, HOLDERS));
-    // A winner that was removing our directory may have come as far as the socket.
+    // Check that the socket still exists. An earlier winner may have deleted it while cleaning up our
+    // directory.
     fs.accessSync(join(directory, HOLDERS, id));
   } catch (error) {
     const isLost = LOST_RACE.includes(errnoOf(error)) || !fs.existsSync(own);
@@ -77,7 +83,7 @@ export async function claimSocket(directory: string): Promise<Release | undefine
   };
 }
 
-/** Whether a socket in the directory has a living holder. Removes those of dead ones. */
+/** Returns true if a live process holds the socket lock. Removes stale sockets. */
 export async function hasLivingSocket(directory: string): Promise<boolean> {
   const holders = join(directory, HOLDERS);
   for (const name of namesIn(holders)) {
@@ -105,7 +111,10 @@ function removeIfEmpty(directory: string): void {
   }
 }
 
-/** A connection that is refused, or has nowhere to go, proves that nobody listens. Any other failure does not: the queue of a paused holder may be full (EAGAIN). */
+/**
+ * Returns false only if the connection is refused or the socket does not exist. Other errors prove nothing: a
+ * paused holder's backlog may be full (EAGAIN).
+ */
 function isListening(path: string): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(path, () => {
@@ -118,7 +127,10 @@ function isListening(path: string): Promise<boolean> {
   });
 }
 
-/** Calls `use` with a path of the directory that leaves room for the names of sockets below it: its own, or one through an open descriptor (Linux) or a link. */
+/**
+ * Calls `use` with a path to the directory that is short enough for socket addresses. If the real path is too
+ * long, uses /proc/self/fd on Linux and a temporary symlink elsewhere.
+ */
 async function withShortPath<T>(directory: string, use: (path: string) => Promise<T>): Promise<T> {
   if (Buffer.byteLength(join(directory, `LOCK.${newId()}`, newId())) <= MAX_SOCKET_PATH_BYTES)
     return use(directory);

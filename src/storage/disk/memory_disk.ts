@@ -1,14 +1,16 @@
 /**
- * A disk in memory that may lose what a real disk may lose, and fails when it is told to.
+ * An in-memory disk that models data loss in a crash and supports fault injection.
  *
- * Invariants of the model: a file's bytes survive a crash for sure only after `sync` of the file; a name (create, rename, link, removal) only
- * after `syncDirectory` of its directory; what was not synced may survive wholly, in part or not at all, and in any order. A crash makes
- * every open file and every lock of before unusable.
+ * File data is durable only after `sync`. A create, rename, link or removal is durable only after
+ * `syncDirectory`. Unsynced changes may survive a crash fully, partly or not at all, in any order. A crash
+ * invalidates all open files and locks.
  *
- * Every operation that changes something is counted; `failAt`, `crashAt`, `fillAt`, `failWrite`, `failSync` and `failRead` count from the moment they are
- * called. `fork` gives a second disk in the same state, unsynced changes included: for cutting one run short at each of its operations.
+ * Mutating operations are counted. `failAt`, `crashAt`, `fillAt`, `failWrite`, `failSync` and `failRead`
+ * count from the time of the call. `fork` clones the disk, including unsynced changes, so that a test can
+ * crash one run at each of its operations.
  *
- * Other programs use the disk, too: `takeRoom` and `giveRoom` may be called at any moment, `takeRoomAt` between somebody's look at the free space and the write.
+ * `takeRoom` and `giveRoom` simulate other programs that use the disk. `takeRoomAt` can do so between a free
+ * space check and the write that relies on it.
  */
 
 import type { MaybePromise } from '../../record.ts';
@@ -27,30 +29,30 @@ export type { DiskOperation } from './memory_disk_file.ts';
 export type { LossRule } from './memory_disk_nodes.ts';
 
 export interface MemoryDiskOptions {
-  /** Bytes of files that fit; past it writes fail with NO_SPACE. Default: no limit. */
+  /** Limit on the total size of all files. Writes beyond it fail with NO_SPACE. Default: no limit. */
   readonly capacityBytes?: number;
-  /** Waited for before an asynchronous operation takes place: the simulator's slow or stuck disk. */
+  /** Awaited before each asynchronous operation, to simulate a slow or stuck disk. */
   readonly delay?: (operation: DiskOperation | 'read', path: string) => MaybePromise<void>;
 }
 
-/** Called before an operation takes place, when it is set. What it throws, the operation throws. */
+/** Hooks that run before each operation. If a hook throws, the operation fails with that error. */
 export interface DiskObserver {
   operation?(operation: DiskOperation, path: string): void;
-  /** `sizeBytes`: of the file as it is now. */
+  /** `sizeBytes` is the current size of the file. */
   read?(path: string, wantedBytes: number, sizeBytes: number): void;
 }
 
 export class MemoryDisk implements Disk, FileHost {
-  /** Changing operations so far. */
+  /** Number of mutating operations so far. */
   operations = 0;
-  /** Bytes that one inner write takes at most; the rest is written by further ones. */
+  /** Maximum bytes per simulated system call. Lower it to force short writes. */
   shortWriteBytes = Number.POSITIVE_INFINITY;
   capacityBytes: number;
-  /** A write takes new room for what it overwrites, too, as on btrfs and ZFS. */
+  /** If true, overwrites also need free space, as on Btrfs and ZFS. */
   copyOnWrite = false;
-  /** Grows with every crash. */
+  /** Incremented on every crash or process exit to invalidate open files. */
   generation = 0;
-  /** Changing operations of each kind so far. */
+  /** Number of mutating operations so far, by kind. */
   readonly counts = new Map<DiskOperation, number>();
   readonly delay: MemoryDiskOptions['delay'];
   observer: DiskObserver | undefined;
@@ -59,9 +61,9 @@ export class MemoryDisk implements Disk, FileHost {
   #failAt = -1;
   #crashAt = -1;
   #fillAt = -1;
-  /** True once `fillAt` struck. */
+  /** True once the `fillAt` fault has triggered. */
   #filled = false;
-  /** What other programs leave for the files of this disk. */
+  /** The capacity that other programs leave for this disk's files. */
   #leftForFilesBytes = Number.POSITIVE_INFINITY;
   #takeRoomAt = { operation: -1, leftBytes: 0 };
   #failWrites = 0;
@@ -75,56 +77,59 @@ export class MemoryDisk implements Disk, FileHost {
     this.delay = options.delay;
   }
 
-  /** The nth changing operation from now (1: the next) fails with IO and does nothing. */
+  /** Makes the nth next mutating operation (1-based) fail with IO and have no effect. */
   failAt(n: number): void {
     this.#failAt = this.operations + n;
   }
 
-  /** At the nth changing operation from now the power goes: it and all later ones fail until `crash` was called. */
+  /** Cuts the power at the nth next mutating operation. It and all later ones fail until `crash`. */
   crashAt(n: number): void {
     this.#crashAt = this.operations + n;
   }
 
-  /** The nth write from now fails with IO and takes no bytes. */
+  /** Makes the nth next write fail with IO without writing anything. */
   failWrite(n: number): void {
     this.#failWrites = n;
   }
 
-  /** The nth sync (of a file or a directory) from now fails, with IO if nothing else is said. What a file's sync should have made durable is lost at the next crash, unless it is written anew. */
+  /**
+   * Makes the nth next file or directory sync fail with `code`. The file's unsynced data is lost at the next
+   * crash unless it is written again.
+   */
   failSync(n: number, code: DiskErrorCode = 'IO'): void {
     this.#failSyncs = n;
     this.#syncError = code;
   }
 
-  /** The nth read from now (readFile counts as one) fails with IO. */
+  /** Makes the nth next read or `readFile` fail with IO. */
   failRead(n: number): void {
     this.#failReads = n;
   }
 
   /**
-   * From the nth changing operation from now the disk is full: what needs more room than there is, a new name included, fails with NO_SPACE, until
-   * something is removed or `crash` or `makeRoom` was called.
+   * Fills the disk at the nth next mutating operation. Anything that needs space, even a new directory entry,
+   * then fails with NO_SPACE until a removal, `crash` or `makeRoom`.
    */
   fillAt(n: number): void {
     this.#fillAt = this.operations + n;
   }
 
-  /** Another program takes all the room but `leftBytes`, at once. A crash does not give it back. */
+  /** Simulates another program using all free space except `leftBytes`. Persists across crashes. */
   takeRoom(leftBytes = 0): void {
     this.#leftForFilesBytes = this.usedBytes() + leftBytes;
   }
 
-  /** The same right before the nth changing operation from now takes place, whatever its caller has learned of the free space. */
+  /** Calls `takeRoom` just before the nth next mutating operation. */
   takeRoomAt(n: number, leftBytes = 0): void {
     this.#takeRoomAt = { operation: this.operations + n, leftBytes };
   }
 
-  /** The other program removes `bytes` of its files, or all of them. */
+  /** Frees `bytes` of the space used by the other program, by default all of it. */
   giveRoom(bytes = Number.POSITIVE_INFINITY): void {
     this.#leftForFilesBytes += bytes;
   }
 
-  /** Ends what `fillAt`, `takeRoom` and `capacityBytes` began: there is room without end. */
+  /** Removes all space limits set by `fillAt`, `takeRoom` and `capacityBytes`. */
   makeRoom(): void {
     this.#fillAt = -1;
     this.#filled = false;
@@ -133,12 +138,15 @@ export class MemoryDisk implements Disk, FileHost {
     this.capacityBytes = Number.POSITIVE_INFINITY;
   }
 
-  /** True between a `crashAt` that struck and the `crash` that follows. */
+  /** True from the moment `crashAt` triggers until `crash` is called. */
   get down(): boolean {
     return this.#down;
   }
 
-  /** Power cut: unsynced data and names are lost by the rule; armed faults, open files and locks are gone. `random` gives [0, 1). */
+  /**
+   * Simulates power loss. Drops unsynced changes according to `rule`, and clears pending faults, open files
+   * and locks. `random` returns a number in [0, 1).
+   */
   crash(rule: LossRule, random: () => number): void {
     this.#root = loseUnsynced(this.#root, rule, random);
     this.generation++;
@@ -152,13 +160,13 @@ export class MemoryDisk implements Disk, FileHost {
     this.#locks.clear();
   }
 
-  /** The process that used the disk has ended, the machine has not: open files and locks are gone, nothing is lost, and what was not synced still is not. */
+  /** Simulates a process exit. Invalidates open files and locks. Unsynced data remains, still unsynced. */
   processEnded(): void {
     this.generation++;
     this.#locks.clear();
   }
 
-  /** What was armed and has not struck yet will not. */
+  /** Cancels injected faults that have not triggered yet. */
   disarm(): void {
     this.#failAt = -1;
     this.#crashAt = -1;
@@ -169,8 +177,8 @@ export class MemoryDisk implements Disk, FileHost {
   }
 
   /**
-   * A second disk in the state of this one, unsynced changes included; no files are open, no locks held and no faults armed on it. Costs no copying of contents.
-   * `instant`: without this one's delay.
+   * Returns a copy-on-write clone, including unsynced changes but no open files, locks or pending faults.
+   * With `instant`, the clone has no `delay`.
    */
   fork(options: { readonly instant?: boolean } = {}): MemoryDisk {
     const slow = this.delay !== undefined && options.instant !== true;
@@ -183,14 +191,17 @@ export class MemoryDisk implements Disk, FileHost {
     return copy;
   }
 
-  /** Bit rot: xors a byte of a file, on the platter and in the cache. */
+  /** Simulates bit rot by XORing one byte of a file, both on disk and in the page cache. */
   damage(path: string, offset: number, mask: number): void {
     this.#file(path).alter(offset, 1, (bytes) => {
       bytes[0]! ^= mask;
     });
   }
 
-  /** A misdirected write: the file's bytes [from, from + length) also lie at `to` now, on the platter and in the cache, in place of what belongs there. */
+  /**
+   * Simulates a misdirected write by copying [from, from + length) over the bytes at `to`, both on disk and
+   * in the page cache.
+   */
   misdirect(path: string, from: number, to: number, length: number): void {
     const bytes = new Uint8Array(length);
     const file = this.#file(path);
@@ -198,12 +209,12 @@ export class MemoryDisk implements Disk, FileHost {
     file.alter(to, count, (place, first) => place.set(bytes.subarray(first, first + place.length)));
   }
 
-  /** A file that lost its end, on the platter and in the cache. */
+  /** Simulates the loss of a file's tail, both on disk and in the page cache. */
   cutShort(path: string, sizeBytes: number): void {
     this.#file(path).cutShort(sizeBytes);
   }
 
-  /** Bytes of all files. */
+  /** Returns the total size of all files. */
   usedBytes(): number {
     return this.#root.usedBytes(new Set());
   }
@@ -213,7 +224,7 @@ export class MemoryDisk implements Disk, FileHost {
     return limit === Number.POSITIVE_INFINITY ? limit : Math.max(0, limit - this.usedBytes());
   }
 
-  /** Counts an operation and lets the armed faults strike. */
+  /** Counts an operation and triggers any injected fault that is due. */
   begin(operation: DiskOperation, path: string): void {
     this.checkUp(path);
     this.observer?.operation?.(operation, path);
@@ -277,7 +288,7 @@ export class MemoryDisk implements Disk, FileHost {
     return node;
   }
 
-  /** Waits for the delay, then looks whether the disk is still the one that was asked. */
+  /** Waits for the configured delay, and throws if the disk crashed in the meantime. */
   async #pause(operation: DiskOperation | 'read', path: string): Promise<void> {
     if (this.delay === undefined) return;
     const generation = this.generation;

@@ -1,7 +1,9 @@
 /**
- * An open file of the disk in memory: memory_disk.ts says what it may lose and how it fails.
+ * An open file on the in-memory disk. See memory_disk.ts for the loss and failure model.
  *
- * Invariants: a file that was open when the disk crashed is unusable from then on; a write takes place whole or up to where the space ended.
+ * Invariants:
+ * - A file that was open during a crash is unusable afterwards.
+ * - A write either completes or stops where the free space runs out.
  */
 
 import type { MaybePromise } from '../../record.ts';
@@ -20,16 +22,16 @@ export type DiskOperation =
   | 'remove'
   | 'syncDirectory';
 
-/** What an open file asks of its disk. */
+/** The part of the disk that an open file depends on. */
 export interface FileHost {
   readonly generation: number;
   readonly down: boolean;
   readonly shortWriteBytes: number;
   readonly copyOnWrite: boolean;
   readonly delay: ((operation: DiskOperation | 'read', path: string) => MaybePromise<void>) | undefined;
-  /** Counts an operation that changes something, and lets the armed faults strike. */
+  /** Counts a mutating operation and triggers any injected fault that is due. */
   begin(operation: DiskOperation, path: string): void;
-  /** The same for a read. */
+  /** Counts a read and triggers any injected read fault that is due. */
   beginRead(path: string, wantedBytes: number, sizeBytes: number): void;
   freeBytes(): number;
 }
@@ -79,7 +81,7 @@ export class MemoryFile implements DiskFile {
     writeFullySync((rest, at) => this.#writeSome(rest, at), parts, offset);
   }
 
-  /** One system call's worth: as much as `shortWriteBytes` and the space left allow. */
+  /** Simulates one system call, which writes as much as `shortWriteBytes` and the free space allow. */
   #writeSome(parts: readonly Uint8Array[], offset: number): number {
     let at = offset;
     let allowed = this.#disk.shortWriteBytes;
@@ -111,7 +113,8 @@ export class MemoryFile implements DiskFile {
     try {
       this.#disk.begin('sync', this.path);
     } catch (error) {
-      // As on Linux: after a failed fsync the cache shows the bytes and calls them clean, and no later fsync writes them.
+      // As on Linux, a failed fsync marks the pages clean. They stay readable, but no later fsync writes
+      // them.
       if (!this.#disk.down) this.#node.abandonChanges();
       throw error;
     }

@@ -1,13 +1,15 @@
 /**
- * Files and directories of the disk in memory, each in two states: as they look now, and as they would look after a power cut that
- * loses everything unsynced, with the list of changes in between. `loseUnsynced` picks what of the list survives.
+ * Files and directories of the in-memory disk. Each tracks its current state, its durable state, and the
+ * unsynced changes between the two. `loseUnsynced` chooses which of those changes survive a crash.
  */
 
 /**
- * What of the unsynced changes a crash takes:
- * - all, none;
- * - random: every name, and every 512-byte sector of every write, by the toss of a coin (writes reach a disk in any order);
- * - torn1, torn512: each file and directory keeps a prefix of its changes; the last write is cut within, at any byte or at a sector's edge.
+ * Which unsynced changes a crash loses:
+ * - all, none: every change, or no change.
+ * - random: each directory change and each 512-byte sector of a write, with probability 1/2. This models
+ *   write reordering.
+ * - torn1, torn512: each file and directory keeps a prefix of its changes. The last write is torn at any byte
+ *   or at a sector boundary, respectively.
  */
 export type LossRule = 'all' | 'none' | 'random' | 'torn1' | 'torn512';
 
@@ -15,7 +17,7 @@ export const LOSS_RULES: readonly LossRule[] = ['all', 'none', 'random', 'torn1'
 
 const SECTOR_BYTES = 512;
 
-/** Bytes of a file: a buffer that grows, zeros beyond what was written; shared with forks until one of them changes it. */
+/** A file's bytes in a growable, zero-filled buffer. Forks share it copy-on-write. */
 class Content {
   bytes = new Uint8Array(0);
   sizeBytes = 0;
@@ -30,7 +32,7 @@ class Content {
     return copy;
   }
 
-  /** Makes the buffer this content's own, with room for `capacity` bytes. */
+  /** Ensures that the buffer is unshared and holds at least `capacity` bytes. */
   own(capacity: number): void {
     const grows = capacity > this.bytes.byteLength;
     if (!grows && !this.#shared) return;
@@ -61,16 +63,19 @@ type FileChange =
   | { readonly type: 'write'; readonly offset: number; readonly data: Uint8Array }
   | { readonly type: 'truncate'; readonly sizeBytes: number };
 
-/** A file's synced changes are written to its durable bytes when they are looked at, or when there are more bytes of them than this and than the file has. */
+/**
+ * Synced changes are merged into the durable content on demand, or once they exceed both this size and the
+ * file's size.
+ */
 const MAX_SYNCED_BYTES = 64 * 1024;
-/** What a change takes besides its data, more or less. */
+/** Approximate memory overhead per change. */
 const CHANGE_BYTES = 64;
 
 export class FileNode {
   #now = new Content();
-  /** What a crash leaves, but for `#synced`. */
+  /** The durable content, excluding the changes in `#synced`. */
   #base = new Content();
-  /** Changes that are durable and not in `#base` yet: most files are never asked for what a crash would leave. */
+  /** Durable changes not yet merged into `#base`. Merging is lazy because most files never see a crash. */
   #synced: FileChange[] = [];
   #syncedBytes = 0;
   #changes: FileChange[] = [];
@@ -87,7 +92,7 @@ export class FileNode {
 
   write(data: Uint8Array, offset: number): void {
     this.#now.write(data, offset);
-    // Not slice(): of a Buffer that is a view, and its memory is the writer's to use again.
+    // Copy the data, because the caller may reuse it. `slice()` on a Buffer would only create a view.
     this.#changes.push({ type: 'write', offset, data: new Uint8Array(data) });
   }
 
@@ -106,7 +111,7 @@ export class FileNode {
     if (this.#syncedBytes > MAX_SYNCED_BYTES && this.#syncedBytes > this.sizeBytes) this.#settled();
   }
 
-  /** The file as a crash that loses all that is not durable would leave it. */
+  /** Merges the synced changes and returns the durable content. */
   #settled(): Content {
     for (const change of this.#synced) apply(this.#base, change);
     this.#synced = [];
@@ -114,14 +119,14 @@ export class FileNode {
     return this.#base;
   }
 
-  /** What is not durable yet stays visible, but never will be durable by itself. */
+  /** Forgets the unsynced changes. They stay readable, but no later sync makes them durable. */
   abandonChanges(): void {
     this.#changes = [];
   }
 
   /**
-   * Changes bytes [offset, offset + length) behind everybody's back, on the platter and in the cache: `edit` gets every copy's part of them, and which of
-   * them is the part's first.
+   * Silently corrupts [offset, offset + length), both on disk and in the page cache. `edit` receives each
+   * copy's overlap with the range, and the overlap's offset within the range.
    */
   alter(offset: number, length: number, edit: (bytes: Uint8Array, first: number) => void): void {
     const altered = (bytes: Uint8Array, start: number): void => {
@@ -133,7 +138,8 @@ export class FileNode {
       content.own(0);
       altered(content.bytes.subarray(0, content.sizeBytes), 0);
     }
-    // A write that is still on its way would otherwise undo the damage at the next sync. Its bytes may be shared with a fork.
+    // Corrupt unsynced writes too, or the next sync would undo the damage. Copy them first, because a fork
+    // may share them.
     this.#changes = this.#changes.map((change) => {
       if (change.type !== 'write') return change;
       const copy = { ...change, data: new Uint8Array(change.data) };
@@ -142,7 +148,7 @@ export class FileNode {
     });
   }
 
-  /** Loses the file's end behind everybody's back. */
+  /** Silently truncates both the current and the durable content. */
   cutShort(sizeBytes: number): void {
     if (sizeBytes >= this.sizeBytes) return;
     this.truncate(sizeBytes);
@@ -158,7 +164,7 @@ export class FileNode {
     return copy;
   }
 
-  /** The file after a crash; everything in it is durable. */
+  /** Returns the file as it is after a crash, with all of its content durable. */
   survivor(rule: LossRule, random: () => number): FileNode {
     const node = new FileNode();
     node.#base = this.#settled().fork();
@@ -202,7 +208,7 @@ function survivingChanges(
   return kept;
 }
 
-/** Moves a cut down to the sector's edge in the file. */
+/** Rounds a position within a write down to a sector boundary of the file. */
 function alignedCut(offset: number, cut: number): number {
   return Math.max(0, Math.floor((offset + cut) / SECTOR_BYTES) * SECTOR_BYTES - offset);
 }
@@ -250,7 +256,9 @@ export class DirectoryNode {
     this.#changes = [];
   }
 
-  /** Bytes of the files here and below that are not in `counted`: a file with two names takes its room once. */
+  /**
+   * Returns the total size of the files in this subtree. `counted` ensures that hard links count only once.
+   */
   usedBytes(counted: Set<FileNode>): number {
     let total = 0;
     for (const node of this.entries.values()) {
@@ -264,7 +272,7 @@ export class DirectoryNode {
     return total;
   }
 
-  /** A copy of the directory and all below it; `done` holds the copies made so far, so that a node under two names stays one. */
+  /** Clones this subtree. `done` maps nodes to their clones, which preserves hard links. */
   fork(done: Map<Node, Node>): DirectoryNode {
     const copy = new DirectoryNode();
     done.set(this, copy);
@@ -284,7 +292,10 @@ export class DirectoryNode {
     return copy;
   }
 
-  /** The directory and all below it after a crash. A file under two names (a rename half lost) stays one file. */
+  /**
+   * Returns this subtree as it is after a crash. A file with two names, as after a half-lost rename, stays a
+   * single file.
+   */
   survivor(rule: LossRule, random: () => number, done: Map<Node, Node>): DirectoryNode {
     const names = new Map(this.#durable);
     const prefix = Math.floor(random() * (this.#changes.length + 1));
@@ -320,12 +331,12 @@ export function loseUnsynced(root: DirectoryNode, rule: LossRule, random: () => 
   return root.survivor(rule, random, new Map());
 }
 
-/** The names along a path; '.', '' and doubled slashes do not count. */
+/** Splits a path into its components, ignoring '.' and empty ones. */
 export function partsOf(path: string): string[] {
   return path.split('/').filter((part) => part !== '' && part !== '.');
 }
 
-/** [directory, name] */
+/** Splits a path into [directory, name]. */
 export function parentOf(path: string): [string, string] {
   const parts = partsOf(path);
   const name = parts.pop() ?? '';

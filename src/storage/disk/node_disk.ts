@@ -1,8 +1,10 @@
 /**
- * The disk of the operating system, through node:fs.
+ * Implements `Disk` on the real file system with node:fs.
  *
- * Invariants: errors leave here as DiskError; a write answers when every byte was taken; `sync` is fdatasync, which also makes the
- * file's length durable when it grew, but not its name: that takes `syncDirectory`.
+ * Invariants:
+ * - All errors are thrown as DiskError.
+ * - A write completes only when every byte is written.
+ * - `sync` is fdatasync. It persists a file's data and length, but its directory entry needs `syncDirectory`.
  */
 
 import * as fs from 'node:fs';
@@ -28,7 +30,7 @@ const CODES: ReadonlyMap<string, DiskErrorCode> = new Map([
   ['EROFS', 'PERMISSION'],
 ]);
 
-/** Gives a DiskError for whatever node:fs threw; every errno that has no code of its own becomes IO. */
+/** Converts a node:fs error to a DiskError. An unmapped errno becomes IO. */
 export function toDiskError(error: unknown, path: string): DiskError {
   if (error instanceof DiskError) return error;
   if (isOverQuota(error)) return new DiskError('NO_SPACE', path, `${path}: disk quota exceeded`, error);
@@ -50,7 +52,7 @@ async function guarded<T>(path: string, run: () => Promise<T>): Promise<T> {
   }
 }
 
-/** Turns a callback of node:fs into a promise, with its error mapped. */
+/** Wraps a node:fs callback in a promise that rejects with a DiskError. */
 function settle<T>(path: string, start: (done: (error: Error | null, value: T) => void) => void): Promise<T> {
   return new Promise((resolve, reject) => {
     start((error, value) => {
@@ -151,7 +153,7 @@ class NodeFile implements DiskFile {
     return this.#sizeBytes;
   }
 
-  /** Closing twice is fine: a file number must never be closed after it may belong to another file. */
+  /** Idempotent, because the OS may have reused the descriptor for another file after the first close. */
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
@@ -224,7 +226,7 @@ export class NodeDisk implements Disk {
   }
 
   async syncDirectory(path: string): Promise<void> {
-    // Windows cannot open a directory; NTFS journals names by itself.
+    // Windows cannot open a directory, and NTFS journals directory changes anyway.
     if (process.platform === 'win32') return;
     await guarded(path, async () => {
       const handle = await fs.promises.open(path, fs.constants.O_RDONLY | fs.constants.O_DIRECTORY);

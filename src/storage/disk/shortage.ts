@@ -1,9 +1,11 @@
 /**
- * Calls of the operating system that fail because the process is short of file descriptors, memory or threads for a while: they are tried again, for a minute, and then
- * fail with the system's own error.
+ * Retries system calls that fail because the process is temporarily out of file descriptors, memory or
+ * threads. After one minute, the original error is thrown.
  *
- * Invariants: only what certainly did not happen is tried again, so never a sync (a second one may succeed although the data is gone); a call that has to wait
- * says so once, as a warning of the process.
+ * Invariants:
+ * - Only calls that certainly had no effect are retried. A sync never is, because a retry may succeed
+ *   although the data is lost.
+ * - A call that has to wait emits one process warning.
  */
 
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -14,7 +16,10 @@ const MAX_WAIT_MS = 1_000;
 const LIMIT_MS = 60_000;
 
 const SHORTAGES: ReadonlySet<unknown> = new Set(['EMFILE', 'ENFILE', 'ENOMEM', 'EAGAIN']);
-/** `fstat`: the file was opened, and perhaps made, by then. */
+/**
+ * System calls that are unsafe to retry. When `fstat` fails, the file has already been opened and possibly
+ * created.
+ */
 const NOT_REPEATABLE: ReadonlySet<unknown> = new Set(['fsync', 'fdatasync', 'fstat']);
 
 export interface RetryBackoffOptions {
@@ -22,14 +27,20 @@ export interface RetryBackoffOptions {
   readonly warn?: (message: string) => void;
 }
 
-/** Not by `instanceof Error`: under test runners with contexts of their own Node's errors are none. */
+/**
+ * Returns true for a retryable resource shortage. Avoids `instanceof Error`, which fails for Node's errors in
+ * test runners that use VM contexts.
+ */
 export function isShortage(error: unknown): boolean {
   if (typeof error !== 'object' || error === null || !('code' in error)) return false;
   if (!SHORTAGES.has(error.code)) return false;
   return !('syscall' in error && NOT_REPEATABLE.has(error.syscall));
 }
 
-/** REQUIRES: `run` has done nothing when it throws a shortage, or may be done twice. */
+/**
+ * Calls `run`, retrying resource shortages with exponential backoff.
+ * REQUIRES: `run` is idempotent, or has no effect when it fails with a shortage.
+ */
 export async function patiently<T>(run: () => Promise<T>, options: RetryBackoffOptions = {}): Promise<T> {
   const wait = options.wait ?? ((ms) => sleep(ms));
   const warn = options.warn ?? ((message) => process.emitWarning(message, 'KvorumWarning'));

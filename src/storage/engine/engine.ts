@@ -1,12 +1,14 @@
 /**
- * The storage engine: an active memtable, frozen memtables on their way into the tree, and the tree. The Raft log is the memtables' write-ahead log.
+ * The storage engine: an active memtable, frozen memtables awaiting flush, and the tree. The Raft log is the
+ * write-ahead log.
  *
  * Invariants:
- * - an entry lies in one memtable: rotation happens in `afterEntry` and `checkpoint` only, with the state as of that entry;
- * - the newest version of a key is the first one found in: active memtable, frozen ones from newest to oldest, tree;
- * - a flush drops what compaction allowed as of the memtable's last entry, and the tree is told of a compact revision only after the flush of the memtable that
- *   was active then: replaying the log from what is durable never meets versions missing that it read the first time;
- * - with a tree that must go to disk, a memtable that was flushed after a `load` stays until the entry is applied (engine_load.ts).
+ * - An entry never spans memtables. Only `afterEntry` and `checkpoint` rotate, with that entry's state.
+ * - Reads take the first match in: the active memtable, frozen ones from newest to oldest, the tree.
+ * - A flush uses the compact revision as of the memtable's last entry, and the tree receives that revision
+ *   only after the flush. Log replay therefore finds every version that it read originally.
+ * - With an asynchronous tree, a memtable flushed after a `load` stays until the entry is applied
+ *   (engine_load.ts).
  */
 
 import type { StorageConfig } from '../../config.ts';
@@ -37,7 +39,7 @@ import { HistoryWeight } from './history_weight.ts';
 import { SpaceGate } from './space_gate.ts';
 import { memtablePressure, WriteThrottle } from './write_throttle.ts';
 
-/** How often the throttle is told of the pressure, in bytes written. */
+/** Number of bytes written between throttle updates. */
 const PACE_BYTES = 128 * 1024;
 /** The retained memtable returns to the pool shortly before the active one is full. */
 const RETAIN_UNTIL_FILL = 0.9;
@@ -55,11 +57,11 @@ export interface StorageEngineOptions {
   readonly ports: Ports;
   /** Serves point reads from the newest flushed memtable. REQUIRES: the tree has `getNow`. Default false. */
   readonly retainsFlushed?: boolean;
-  /** Where memtables come from; one of its own unless given. */
+  /** The memtable pool. By default the engine creates its own. */
   readonly pool?: MemtablePool;
-  /** For the threads that read beside this one. */
+  /** State shared with reader threads. */
   readonly shared?: SharedReads | undefined;
-  /** What may be held of a tree's records for the reads of one entry; 64 MiB unless given. */
+  /** Limit on the tree records preloaded for one entry. Default: 64 MiB. */
   readonly maxLoadedBytes?: number;
 }
 
@@ -80,15 +82,18 @@ export class StorageEngine implements Engine {
   readonly #timers: Timers;
   readonly #maxFrozenMemtables: number;
   readonly #retainsFlushed: boolean;
-  /** Bytes written since the throttle was last told of the pressure. */
+  /** Bytes written since the last throttle update. */
   #unpaced = 0;
   #active: Memtable;
-  /** Between a load and the end of its entry. */
+  /** True from `load` until its entry has been applied. */
   #loading = false;
-  /** What checkReadable found in the tree for the writes that come next, by the very key that they bring: a block need not be read twice. Forgotten after an entry. */
+  /**
+   * Caches the tree lookups of `checkReadable` by key identity, so that the following writes do not read the
+   * block again. Cleared after each entry.
+   */
   readonly #checked = new PendingMap<Uint8Array, StoredRecord | undefined>();
   #compactRevision = 0;
-  /** The largest index that a memtable was frozen at, or that came with the tree. */
+  /** The log index of the last memtable freeze, initially the tree's durable index. */
   #frozenIndex: number;
   #failed = false;
   #closed = false;
@@ -138,7 +143,7 @@ export class StorageEngine implements Engine {
     return this.#throttle.limited && this.#throttle.delayMs(this.#clock.monotonicMs()) > 0;
   }
 
-  /** The disk is full: flushes are retried. */
+  /** True while flushes are being retried because the disk is full. */
   get noSpace(): boolean {
     return this.#queue.noSpace;
   }
@@ -146,7 +151,7 @@ export class StorageEngine implements Engine {
   caughtUp(): Promise<void> {
     if (this.room.held !== undefined) return this.room.held;
     if (this.#queue.behind) return this.#queue.until(() => !this.#queue.behind);
-    // While nothing is written nobody else notices that compaction has caught up.
+    // Without writes, nothing else updates the throttle when compaction catches up.
     this.#pace();
     const delayMs = this.#throttle.delayMs(this.#clock.monotonicMs());
     if (delayMs <= 0) return Promise.resolve();
@@ -221,7 +226,7 @@ export class StorageEngine implements Engine {
     return first === undefined ? loadNamed() : first.then(loadNamed);
   }
 
-  /** The keys that loaded rows name, as many as may be held. */
+  /** Returns the keys that the preloaded rows refer to, up to the preload limit. */
   #keysIn(naming: readonly NamingRows[]): Uint8Array[] {
     const keys: Uint8Array[] = [];
     let bytesLeft = this.#loaded.maxBytes(this.#tree);
@@ -242,7 +247,7 @@ export class StorageEngine implements Engine {
   }
 
   checkReadable(key: Uint8Array): MaybePromise<void> {
-    // The bytes behind a key may be another one's by now.
+    // The caller may have reused this buffer for a different key.
     if (this.#checked.size > 0) this.#checked.delete(key);
     if (!this.#tree.mayContain(key) || this.#layers.has(key)) return undefined;
     if (this.synchronous && this.#tree.getNow !== undefined) {
@@ -275,7 +280,7 @@ export class StorageEngine implements Engine {
   scan(request: ScanRequest): MaybePromise<ScanPage> {
     const merged = (): MaybePromise<ScanPage> => this.#scan(request, (round) => this.#tree.scan(round));
     if (this.#layers.anyIn(request)) return merged();
-    // Most of a large store is in the tree alone: nothing to merge, and a full page of it is the answer.
+    // Fast path: no memtable overlaps the range, so a full page from the tree needs no merge.
     const page = this.#tree.scan(request);
     if (page instanceof Promise) return page.then((later) => (isFull(later, request) ? later : merged()));
     return isFull(page, request) ? page : merged();
@@ -336,7 +341,7 @@ export class StorageEngine implements Engine {
     };
   }
 
-  /** Ends after the flush under way; what was not flushed is in the log. */
+  /** Waits for the running flush, then closes. Unflushed data remains in the log. */
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
@@ -345,7 +350,7 @@ export class StorageEngine implements Engine {
     await this.#tree.close();
   }
 
-  /** Lets the throttle follow how far flushes and compaction are behind. */
+  /** Updates the write throttle from the flush and compaction backlog. */
   #pace(): void {
     this.#unpaced = 0;
     const { usedBytes, sizeBytes } = this.#active;
@@ -368,7 +373,7 @@ export class StorageEngine implements Engine {
 
   #flushed(layer: Layer, elapsedMs: number): void {
     const { dataBytes, usedBytes, sizeBytes } = layer.memtable;
-    // The time that one frozen early took was spent on files, not on what is in it.
+    // Skip memtables under half full, because per-file overhead dominates their flush time.
     if (usedBytes * 2 >= sizeBytes) this.#throttle.drained(dataBytes, elapsedMs);
     this.#pace();
     if (layer.compactRevision > 0) {
@@ -406,7 +411,7 @@ export class StorageEngine implements Engine {
     );
   }
 
-  /** A full disk is the caller's to retry; anything else that the tree could not write ends the engine. */
+  /** Maps a tree error for the caller. All but NO_SPACE (retryable), CLOSED and CORRUPT fail the engine. */
   #judge(error: unknown): Error {
     if (isNoSpace(error)) {
       return error instanceof KvError

@@ -1,8 +1,10 @@
 /**
- * Flushes frozen memtables into the tree, oldest first, one at a time, in the background.
+ * Flushes frozen memtables into the tree in the background, one at a time and oldest first.
  *
- * Invariants: a memtable counts as flushed only when the tree has taken all of it with its AppliedState; NO_SPACE is retried after a pause, for as long as it
- * lasts; any other failure is final, and is told once.
+ * Invariants:
+ * - A memtable counts as flushed only after the tree has stored all of it with its AppliedState.
+ * - NO_SPACE is retried indefinitely, with a pause between attempts.
+ * - Any other failure is permanent and is reported once.
  */
 import { asError, KvError } from '../../errors.ts';
 import { exponentialBounds, Histogram } from '../../observability/metrics/instruments.ts';
@@ -16,7 +18,10 @@ import type { Layer, Layers } from './engine_layers.ts';
 
 const RETRY_MS = 500;
 
-/** Whether an error says that there is no room for now: the disk is full, or the memory in which tables keep their indexes is (UNAVAILABLE). */
+/**
+ * Returns true if the disk is full, or the memory for table indexes is exhausted (UNAVAILABLE). Both may be
+ * temporary.
+ */
 export function isNoSpace(error: unknown): boolean {
   if (error instanceof DiskError) return error.code === 'NO_SPACE';
   return error instanceof KvError && (error.code === 'NO_SPACE' || error.code === 'UNAVAILABLE');
@@ -29,7 +34,7 @@ export interface FlushQueueOptions {
   readonly maxFrozenMemtables: number;
   readonly onFailure: (error: Error) => void;
   readonly clock: Clock;
-  /** A memtable is in the tree now, after so many milliseconds of work. */
+  /** Called after a memtable is flushed, with the duration of the flush. */
   readonly onFlushed: (layer: Layer, elapsedMs: number) => void;
 }
 
@@ -39,7 +44,7 @@ interface Waiter {
   readonly reject: (error: Error) => void;
 }
 
-/** From 10 ms to 41 s. */
+/** Histogram buckets from 10 ms to 41 s. */
 const FLUSH_BOUNDS = exponentialBounds(0.01, 4, 7);
 
 export class FlushQueue {
@@ -57,7 +62,7 @@ export class FlushQueue {
     this.#options = options;
   }
 
-  /** Writes must wait: too many memtables do. */
+  /** True while writes must stall because too many memtables await a flush. */
   get behind(): boolean {
     return this.#behind;
   }
@@ -66,7 +71,7 @@ export class FlushQueue {
     return this.#noSpace;
   }
 
-  /** Something was frozen. */
+  /** Starts flushing unless it is already running. Call this after freezing a memtable. */
   start(): void {
     const idle = this.#options.layers.waiting.length === 0;
     if (idle) this.#noSpace = false;
@@ -75,14 +80,16 @@ export class FlushQueue {
     this.#running = this.#run();
   }
 
-  /** Resolves when `isOver` holds, which is looked at after every flush; rejects when flushing failed for good. */
+  /**
+   * Resolves once `isOver` returns true, checking after every flush. Rejects if flushing fails permanently.
+   */
   until(isOver: () => boolean): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
     if (isOver()) return Promise.resolve();
     return new Promise((resolve, reject) => this.#waiters.push({ isOver, resolve, reject }));
   }
 
-  /** Lets the flush under way end and begins no other until `resume`. */
+  /** Waits for the running flush and starts no new one until `resume`. */
   async hold(): Promise<void> {
     this.#held = true;
     this.#retry?.wake();
@@ -94,14 +101,14 @@ export class FlushQueue {
     this.start();
   }
 
-  /** Flushing is over for good; whoever waits is told. */
+  /** Stops flushing permanently and rejects all waiters. */
   fail(error: Error): void {
     if (this.#failure !== undefined) return;
     this.#failure = error;
     for (const waiter of this.#waiters.splice(0)) waiter.reject(error);
   }
 
-  /** REQUIRES: something waits. */
+  /** REQUIRES: at least one memtable awaits a flush. */
   async #run(): Promise<void> {
     for (;;) {
       const layer = this.#options.layers.waiting[0];
@@ -124,11 +131,11 @@ export class FlushQueue {
       this.#options.onFlushed(layer, elapsedMs);
       this.#update();
     }
-    // In the turn that found nothing more to do, so that whatever is frozen next starts anew.
+    // Clear this in the same turn that exits the loop, so that the next freeze starts a new one.
     this.#running = undefined;
   }
 
-  /** After a failed flush: whether to try again. */
+  /** Handles a failed flush. Returns true if it should be retried. */
   async #survives(error: unknown): Promise<boolean> {
     if (this.#failure !== undefined) return false;
     if (isNoSpace(error)) {
@@ -162,14 +169,17 @@ export class FlushQueue {
   }
 }
 
-/** A memtable without the versions that a newer one at or below `compactRevision` supersedes. Its counts are upper bounds. */
+/**
+ * A view of a memtable that omits versions superseded at or below `compactRevision`. Its counts are upper
+ * bounds.
+ */
 export class CompactedRun implements Run {
   readonly source: { readonly memory: WasmMemory; readonly compactRevision: number };
   readonly #run: Run;
   readonly #compactRevision: number;
 
   constructor(memtable: Memtable, compactRevision: number) {
-    // The flush walks the skiplist through another instance.
+    // Link all records first, because the flush reads the skiplist through another WASM instance.
     memtable.linkAll();
     this.#run = memtable;
     this.#compactRevision = compactRevision;
@@ -193,7 +203,10 @@ export class CompactedRun implements Run {
 class CompactedRecords implements IterableIterator<StoredRecord> {
   readonly #records: IterableIterator<StoredRecord>;
   readonly #compactRevision: number;
-  /** The key of which a version at or below the compact revision has been shown: older ones go. */
+  /**
+   * The last key for which a version at or below the compact revision was emitted. Its older versions are
+   * skipped.
+   */
   #key = new Uint8Array(256);
   #keyLength = -1;
 

@@ -1,12 +1,15 @@
 /**
- * The memtables of an engine: the active one, which is written to, and the frozen ones, which wait for their flush.
+ * An engine's memtables: the active one, which takes writes, and the frozen ones, which await a flush.
  *
  * The newest flushed memtable may be retained for point reads until its memory is needed again. It holds the
  * most recent writes, which are not in the block cache yet.
  *
- * Invariants: revisions of a newer memtable are above those of an older one, key by key; a memtable goes back to the pool only when it has been dropped,
- * no page that may still look at it is under way, the turn in which that became so has ended (views are valid for a turn), and every reader thread has left the epoch
- * in which it could still find it (shared/epochs.ts).
+ * For any key, a newer memtable has higher revisions than an older one.
+ *
+ * A dropped memtable returns to the pool only when:
+ * - No scan in progress has it pinned.
+ * - The current event loop turn has ended, because record views are valid for one turn.
+ * - Every reader thread has left the epoch in which it was visible (shared/epochs.ts).
  */
 import type { Timers } from '../../ports.ts';
 import type { AppliedState, ScanRequest, StoredRecord } from '../../record.ts';
@@ -14,17 +17,17 @@ import type { Memtable } from '../memtable/memtable.ts';
 import type { MemtablePool } from '../memtable/memtable_pool.ts';
 import type { SharedReads } from '../shared/shared_reads.ts';
 
-/** A memtable and who uses it. */
+/** A memtable with its flush state and reader count. */
 export class Layer {
   readonly memtable: Memtable;
-  /** Set when it is frozen: the state as of its last entry. */
+  /** The applied state as of the memtable's last entry. Set when it is frozen. */
   applied: AppliedState | undefined;
-  /** The compact revision as of its last entry. */
+  /** The compact revision as of the memtable's last entry. */
   compactRevision = 0;
-  /** Its records are in the tree. */
+  /** True once the records are in the tree. */
   flushed = false;
   dropped = false;
-  /** Pages under way that look at it across turns. */
+  /** Number of asynchronous scans that have pinned this memtable. */
   readers = 0;
 
   constructor(memtable: Memtable) {
@@ -39,13 +42,13 @@ export class Layers {
   #active: Layer;
   /** Oldest first. */
   #frozen: Layer[] = [];
-  /** All, newest first. Replaced, never changed. */
+  /** The active and frozen memtables. The array is replaced, never mutated. */
   #newestFirst: readonly Layer[];
   #retained: Layer | undefined;
-  /** What point reads search: `#newestFirst`, then the retained memtable. */
+  /** The search order for point reads: `#newestFirst`, then the retained memtable. */
   #searched: readonly Memtable[] = [];
 
-  /** `shared`: for the threads that read the memtables, where there are any. */
+  /** `shared` publishes the memtables to reader threads, if there are any. */
   constructor(pool: MemtablePool, timers: Timers, shared?: SharedReads) {
     this.#pool = pool;
     this.#timers = timers;
@@ -63,7 +66,7 @@ export class Layers {
     return this.#newestFirst;
   }
 
-  /** Frozen and not yet flushed, oldest first. */
+  /** The frozen memtables that await a flush, oldest first. */
   get waiting(): readonly Layer[] {
     return this.#frozen.filter((layer) => !layer.flushed);
   }
@@ -86,7 +89,9 @@ export class Layers {
     return this.#searched.some((memtable) => memtable.has(key));
   }
 
-  /** Whether any memtable has a record, be it a tombstone, that a scan of this range at this revision has to look at. */
+  /**
+   * Returns true if any memtable has a record or tombstone in this range that is visible at this revision.
+   */
   anyIn({ start, end, revision }: ScanRequest): boolean {
     const probe = {
       start,
@@ -133,7 +138,7 @@ export class Layers {
     this.#drop(retained);
   }
 
-  /** Drops everything and begins anew. */
+  /** Drops all memtables and starts an empty active one. */
   replaceAll(): void {
     this.dropRetained();
     const dropped = this.#newestFirst;
@@ -143,7 +148,7 @@ export class Layers {
     for (const layer of dropped) this.#drop(layer);
   }
 
-  /** Keeps the present memtables readable until `unpin` with the same list. */
+  /** Keeps the current memtables readable until the returned list is passed to `unpin`. */
   pin(): readonly Layer[] {
     const layers = this.#newestFirst;
     for (const layer of layers) layer.readers++;

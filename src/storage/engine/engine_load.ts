@@ -1,13 +1,17 @@
 /**
- * What a tree that must go to disk was asked for ahead of an entry: copies of its newest versions, and of ranges, for synchronous reads.
+ * Preloads the keys and ranges that a log entry reads from an asynchronous tree, so that the entry can be
+ * applied synchronously.
  *
- * An entry may name any number of keys and ranges of any size. What is held of them is bounded: from a tree that can also answer at once, no more is taken than fits
- * MAX_LOADED_BYTES, without values where nobody needs them and no further into a range than will be looked; what was left out is read from the tree when it is asked for.
- * So the bound decides when something is read, never what is found. A tree that cannot answer at once (RocksDB's) is asked for everything.
+ * If the tree also supports synchronous reads, preloading stops at `MAX_LOADED_BYTES`, skips unneeded values
+ * and honors range limits. The rest is read on demand, so the limit affects timing but never results. Without
+ * synchronous reads (RocksDB), everything is preloaded.
  *
- * Invariants: it answers for what was loaded, whole or with its values where those are asked for, and for nothing else (a wrong plan must not pass for an absent key). It is forgotten after the
- * entry, and so is what comes later still. Memtables that were flushed since the load stay readable until then (engine.ts), so what is here and what is in memtables always
- * adds up to everything, whichever of the two a flush found it in.
+ * Invariants:
+ * - The cache serves only data that it loaded, with values if the read needs them. A miss is never reported
+ *   as an absent key.
+ * - The cache is cleared after each entry, and loads that finish later are discarded.
+ * - Memtables flushed since the load stay readable until then (engine.ts), so a concurrent flush hides no
+ *   record.
  */
 import { KvError } from '../../errors.ts';
 import {
@@ -23,62 +27,63 @@ import {
 import type { Tree } from '../tree.ts';
 import type { KeyVersion, LoadRange, LoadRequest } from './engine_port.ts';
 
-/** Stands for the newest revision. */
+/** Sentinel for the newest revision. */
 export const NEWEST = Number.MAX_SAFE_INTEGER;
-/** What `get` gives for what was not loaded. */
+/** Returned by `get` if the key was not preloaded. */
 export const NOT_LOADED = null;
-/** What a record takes beside its key and value. */
+/** Estimated memory overhead per record, excluding its key and value. */
 export const RECORD_BYTES = 256;
 
 const MAX_LOADED_BYTES = 64 * 1024 * 1024;
 const PAGE_RECORDS = 1024;
 const PAGE_BYTES = 1024 * 1024;
-/** Reads under way at a time: a record may have 8 MiB. */
+/** Limits on concurrent reads. They are low because a record can be 8 MiB. */
 const KEYS_AT_ONCE = 16;
 const RANGES_AT_ONCE = 4;
 
 interface LoadedRange extends KeyRange {
   readonly revision: number;
   readonly keysOnly: boolean;
-  /** Ascending, tombstones included. */
+  /** Sorted by ascending key. Includes tombstones. */
   readonly records: readonly StoredRecord[];
-  /** The largest modRevision in it. */
+  /** The highest `modRevision` in `records`. */
   readonly newest: number;
 }
 
 type IsHere = (key: Uint8Array) => boolean;
 
-/** Each byte as one character: a map key. */
+/** Converts key bytes to a Latin-1 string for use as a Map key. */
 function mapKey(key: Uint8Array): string {
   return Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1');
 }
 
 export class LoadedReads {
-  /** Per revision, what was newest at or below it. */
+  /** Maps a revision and a key to the key's newest version at or below that revision. */
   readonly #keys = new Map<number, Map<string, StoredRecord | undefined>>();
   readonly #mostBytes: number;
   #ranges: LoadedRange[] = [];
   #bytes = 0;
-  /** Grows with every `clear`: what was asked for before it is not kept. */
+  /** Incremented by `clear`, so that loads started earlier discard their results. */
   #turn = 0;
 
   constructor(mostBytes: number = MAX_LOADED_BYTES) {
     this.#mostBytes = mostBytes;
   }
 
-  /** What may be held of a tree. */
+  /** Returns the preload limit, which is infinite if the tree has no synchronous reads. */
   maxBytes(tree: Tree): number {
     return answersNow(tree) ? this.#mostBytes : Number.POSITIVE_INFINITY;
   }
 
-  /** What is held. */
+  /** Estimated size of the preloaded records. */
   get bytes(): number {
     return this.#bytes;
   }
 
   /**
-   * Asks the tree for what `request` names; keys that `isHere` knows are left out for the newest revision. The request's bytes are looked at in this call only.
-   * @returns a promise only when the tree had to go to disk.
+   * Preloads the keys and ranges of `request`. Skips the newest version of keys for which `isHere` returns
+   * true. The request's buffers are not used after this call returns.
+   * @returns A promise, or undefined if loading finished synchronously.
    */
   load(tree: Tree, request: LoadRequest, isHere: IsHere): Promise<void> | undefined {
     const { keys, ranges, older = [], naming = [] } = request;
@@ -120,7 +125,7 @@ export class LoadedReads {
     return NOT_LOADED;
   }
 
-  /** Where a page begins within what was loaded: as much of it as is here. undefined: nothing of it is. */
+  /** Returns as much of a page as is preloaded, or undefined if its start is not preloaded. */
   scan(request: ScanRequest): ScanPage | undefined {
     let beginning: LoadedRange | undefined;
     for (const range of this.#ranges) {
@@ -177,7 +182,7 @@ export class LoadedReads {
     try {
       answer = absent ? undefined : tree.get(key, revision);
     } catch (error) {
-      // Nobody asks any more what comes of the others.
+      // The other reads are never awaited now, so suppress their rejections.
       for (const wait of waits) wait.catch(() => undefined);
       throw error;
     }
@@ -204,7 +209,7 @@ export class LoadedReads {
     let live = 0;
     let newest = 0;
     let more = true;
-    // What is still to be read.
+    // The part of the range that remains to be read.
     let [from, to] = [start, end];
     while (more && (all || (live < range.limit && this.#hasRoom(tree)))) {
       const answer = await tree.scan({ ...page, start: from, end: to });
@@ -232,7 +237,7 @@ function answersNow(tree: Tree): boolean {
   return tree.getNow !== undefined && tree.scanNow !== undefined;
 }
 
-/** Copies, each once. */
+/** Returns deduplicated copies of the ranges, keeping the largest limit. */
 function distinct(ranges: readonly LoadRange[]): LoadRange[] {
   const known = new Map<string, LoadRange>();
   for (const { start, end, revision, reverse, keysOnly, limit } of ranges) {
@@ -256,7 +261,10 @@ function wholeRange({ start, end }: KeyRange): LoadRange {
   return { start, end, revision: 0, reverse: false, keysOnly: false, limit: Number.POSITIVE_INFINITY };
 }
 
-/** Whether a range's records are those that the request would show. Newest versions also answer for an older revision that all of them are at or below. */
+/**
+ * Returns true if a range was loaded with the revision and values that the request needs. A range loaded at
+ * `NEWEST` also serves an older revision if none of its records is newer.
+ */
 function speaksOf(range: LoadedRange, { revision, keysOnly }: ScanRequest): boolean {
   if (range.keysOnly && !keysOnly) return false;
   return range.revision === revision || (range.revision === NEWEST && range.newest <= revision);
@@ -271,14 +279,14 @@ function holds(range: KeyRange, start: Uint8Array, end: Uint8Array | undefined):
   return range.end === undefined || (end !== undefined && compareKeys(end, range.end) <= 0);
 }
 
-/** Whether a range holds the side on which the request begins. */
+/** Returns true if the range covers the position where the scan starts, given its direction. */
 function holdsBeginning(range: KeyRange, { start, end, reverse }: ScanRequest): boolean {
   if (!reverse) return contains(range, start);
   if (end === undefined) return range.end === undefined;
   return (range.end === undefined || compareKeys(end, range.end) <= 0) && compareKeys(end, range.start) > 0;
 }
 
-/** What the request would show of a range. */
+/** Returns the page of a preloaded range that the request selects. */
 function pageOf({ records }: LoadedRange, { start, end, reverse, limit }: ScanRequest): ScanPage {
   const from = lowerBound(records, start);
   const to = end === undefined ? records.length : lowerBound(records, end);

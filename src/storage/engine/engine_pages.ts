@@ -1,12 +1,15 @@
 /**
- * Pages over all layers of an engine: memtables and tree merged, a round at a time.
+ * Builds scan pages by merging the memtables and the tree in rounds.
  *
- * A round takes one page from every source, from the same place on, and merges them up to where the first of those pages that are not at their end stops; the
- * next round goes on there. Rounds are synchronous but for the tree's page.
+ * Each round reads one page per source from the same position. It merges up to the earliest last record among
+ * the pages that have more data, and the next round resumes there. Only the tree read may be asynchronous.
  *
- * Invariants: limits count what is shown; `more` is exact where the sources' is; a view never lives across a turn: what is collected is copied before the tree is
- * waited for, and the memtables are read anew in each round. The memtables of the first round are those of every round (they are pinned), so that a flush that
- * ends in between hides nothing: its records are then in both, and are given once.
+ * Invariants:
+ * - Limits count only returned records. `more` is exact if it is exact in the sources.
+ * - No record view outlives an event loop turn. Results are copied before the tree is awaited, and each round
+ *   reads the memtables again.
+ * - The first round's memtables stay pinned, so a concurrent flush hides nothing. Records found in both a
+ *   memtable and the tree are returned once.
  */
 
 import {
@@ -24,21 +27,21 @@ import {
 import { nextByKey, nextVersion, pageCursor } from '../merge.ts';
 import type { Layer, Layers } from './engine_layers.ts';
 
-/** Records that a source is asked for in one round. */
+/** Maximum records requested from each source per round. */
 const ROUND_RECORDS = 1024;
 
-/** One request on its way through the rounds. */
+/** The merge state of one request across rounds. */
 interface PageMerge<Request> {
-  /** What every source is asked in this round. */
+  /** The request sent to every source in the current round. */
   readonly round: Request;
   readonly page: { records: StoredRecord[]; more: boolean };
-  /** The part of the round that memtables must answer, given the tree's page. */
+  /** Narrows the round's request for the memtables to the range that the tree's page covers. */
   roundWithin(treePage: ScanPage): Request;
-  /** Takes the sources' pages, newest source first; true when the page is done. */
+  /** Merges one page per source, newest source first. Returns true when the result is complete. */
   take(pages: readonly ScanPage[]): boolean;
 }
 
-/** What both kinds of pages count. */
+/** Enforces the record and byte limits for scan pages and version pages. */
 class PageLimits {
   readonly page: { records: StoredRecord[]; more: boolean } = { records: [], more: false };
   readonly #limit: number;
@@ -50,7 +53,7 @@ class PageLimits {
     this.#maxBytes = maxBytes;
   }
 
-  /** One more than may still be shown, to learn whether there is more. */
+  /** The remaining record limit, plus one to detect whether more records follow. */
   get roundRecords(): number {
     return Math.min(this.#limit - this.page.records.length + 1, ROUND_RECORDS);
   }
@@ -59,7 +62,7 @@ class PageLimits {
     return Math.max(1, this.#maxBytes - this.#bytes + 1);
   }
 
-  /** False when the page is full: the record is then what remains beyond it. */
+  /** Appends a record. If the page is full, sets `more` and returns false instead. */
   add(record: StoredRecord): boolean {
     if (this.page.records.length >= this.#limit || this.#bytes >= this.#maxBytes) {
       this.page.more = true;
@@ -147,7 +150,7 @@ export class VersionsMerge extends PageLimits implements PageMerge<VersionsReque
   }
 }
 
-/** Of the last records of those pages that go on, the first in the merge's order. */
+/** Returns the earliest last record, in merge order, among the pages that have more data. */
 function nearestEnd(
   pages: readonly ScanPage[],
   order: (a: StoredRecord, b: StoredRecord) => number,
@@ -161,9 +164,9 @@ function nearestEnd(
 }
 
 /**
- * Runs a merge over memtables and tree: at once while the tree answers at once, else as a promise.
- * @param readLayer one layer's page for a round
- * @param readTree the tree's page for a round
+ * Runs a merge over the memtables and the tree. Returns a promise only if a tree read does.
+ * @param readLayer Reads one memtable's page for a round.
+ * @param readTree Reads the tree's page for a round.
  */
 export function runMerge<Request>(
   merge: PageMerge<Request>,
@@ -199,7 +202,7 @@ async function continueLater<Request>(
   readTree: (round: Request) => MaybePromise<ScanPage>,
   first: Promise<ScanPage>,
 ): Promise<ScanPage> {
-  // In the turn of the first request still: the list is the one that belongs to the tree's state.
+  // Pin in the same turn as the first tree read, so that the memtables match the tree's state.
   const list = layers.pin();
   try {
     const { records } = merge.page;
@@ -215,7 +218,7 @@ async function continueLater<Request>(
   }
 }
 
-/** Whether a page is all that was asked for: a tree may give less at a time. */
+/** Returns true if a page reaches a limit or the end of the range. A tree may return shorter pages. */
 export function isFull({ records, more }: ScanPage, { limit, maxBytes }: ScanRequest): boolean {
   if (!more || records.length >= limit) return true;
   let bytes = 0;

@@ -1,6 +1,7 @@
 /**
- * The engine's two faces: `KvEngine` for the state machine (synchronous, after the shell has called `load` for what a command reads) and
- * `Engine` for the node. storage/engine/engine.ts implements both.
+ * The engine's two interfaces, both implemented in storage/engine/engine.ts. `Engine` serves the node.
+ * `KvEngine` serves the state machine and is synchronous, so the caller must first `load` the data that a
+ * command reads.
  */
 
 import type { Histogram } from '../../observability/metrics/instruments.ts';
@@ -18,13 +19,25 @@ import type { HistoryWeight } from './history_weight.ts';
 import type { SpaceGate } from './space_gate.ts';
 
 export interface KvEngine {
-  /** The newest version of a key, tombstones included; undefined when it was never there. REQUIRES: loaded. */
+  /**
+   * Returns the newest version of a key, which may be a tombstone, or undefined if there is none.
+   * REQUIRES: the key was passed to `load`.
+   */
   latest(key: Uint8Array): StoredRecord | undefined;
-  /** The version of a key that was newest at `revision`. REQUIRES: loaded. */
+  /**
+   * Returns the newest version of a key at or below `revision`.
+   * REQUIRES: the version was passed to `load`.
+   */
   at(key: Uint8Array, revision: number): StoredRecord | undefined;
-  /** A page of the live keys of a range: what looks at many reads page after page, so that it never holds them all. REQUIRES: the range loaded. */
+  /**
+   * Returns one page of a range's live keys. Callers page through large ranges to bound memory use.
+   * REQUIRES: the range was passed to `load`.
+   */
   page(request: ScanRequest): ScanPage;
-  /** Writes one version. Key and value are copied into engine memory. REQUIRES: modRevision above the key's newest. */
+  /**
+   * Writes one version, copying the key and value into engine memory.
+   * REQUIRES: `modRevision` is higher than that of the key's newest version.
+   */
   put(
     key: Uint8Array,
     value: Uint8Array,
@@ -36,100 +49,118 @@ export interface KvEngine {
     lease: bigint,
     expiresAtMs: number,
   ): void;
-  /** Nobody will read below `revision` any more: versions superseded there may go, and those superseded at `revision` itself. */
+  /**
+   * Declares that there will be no more reads below `revision`. The engine may discard versions superseded at
+   * or below it.
+   */
   compact(revision: number): void;
-  /** The newest revision of which superseded versions and deletes may have gone; 0: it is not known. */
+  /**
+   * The highest revision up to which superseded versions and tombstones may have been discarded. 0 if
+   * unknown.
+   */
   readonly removedRevision: number;
 }
 
-/** What a command reads before it writes. */
+/** The data that a command reads before it writes. */
 export interface LoadRequest {
-  /** At the newest revision. */
+  /** Keys that are read at the newest revision. */
   readonly keys: readonly Uint8Array[];
   readonly ranges: readonly LoadRange[];
-  /** Versions in the past that `at` will read. */
+  /** Historical versions that `at` will read. */
   readonly older?: readonly KeyVersion[];
-  /** Index rows that are read, and then the keys that they name. */
+  /** Index ranges to load together with the keys that their rows refer to. */
   readonly naming?: readonly NamingRows[];
 }
 
-/** A range that will be read. What goes beyond the hints is read as well, but no sooner than it is asked for. */
+/** A range to preload. The fields are hints: data beyond them is read on demand. */
 export interface LoadRange extends KeyRange {
-  /** 0: the newest. */
+  /** 0 means the newest revision. */
   readonly revision: number;
-  /** From its end to its start. */
+  /** True if the range is read in descending key order. */
   readonly reverse: boolean;
   /** The values are not needed. */
   readonly keysOnly: boolean;
-  /** So many live keys are looked at, at most. */
+  /** Maximum number of live keys that will be read. */
   readonly limit: number;
 }
 
 export interface KeyVersion {
   readonly key: Uint8Array;
-  /** The newest version at or below it is meant. */
+  /** Selects the newest version at or below this revision. */
   readonly revision: number;
 }
 
-/** Rows of an index; each live one names a key. */
+/** A range of index rows. Each live row refers to a key. */
 export interface NamingRows extends KeyRange {
-  /** May be a view of the row. */
+  /** Extracts the referenced key. The result may be a view into `row`. */
   readonly keyOf: (row: Uint8Array) => Uint8Array | undefined;
 }
 
 export interface EngineStats {
   readonly memtableBytes: number;
   readonly frozenMemtables: number;
-  /** What writes are held to at the moment; Infinity: to nothing. */
+  /** The current write rate limit, or Infinity if writes are not throttled. */
   readonly writeLimitBytesPerSecond: number;
-  /** How long flushes of memtables take. */
+  /** Memtable flush durations. */
   readonly flushSeconds: Histogram;
   readonly tree: TreeStats;
 }
 
 export interface Engine extends KvEngine {
-  /** How much of what is stored is history. */
+  /** Estimates how much of the stored data is old versions. */
   readonly history: HistoryWeight;
-  /** How writes are slowed, and wait, for want of room. */
+  /** Slows or stalls writes when disk space is low. */
   readonly room: SpaceGate;
-  /** True while the tree answers at once: `load` need not be called before an entry that is applied in this turn. */
+  /** True while tree reads are synchronous. An entry applied in this turn then needs no `load`. */
   readonly synchronous: boolean;
-  /** What a restart would know without the log. undefined: nothing yet. The log may be cut up to `durable.index`. */
+  /**
+   * The applied state that survives a restart without log replay, or undefined if there is none yet. The log
+   * may be truncated up to `durable.index`.
+   */
   readonly durable: AppliedState | undefined;
-  /** True while writes should wait: flushes are far behind, or (for some milliseconds) writes come faster than they can be flushed and compacted. */
+  /**
+   * True while writes should stall, because flushes lag far behind or the write throttle imposes a short
+   * delay.
+   */
   readonly behind: boolean;
-  /** Resolves when `behind` may be over (look again); rejects when flushing failed for good. */
+  /** Resolves when the caller should check `behind` again. Rejects if flushing fails permanently. */
   caughtUp(): Promise<void>;
   /**
-   * Brings what a command reads into memory, as much of it as may be held at a time: what is left out is read when it is asked for. At once (undefined) unless a tree must go
-   * to disk; valid until the next `afterEntry`.
+   * Preloads the data that a command reads, up to a memory limit. The rest is read on demand. Returns a
+   * promise only if the tree reads asynchronously. The data stays loaded until the next `afterEntry`.
    */
   load(request: LoadRequest): MaybePromise<void>;
   /**
-   * Throws (or rejects with) what reading the newest version of a key before a write would throw: a node without others to repair it must not log a write that
-   * it cannot apply. @throws KvError CORRUPT
+   * Verifies that the newest version of a key can be read. A single node has no peer to repair from, so it
+   * must not log a write that it cannot apply.
+   * @throws KvError CORRUPT, synchronously or as a rejection.
    */
   checkReadable(key: Uint8Array): MaybePromise<void>;
   /**
-   * An entry has been applied whole. A full memtable is frozen here and only here, so that no entry is ever split between two flushes;
-   * `captureState` is called in that case and must give the state as of this entry.
+   * Call this after fully applying an entry. A full memtable is frozen only here, so an entry never spans two
+   * flushes. Freezing calls `captureState`, which must return the state as of this entry.
    */
   afterEntry(index: number, term: number, captureState: () => Uint8Array): void;
-  /** Point read for the doors: omits tombstones. Without `copiesValue` the value is valid for this turn only. */
+  /**
+   * Point read for the doors: omits tombstones. Without `copiesValue` the value is valid for this turn only.
+   */
   get(key: Uint8Array, revision: number, copiesValue?: boolean): MaybePromise<StoredRecord | undefined>;
   /** Records may be views, valid for this turn only. */
   scan(request: ScanRequest): MaybePromise<ScanPage>;
   versions(request: VersionsRequest): MaybePromise<ScanPage>;
   /** Freezes the memtable and flushes everything; afterwards `durable.index` is at least `index`. */
   checkpoint(index: number, term: number, captureState: () => Uint8Array): Promise<void>;
-  /** A consistent view as of the last flush: for snapshots. Call after `checkpoint`. */
+  /** Returns a consistent view as of the last flush. Call `checkpoint` first. */
   snapshot(): Promise<TreeSnapshot>;
-  /** Replaces everything by a snapshot's content. */
+  /** Replaces all data with a snapshot's content. */
   install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void>;
   stats(): EngineStats;
-  /** Called once when a flush failed for good: the node must end (or, for NO_SPACE, stop admitting writes until a flush succeeds). */
+  /**
+   * Called once when a flush fails permanently. The node must then stop. Flushes that fail with NO_SPACE are
+   * retried instead.
+   */
   onFailure: (error: Error) => void;
-  /** Called whenever a read or the tree's own work meets damaged data (KvError CORRUPT). */
+  /** Called whenever a read or the tree's background work finds corrupt data (KvError CORRUPT). */
   onDamage: (error: Error) => void;
   close(): Promise<void>;
 }

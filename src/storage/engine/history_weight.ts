@@ -1,16 +1,20 @@
 /**
- * How many bytes of history there are, by revision: versions that a newer one or a delete has superseded, and that reads in the past still find.
+ * Estimates the size of MVCC history by revision: versions that were overwritten or deleted but remain
+ * visible to historical reads.
  *
- * Superseding is counted as it is written. What is superseded is not looked at: an overwritten value is taken to have been as large as the new one, a deleted one as large as values are
- * on average. A row (revision, bytes) says how much had been superseded at a revision; between two rows it is taken to have grown evenly.
+ * Bytes are counted at write time, without reading the old version. An overwritten value is assumed to be as
+ * large as the new one, and a deleted value to have the average size. Each sample (revision, bytes) holds the
+ * cumulative superseded bytes. Values between samples are interpolated linearly.
  *
- * Invariants: rows ascend; at most MAX_ROWS; what was superseded before this process began is one row, by estimate.
+ * Invariants:
+ * - Samples are in ascending order, and there are at most `MAX_ROWS`.
+ * - History from before this process started is a single estimated sample.
  */
 const ROW_BYTES = 1024 * 1024;
 const MAX_ROWS = 1024;
-/** What one revision superseded is kept beyond its compaction while it is no more than this. */
+/** Versions superseded exactly at the compact revision are retained if they total at most this size. */
 const KEPT_BYTES = 2 * ROW_BYTES;
-/** So many of the last values make the average. */
+/** Window size of the moving average of value sizes. */
 const AVERAGED_VALUES = 256;
 
 interface Row {
@@ -21,26 +25,29 @@ interface Row {
 export class HistoryWeight {
   #bytes = 0;
   #valueBytes = 0;
-  /** Values behind the average, up to AVERAGED_VALUES. */
+  /** Number of values in the average, up to `AVERAGED_VALUES`. */
   #values = 0;
-  /** A row is due at so many bytes. */
+  /** The next sample is recorded when `#bytes` reaches this value. */
   #dueBytes = ROW_BYTES;
   #rowBytes = ROW_BYTES;
-  /** Deletes before anything was known of values, and the last revision before them. */
+  /** Number of deletes seen before any value size was known, and the last revision before them. */
   #unweighed = 0;
   #unweighedAfter = 0;
   /** The revision before the first entry that this process has applied. */
   #startRevision: number | undefined;
-  /** As of the last entry. */
+  /** The revision and byte count after the previous entry. */
   #revisionBefore = 0;
   #bytesBefore = 0;
   #rows: Row[] = [{ revision: 0, bytes: 0 }];
   #compactRevision = 0;
-  /** The compact revision that a flush has told the tree of. */
+  /** The compact revision that the last flush passed to the tree. */
   #flushedRevision = 0;
   #begun = false;
 
-  /** Says once what there was before this process began: `bytes` of history between two revisions, and how large versions are, by estimate. */
+  /**
+   * Seeds the estimate with history from before this process started: `bytes` between the two revisions, at
+   * an average of `versionBytes` per version. Only the first call has an effect.
+   */
   begin(compactRevision: number, revision: number, bytes: number, versionBytes: number): void {
     if (this.#begun) return;
     this.#begun = true;
@@ -49,7 +56,7 @@ export class HistoryWeight {
       this.#values = AVERAGED_VALUES;
     }
     this.compacted(compactRevision);
-    // What was counted so far is of this process: it stays where it is, and what was there before lies below it.
+    // Keep the samples that this process has recorded, and place the earlier history below zero.
     const counted = this.#rows.slice(1);
     this.#rows = [{ revision: compactRevision, bytes: -bytes }];
     this.#row(Math.max(this.#unweighedAfter, this.#startRevision ?? revision), 0);
@@ -62,7 +69,7 @@ export class HistoryWeight {
     return this.#begun;
   }
 
-  /** A live version of so many bytes was written; `isFirst`: of a key that was not there. */
+  /** Records a put of `bytes`. `isFirst` means that the key did not exist before. */
   put(bytes: number, isFirst: boolean): void {
     if (this.#values < AVERAGED_VALUES) this.#values++;
     this.#valueBytes += (bytes - this.#valueBytes) / this.#values;
@@ -74,11 +81,12 @@ export class HistoryWeight {
     this.#bytes += this.#valueBytes;
   }
 
-  /** An entry of the log has been applied, which ended at `revision`. */
+  /** Called after applying a log entry that ended at `revision`. */
   applied(revision: number): void {
     this.#startRevision ??= revision - 1;
     if (this.#bytes >= this.#dueBytes) {
-      // What one entry superseded at once was not there before it: it is not spread over the revisions since the last row.
+      // Add a sample just before a large entry, so that interpolation does not spread its bytes over earlier
+      // revisions.
       if (this.#bytes - this.#bytesBefore >= this.#rowBytes / 2)
         this.#row(this.#revisionBefore, this.#bytesBefore);
       this.note(revision);
@@ -87,7 +95,7 @@ export class HistoryWeight {
     this.#bytesBefore = this.#bytes;
   }
 
-  /** Everything superseded so far was so at or below `revision`. */
+  /** Records a sample that attributes all bytes counted so far to revisions up to `revision`. */
   note(revision: number): void {
     this.#row(revision, this.#bytes);
     this.#dueBytes = this.#bytes + this.#rowBytes;
@@ -103,8 +111,9 @@ export class HistoryWeight {
   }
 
   /**
-   * The newest revision whose superseded versions may go when history below `revision` does. What `revision` itself superseded is kept unless it may weigh much: a watch can then begin there, as
-   * clients of etcd do, and misses no delete.
+   * Returns the highest revision whose superseded versions a compaction to `revision` may discard. Versions
+   * superseded at `revision` itself are kept unless they may be large. A watch can then start there, as etcd
+   * clients do, without missing a delete.
    */
   removable(revision: number): number {
     const at = this.#rows.findIndex((row) => row.revision >= revision);
@@ -117,25 +126,28 @@ export class HistoryWeight {
     this.#compactRevision = Math.max(this.#compactRevision, revision);
   }
 
-  /** The tree was told of a compact revision. */
+  /** Called when a flush has passed a compact revision to the tree. */
   flushed(compactRevision: number): void {
     this.#flushedRevision = Math.max(this.#flushedRevision, compactRevision);
-    // The last row at or below it is still needed, to measure from.
+    // Keep the last sample at or below that revision as the base for interpolation.
     const kept = this.#rows.findIndex(({ revision }) => revision > this.#flushedRevision);
     if (kept > 1) this.#rows.splice(0, kept - 1);
   }
 
-  /** What reads in the past may find. */
+  /** Bytes of history that historical reads can still reach. */
   get keptBytes(): number {
     return this.#bytes - this.#bytesAt(this.#compactRevision);
   }
 
-  /** What may go, but the tree does not know it before the next flush. */
+  /** Bytes of compacted history that the tree cannot discard until the next flush. */
   get unflushedBytes(): number {
     return this.#bytesAt(this.#compactRevision) - this.#bytesAt(this.#flushedRevision);
   }
 
-  /** The lowest compact revision with which at most `bytes` of history are kept; 0: any. */
+  /**
+   * Returns the lowest compact revision that retains at most `bytes` of history, or 0 if no compaction is
+   * needed.
+   */
   lowestWithin(bytes: number): number {
     const goneBytes = this.#bytes - bytes;
     if (goneBytes <= this.#rows[0]!.bytes) return 0;

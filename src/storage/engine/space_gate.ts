@@ -1,26 +1,32 @@
 /**
- * What the engine is told of the room on its disk by whoever measures it: how much writes should be slowed, and until when they should wait.
+ * Passes disk space pressure to the engine: how much to slow writes, and how long to stall them.
  *
- * Invariant: a wait ends with its promise, or with that of a later one.
+ * Invariant: a stall ends when the promise of the most recent `hold` resolves.
  */
 export class SpaceGate {
-  /** 0: there is room; 1: there is hardly any before writes are refused. Writes are slowed in between, so that compaction can catch up. */
+  /**
+   * From 0 (enough free space) to 1 (writes are about to be rejected). Higher values slow writes so that
+   * compaction can catch up.
+   */
   pressure = 0;
-  /** There is none: only what makes room is taken. */
+  /** True if space has run out and only writes that free space are accepted. */
   isShort = false;
   #held: Promise<void> | undefined;
 
-  /** What may be removed may as well stay for a while. */
+  /** True if there is enough free space to defer reclaiming it. */
   get isPlenty(): boolean {
     return !this.isShort && this.pressure === 0;
   }
 
-  /** Resolves when writes need not wait any more; undefined: they need not. */
+  /** Resolves when the current write stall ends. Undefined if writes are not stalled. */
   get held(): Promise<void> | undefined {
     return this.#held;
   }
 
-  /** Writes wait until `over` resolves. REQUIRES: it does not reject. */
+  /**
+   * Stalls writes until `over` resolves.
+   * REQUIRES: `over` never rejects.
+   */
   hold(over: Promise<void>): void {
     const held = over.then(() => {
       if (this.#held === held) this.#held = undefined;

@@ -1,47 +1,54 @@
 /**
- * Slows writes down smoothly when flushes and compaction fall behind, so that writers meet many short waits instead of a wall.
+ * Slows writes gradually when flushes and compaction fall behind, so that writers see many short delays
+ * instead of one long stall.
  *
- * A token bucket over bytes whose rate follows the pressure: without pressure there is no limit; from there on the rate falls from somewhat above what
- * was measured to drain to a small part of it. Writes settle where as much comes in as goes out (the idea of RocksDB's delayed writes).
+ * This is a token bucket over bytes, similar to RocksDB's delayed writes. Without pressure there is no limit.
+ * As pressure rises, the rate falls from above the measured flush rate to a small fraction of it, until
+ * inflow matches outflow.
  *
- * Invariants: bytes are counted after they were written, so a large one is let in and paid for afterwards; a wait asked for is at most MAX_DELAY_MS; what is owed never exceeds
- * what MAX_DEBT_MS pay for, however large an entry was and however slow the disk seemed when it came.
+ * Invariants:
+ * - Bytes are charged after the write, so a large write is admitted and delays later ones.
+ * - A single delay is at most MAX_DELAY_MS.
+ * - Debt is capped at MAX_DEBT_MS of the current rate, regardless of entry size or disk speed.
  */
 
-/** What is believed to drain before anything was measured: bytes a millisecond. */
+/** Assumed flush rate before the first measurement, in bytes per millisecond. */
 const FIRST_DRAIN = 100_000;
 const SMOOTHING = 0.3;
 const HIGHEST_SHARE = 1.5;
 const LOWEST_SHARE = 0.1;
 const MAX_DELAY_MS = 20;
-/** Unused time is worth so much later. */
+/** Unused tokens accumulate for at most this long. */
 const BURST_MS = 2;
 const MAX_DEBT_MS = 1_000;
 
 export class WriteThrottle {
   #drain = FIRST_DRAIN;
-  /** Bytes a millisecond; Infinity: no limit. */
+  /** Bytes per millisecond. Infinity means no limit. */
   #rate = Number.POSITIVE_INFINITY;
   #tokens = 0;
   #sinceMs = 0;
 
-  /** False: `spend` and `delayMs` need not be called. */
+  /** True while a rate limit applies. Otherwise callers may skip `spend` and `delayMs`. */
   get limited(): boolean {
     return this.#rate !== Number.POSITIVE_INFINITY;
   }
 
-  /** Bytes a second that are let in; Infinity without a limit. */
+  /** The current rate limit, or Infinity if there is none. */
   get bytesPerSecond(): number {
     return this.#rate * 1000;
   }
 
-  /** So many bytes went into the tree in so many milliseconds. */
+  /** Updates the flush rate estimate with a flush of `bytes` that took `ms`. */
   drained(bytes: number, ms: number): void {
     if (bytes <= 0) return;
     this.#drain += SMOOTHING * (bytes / Math.max(ms, 0.1) - this.#drain);
   }
 
-  /** @param pressure 0: nothing waits, 1: no room at all. */
+  /**
+   * Recomputes the rate limit.
+   * @param pressure From 0 (no backlog) to 1 (no capacity left).
+   */
   update(pressure: number, nowMs: number): void {
     if (pressure <= 0) {
       this.#rate = Number.POSITIVE_INFINITY;
@@ -57,7 +64,7 @@ export class WriteThrottle {
     this.#tokens -= bytes;
   }
 
-  /** How long writers should wait now: 0 for not at all. */
+  /** Returns how long writers should wait, or 0 if they may proceed. */
   delayMs(nowMs: number): number {
     if (!this.limited) return 0;
     this.#refill(nowMs);
@@ -74,9 +81,9 @@ export class WriteThrottle {
 }
 
 /**
- * The pressure of memtables that wait for their flush: one being flushed while the next fills is the normal course of things.
- * @param waiting frozen memtables, the one being flushed included
- * @param fill how full the active one is, 0 to 1
+ * Computes write pressure from the flush backlog. Flushing one memtable while the next fills is normal.
+ * @param waiting Number of frozen memtables, including the one being flushed.
+ * @param fill Fill ratio of the active memtable, from 0 to 1.
  */
 export function memtablePressure(waiting: number, fill: number, maxFrozen: number): number {
   const free = 1.5;

@@ -1,12 +1,12 @@
 /**
- * The newest entries, in memory, bounded in bytes: followers that keep up are served from here.
+ * A byte-bounded cache of the newest log entries. It serves followers that are up to date.
  *
- * Invariant: holds the indexes [first, next) without gaps, in a ring whose size is a power of two. Evicting is the owner's decision
- * (`evict`): an entry that is not written yet has no other home.
+ * It holds the contiguous indexes [first, next) in a ring whose size is a power of two. The owner decides
+ * when to `evict`, because an unwritten entry can only be read from here.
  */
 import type { Entry } from '../../raft/types.ts';
 
-/** What an entry costs beside its data. */
+/** Estimated memory overhead per entry, excluding its data. */
 const ENTRY_OVERHEAD_BYTES = 128;
 
 export class EntryCache {
@@ -35,7 +35,10 @@ export class EntryCache {
     this.#bytes += entry.data.byteLength + ENTRY_OVERHEAD_BYTES;
   }
 
-  /** An entry went by that is not kept: the next push is for `next`. What is held before it has to go, for the cache has no gaps. */
+  /**
+   * Skips uncached entries so that the next push is for `next`. Clears the cache, because it cannot have
+   * gaps.
+   */
   skipTo(next: number): void {
     if (this.#first !== this.#next) this.reset(next);
     this.#first = next;
@@ -56,7 +59,7 @@ export class EntryCache {
     this.#ring[slot] = undefined;
   }
 
-  /** Forgets the entries from `index` on; the next push is for `index`. */
+  /** Drops the entries from `index` on. The next push is for `index`. */
   truncate(index: number): void {
     if (index <= this.#first) {
       this.reset(index);

@@ -1,8 +1,8 @@
 /**
- * Reads entries that the cache no longer holds back from their segments, many with one read.
+ * Reads uncached entries from their segments, batching many entries per read.
  *
- * Invariant: what is handed out has passed its checksum and is the entry that was asked for: bit rot ends here as CORRUPT and does not spread to
- * followers or into the state machine.
+ * Every returned entry has a valid checksum and the requested index. Bit rot throws CORRUPT here and never
+ * reaches followers or the state machine.
  */
 import {
   ENTRY_COMMAND,
@@ -17,10 +17,13 @@ import { RECORD_HEADER_BYTES, readRecordHeader, recordBytes, recordIsValid } fro
 import type { Segment } from './segments/segment.ts';
 
 const KINDS: readonly (EntryKind | undefined)[] = [undefined, ENTRY_COMMAND, ENTRY_NOOP, ENTRY_CONFIGURATION];
-/** More than this between two entries (superseded ones, marks) is not read along. */
+/** A batched read stops at a larger gap between entries (superseded entries, control records). */
 const MAX_GAP_BYTES = 64 * 1024;
 
-/** The segment that holds `position`. REQUIRES: one does. */
+/**
+ * Returns the segment that contains `position`.
+ * REQUIRES: such a segment exists.
+ */
 export function segmentAt(segments: readonly Segment[], position: number): Segment {
   let low = 0;
   let high = segments.length - 1;
@@ -33,8 +36,9 @@ export function segmentAt(segments: readonly Segment[], position: number): Segme
 }
 
 /**
- * Appends entries [from, ...) to `into`, up to `to` or until `maxBytes` of data is reached (one at least), as far as one read goes; gives the
- * bytes of data added. REQUIRES: positions cover [from, to).
+ * Appends entries from [from, to) to `into` with a single read, and returns their data size. Reads at least
+ * one entry, and otherwise stays within `maxBytes` of data.
+ * REQUIRES: `positions` covers [from, to).
  */
 export function readEntries(
   segments: readonly Segment[],

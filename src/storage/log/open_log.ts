@@ -1,4 +1,4 @@
-/** Opens a log's directory: begins a new log, or reads back and repairs the one that is there. */
+/** Opens a log directory: creates a new log, or replays and repairs the existing one. */
 import type { Ports } from '../../ports.ts';
 import type { Disk } from '../disk/disk.ts';
 import { parentOf } from '../disk/durable_directory.ts';
@@ -11,23 +11,23 @@ import { createSegmentFile } from './writer/segment_space.ts';
 
 export interface OpenedLog {
   readonly replay: Replay;
-  /** Oldest first, one at least. */
+  /** Oldest first. Never empty. */
   readonly segments: Segment[];
   readonly mark: DurableMark;
 }
 
-/** Makes a directory and what is missing above it, each durable in its parent. */
+/** Creates a directory and its missing ancestors, and syncs the parent of each. */
 async function makeDirectories(disk: Disk, path: string): Promise<void> {
   const parent = parentOf(path) || '.';
   if (!(await disk.exists(path))) {
     if (parent !== '/' && parent !== '.' && !(await disk.exists(parent))) await makeDirectories(disk, parent);
     await disk.makeDirectory(path);
   }
-  // Also for one that was there: whoever made it may have died before this.
+  // Sync even if the directory existed, because its creator may have crashed before syncing.
   await disk.syncDirectory(parent);
 }
 
-/** Everything that is given back is durable. */
+/** Opens or creates the log. All returned state is durable. */
 export async function openLog(disk: Disk, path: string, ports: Ports): Promise<OpenedLog> {
   await makeDirectories(disk, path);
   const mark = await DurableMark.read(disk, path);
@@ -36,7 +36,7 @@ export async function openLog(disk: Disk, path: string, ports: Ports): Promise<O
     const image = await readLog(files, path, mark.place);
     await repairLog(disk, path, image);
     if (image.segments.length > 0) {
-      // A name that an earlier life of the process created may still wait for its directory.
+      // A previous process may have created a segment without syncing the directory.
       await disk.syncDirectory(path);
       return { replay: image.replay, segments: image.segments, mark };
     }

@@ -1,7 +1,8 @@
 /**
- * Reads what can still be read of a log that is refused as damaged.
+ * Recovers the readable entries of a log that is too corrupt to open.
  *
- * Damage splits a log into runs of entries that follow each other. Only a run that goes on from a known state is of use, and of those the one that was written last.
+ * Corruption splits a log into runs of consecutive entries. Salvage uses the most recently written run that
+ * continues from a known state.
  */
 import type { Entry, HardState } from '../../raft/types.ts';
 import type { Disk } from '../disk/disk.ts';
@@ -11,8 +12,9 @@ import { closeAll, openSegmentFiles, Scan, type SegmentFile } from './recovery/r
 const PAGE_BYTES = 1024 * 1024;
 
 /**
- * Hands over the entries after `index`, page by page, as far as they go without a gap. Gives the hard state as of their end; undefined when nothing of the log goes on from there.
- * Changes nothing. @throws DiskError; KvError CORRUPT
+ * Passes the consecutive entries after `index` to `take`, page by page, without modifying the log. Returns
+ * the hard state at their end, or undefined if no run continues from `index`.
+ * @throws DiskError, or KvError CORRUPT.
  */
 export async function salvageEntries(
   disk: Disk,
@@ -42,7 +44,7 @@ async function newestRun(files: readonly SegmentFile[], index: number): Promise<
   for (let from = 0; from < files.length; ) {
     const scan = new Scan(files.slice(from));
     await scan.run();
-    // Positions ascend with the files: the last run is the one that was written last.
+    // Files are in write order, so the last matching run is the newest.
     if (scan.segments.length > 0 && scan.replay.positions.first <= index + 1) newest = scan;
     from += Math.max(1, scan.segments.length);
   }

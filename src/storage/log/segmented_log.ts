@@ -1,9 +1,11 @@
 /**
- * The Raft log on disk: the one write-ahead log of the store. docs/formats/log.md describes its bytes.
+ * The on-disk Raft log, which is the store's only write-ahead log. See docs/formats/log.md.
  *
- * Invariants: what `append` took is visible to `entries` at once; its promise resolves when it is as durable as the mode asks, in the order of the
- * appends; the term never goes back and entries follow each other without a gap; the first failed write or sync ends the log for good
- * (every later append rejects with STORAGE_FAILED, `onFailure` is called once); a full disk is not a failure, see `hasRoom`.
+ * Invariants:
+ * - Appended entries are readable immediately. Appends resolve in order, once the durability mode is met.
+ * - The term never decreases, and indexes have no gaps.
+ * - A failed write or sync is permanent: `onFailure` is called once, and later appends reject with
+ *   STORAGE_FAILED. A full disk is not a failure (see `hasRoom`).
  */
 import { KvError } from '../../errors.ts';
 import type { Histogram } from '../../observability/metrics/instruments.ts';
@@ -25,15 +27,15 @@ const MIN_CACHED_BYTES = 1024 * 1024;
 
 export interface SegmentedLogOptions {
   readonly disk: Disk;
-  /** The log's own directory; made when missing. */
+  /** The log's directory. It is created if missing. */
   readonly path: string;
   readonly durability: Durability;
-  /** 'relaxed': entries are written at the latest after so long. */
+  /** In 'relaxed' mode, the maximum delay before entries are written. */
   readonly relaxedFlushMs: number;
-  /** A segment is followed by the next one at about this size; one larger append makes a larger segment. */
+  /** Segments rotate at about this size. A single larger append produces a larger segment. */
   readonly segmentSizeBytes: number;
   readonly preallocateBytes: number;
-  /** Recent entries kept in memory. */
+  /** Size limit of the cache of recent entries. */
   readonly cacheBytes: number;
   readonly ports: Ports;
 }
@@ -48,9 +50,9 @@ export class SegmentedLog implements RaftLog {
   readonly #durability: Durability;
   #lastIndex: number;
   #lastTerm: number;
-  /** The end of the chain of cuts, resets and the close: one at a time. */
+  /** Tail of the promise chain that serializes `cut`, `reset` and `close`. */
   #lane: Promise<void> = Promise.resolve();
-  /** Resets asked for and not yet ended. */
+  /** Number of pending resets. */
   #resets = 0;
   #closed = false;
   #closing: Promise<void> | undefined;
@@ -69,8 +71,9 @@ export class SegmentedLog implements RaftLog {
   }
 
   /**
-   * Opens the log, or begins one where there is none; cuts a torn tail that was never acknowledged.
-   * Throws KvError CORRUPT (details: file, offset, problem), UNSUPPORTED_VERSION, NO_SPACE or STORAGE_FAILED.
+   * Opens or creates the log, truncating any unacknowledged torn tail.
+   * @throws KvError CORRUPT (details: file, offset, problem), UNSUPPORTED_VERSION, NO_SPACE or
+   * STORAGE_FAILED.
    */
   static async open(options: SegmentedLogOptions): Promise<SegmentedLog> {
     try {
@@ -85,9 +88,9 @@ export class SegmentedLog implements RaftLog {
       };
       const writer = new LogWriter(options, state, segments, mark);
       const log = new SegmentedLog(options, state, replay.terms, writer);
-      // Whoever opens the log builds on all that it gives out.
+      // The caller relies on every recovered entry, so record them all as durable.
       await writer.markDurable();
-      // Room is promised before the first append, not some time after.
+      // Preallocate now, so that space is ready for the first append.
       await writer.space.measure();
       writer.space.poke();
       await writer.space.settled();
@@ -110,7 +113,7 @@ export class SegmentedLog implements RaftLog {
     this.#writer.onFailure = listener;
   }
 
-  /** The newest hard state that `append` was given; after `open`, the one on disk. */
+  /** The last hard state passed to `append`, initially the one recovered from disk. */
   get hardState(): HardState {
     return this.#state.hardState;
   }
@@ -129,7 +132,7 @@ export class SegmentedLog implements RaftLog {
     return index === this.#start.index ? this.#start.term : undefined;
   }
 
-  /** Throws CORRUPT when the disk gives back something else than was written, STORAGE_FAILED when it gives nothing. */
+  /** Throws CORRUPT if an entry on disk is damaged, or STORAGE_FAILED if the read fails. */
   entries(from: number, to: number, maxBytes: number): Entry[] {
     if (from <= this.#start.index || from >= to || to > this.#lastIndex + 1) {
       throw new KvError(
@@ -162,10 +165,11 @@ export class SegmentedLog implements RaftLog {
   }
 
   /**
-   * Writes a hard state, if there is a new one, and entries; the first entry may lie at or below the last index and then replaces it and all that
-   * follows. Nothing when it is already as durable as the mode asks ('os': written; 'relaxed': taken; or `mustSync` is false), else a promise for
-   * that moment, which rejects with STORAGE_FAILED when the log fails. A hard state whose commit index alone moved is written along with a later
-   * append, or within about a second. Throws INTERNAL when the entries do not fit the log.
+   * Appends entries and an optional new hard state. A first entry at or below the last index replaces the log
+   * from there on. A commit-only change is written with a later append, or within about a second.
+   * @returns Undefined if no wait is needed ('os': written, 'relaxed': buffered, or `mustSync` is false).
+   * Otherwise a promise for durability, which rejects with STORAGE_FAILED if the log fails.
+   * @throws KvError INTERNAL if the entries are inconsistent with the log.
    */
   append(hardState: HardState | undefined, entries: readonly Entry[], mustSync: boolean): MaybePromise<void> {
     const writer = this.#writer;
@@ -192,9 +196,10 @@ export class SegmentedLog implements RaftLog {
   }
 
   /**
-   * Makes one entry as durable as the mode asks, here and now: written to the operating system ('os') or copied into memory ('relaxed'). False, and nothing has
-   * happened, when that is not enough ('fsync'), when something waits to be written before it, or when there is no room at the moment: `append` will do.
-   * The data is the caller's again after the call. Throws STORAGE_FAILED, INTERNAL when the entry does not follow the last one.
+   * Appends one entry synchronously, by writing it to the OS ('os') or copying it ('relaxed'). The caller may
+   * then reuse its data. Returns false with no effect in 'fsync' mode, if earlier writes are queued, or if
+   * space is lacking. Use `append` in that case.
+   * @throws KvError STORAGE_FAILED, or INTERNAL if the entry does not follow the last one.
    */
   appendAtOnce(entry: Entry): boolean {
     const writer = this.#writer;
@@ -212,7 +217,7 @@ export class SegmentedLog implements RaftLog {
     return true;
   }
 
-  /** False: `appendAtOnce` never takes anything, for the mode asks for more. */
+  /** Whether the durability mode allows `appendAtOnce`. */
   get appendsAtOnce(): boolean {
     return this.#durability !== 'fsync';
   }
@@ -233,7 +238,7 @@ export class SegmentedLog implements RaftLog {
     return writer.commit.syncedPosition === writer.endPosition ? undefined : writer.commit.durable();
   }
 
-  /** Refuses what would break the log, before anything of it is taken. */
+  /** Rejects an invalid append before any state changes. */
   #check(hardState: HardState | undefined, entries: readonly Entry[]): void {
     if (hardState !== undefined && hardState.term < this.#state.hardState.term) {
       throw new KvError(
@@ -272,35 +277,35 @@ export class SegmentedLog implements RaftLog {
     this.#lastTerm = term;
   }
 
-  /** Bytes of records that can be appended for sure without new disk space. */
+  /** Returns how many record bytes can be appended without allocating disk space. */
   roomBytes(): number {
     return this.#writer.roomBytes;
   }
 
   /**
-   * Whether an append of `bytes` of data in `entryCount` entries may be made. False when the disk is full (it is tried again about once a
-   * second), or when too much waits for room already. Hard states may always be appended: space is kept for them.
+   * Returns true if `entryCount` entries with `bytes` of data may be appended. False if the disk is full
+   * (retried about once a second) or too much is queued. Hard states always fit in reserved space.
    */
   hasRoom(bytes: number, entryCount = 1): boolean {
     return !this.#closed && this.#writer.hasRoom(bytes + entryCount * recordBytes(8) + recordBytes(8));
   }
 
-  /** Resolves when `hasRoom` may answer otherwise than it just did because room is being made. */
+  /** Resolves when preallocation has progressed, so that `hasRoom` is worth checking again. */
   roomMade(): Promise<void> {
     return this.#writer.space.madeSome();
   }
 
-  /** The disk has refused space lately; while it has not, room that is missing now is being made. */
+  /** True if an allocation recently failed. Otherwise any missing space is being preallocated. */
   get diskFull(): boolean {
     return this.#writer.space.full;
   }
 
-  /** Bytes that wait to be written: for room, for the end of a reset or, in relaxed mode, for their time. */
+  /** Returns the unwritten bytes that wait for space, for a reset, or for the relaxed flush timer. */
   queuedBytes(): number {
     return this.#writer.queuedBytes;
   }
 
-  /** How long syncs take, and how many bytes single appends have. */
+  /** Histograms of sync durations and append sizes. */
   get syncSeconds(): Histogram {
     return this.#writer.commit.syncSeconds;
   }
@@ -324,10 +329,10 @@ export class SegmentedLog implements RaftLog {
     await this.#writer.flush();
   }
 
-  /** Runs one maintenance work after another. */
+  /** Runs maintenance operations one at a time. */
   #inLane(work: () => Promise<void>): Promise<void> {
     const done = this.#lane.then(work);
-    // The chain goes on after a failure; `done` carries it to the caller.
+    // Keep the chain alive after a failure. The caller gets the error through `done`.
     this.#lane = done.then(
       () => undefined,
       () => undefined,
@@ -336,8 +341,8 @@ export class SegmentedLog implements RaftLog {
   }
 
   /**
-   * Removes whole segments from the front whose entries are all at or below `index`. `firstIndex` moves at once to the first entry that stays;
-   * the promise resolves when the space is free.
+   * Removes leading segments whose entries are all at or below `index`. `firstIndex` advances before the
+   * files are removed. Resolves when their space is freed.
    */
   cut(index: number): Promise<void> {
     return this.#inLane(() => this.#cut(index));
@@ -370,8 +375,9 @@ export class SegmentedLog implements RaftLog {
   }
 
   /**
-   * After a snapshot took the state machine to (index, term): the log is empty and begins after it. Atomic: a crash leaves the old log or the new one.
-   * Throws NO_SPACE with nothing changed. REQUIRES: no entries are appended until it resolves; hard states may be.
+   * Empties the log and restarts it after the snapshot at (index, term). A crash leaves either the old log or
+   * the new one. On NO_SPACE nothing changes.
+   * REQUIRES: no entries are appended until it resolves. Hard states are allowed.
    */
   reset(index: number, term: number): Promise<void> {
     this.#resets++;
@@ -398,7 +404,10 @@ export class SegmentedLog implements RaftLog {
     }
   }
 
-  /** Makes everything durable, marks the close in the log and closes the files. Appends that still wait for room are refused (NO_SPACE). */
+  /**
+   * Syncs the log, writes a close record and closes the files. Appends that still wait for space reject with
+   * NO_SPACE.
+   */
   close(): Promise<void> {
     this.#closed = true;
     this.#closing ??= this.#inLane(() => this.#close());

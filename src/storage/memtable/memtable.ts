@@ -1,8 +1,11 @@
 /**
- * The memtable: every version of every key written since the last rotation, in WebAssembly memory, ordered.
+ * A sorted table in WebAssembly memory that holds every version written since the last rotation. The read
+ * path, which works in any thread, is in memtable_reads.ts.
  *
- * Invariants: one writer, whose puts of a key come with growing revisions; nothing is ever changed or removed before `reset`; a put
- * that throws has changed nothing. Views handed out are valid until the memtable is reset. memtable_reads.ts holds the reading half, which works in any thread.
+ * Invariants:
+ * - There is a single writer, and the revisions of each key increase.
+ * - Records are immutable until `reset`, and returned views stay valid until then.
+ * - A put that throws changes nothing.
  */
 import { KvError } from '../../errors.ts';
 import type { Run } from '../tree.ts';
@@ -10,15 +13,18 @@ import type { WasmBuild, WasmMemory } from '../wasm_module.ts';
 import { MemtableMemory, SLOT_BYTES } from './memtable_memory.ts';
 import { MemtableReads } from './memtable_reads.ts';
 
-/** A key of 64 KiB and its space byte. */
+/** A 64 KiB key plus its one-byte keyspace prefix. */
 export const MAX_STORED_KEY_BYTES = 65536 + 1;
 export const MAX_STORED_VALUE_BYTES = 8 * 1024 * 1024;
 
-/** Smaller memtables would hold little but their own fixed parts. */
+/** Fixed overhead would dominate a smaller memtable. */
 export const MIN_MEMTABLE_BYTES = 256 * 1024;
-/** The hash index starts with a slot for so many bytes of memtable, which fits values of half a KiB; it doubles for smaller ones. */
+/**
+ * The hash index starts with one slot per this many memtable bytes. It doubles as needed if records are
+ * smaller.
+ */
 const BYTES_PER_SLOT = 512;
-/** An entry of the log may end beyond the soft size; this much of that needs no growth. */
+/** Extra initial memory, because a log entry may overshoot the soft size. */
 const HEADROOM_BYTES = 1024 * 1024;
 
 /** Bounds the pause in which unlinked keys are sorted to a few milliseconds. */
@@ -27,13 +33,13 @@ const MAX_UNLINKED_KEYS = 8192;
 const PUT_DONE = 0;
 
 export interface MemtableOptions {
-  /** Soft size: `full` turns true here; the memory grows on. From 256 KiB to 1 GiB. */
+  /** The size at which `full` becomes true, from 256 KiB to 1 GiB. Memory can grow beyond it. */
   readonly sizeBytes: number;
-  /** Where growth ends. Default: 1 GiB beyond the soft size. */
+  /** Hard memory limit. Default: 1 GiB beyond the soft size. */
   readonly maximumBytes?: number;
-  /** Makes the hash of keys differ between memtables. Default 0. */
+  /** Seed for the key hash. Default: 0. */
   readonly hashSeed?: bigint;
-  /** Threads that may read beside this one. Default 0. */
+  /** Number of additional reader threads. Default: 0. */
   readonly readers?: number;
   /** Sorts new keys in batches. Other threads then may scan or flush only after `linkAll`. Default false. */
   readonly defersOrder?: boolean;
@@ -44,10 +50,12 @@ export class Memtable extends MemtableReads implements Run {
   readonly sizeBytes: number;
   private readonly hashSeed: bigint;
   private readonly readers: number;
-  /** The soft size, and what reader threads need for themselves. */
+  /** The soft size plus the scratch slots of the reader threads. */
   readonly fullBytes: number;
 
-  /** @throws KvError CONFIG_INVALID for an impossible size, UNAVAILABLE when the system has no memory. */
+  /**
+   * @throws KvError CONFIG_INVALID if the size is out of range, or UNAVAILABLE if memory allocation fails.
+   */
   constructor(options: MemtableOptions) {
     const { sizeBytes, readers = 0, maximumBytes } = options;
     if (!Number.isSafeInteger(sizeBytes) || sizeBytes < MIN_MEMTABLE_BYTES || sizeBytes > 2 ** 30) {
@@ -64,12 +72,15 @@ export class Memtable extends MemtableReads implements Run {
     this.reset();
   }
 
-  /** Puts all keys in order. Scans on this thread do that themselves. */
+  /** Links all deferred keys into the skiplist. Scans on this thread do so automatically. */
   linkAll(): void {
     this.mem.wasm.linkAll();
   }
 
-  /** Empties the memtable. REQUIRES: nobody holds views or handles of it any more. */
+  /**
+   * Empties the memtable.
+   * REQUIRES: no views or handles into it are still in use.
+   */
   reset(): void {
     const slotsLog2 = Math.max(6, Math.floor(Math.log2(this.sizeBytes / BYTES_PER_SLOT)));
     if (this.mem.wasm.reset(slotsLog2, this.hashSeed, this.readers + 1) === 0) {
@@ -77,11 +88,11 @@ export class Memtable extends MemtableReads implements Run {
     }
   }
 
-  /** Bytes of memory in use, with all that is not data. */
+  /** Bytes in use, including overhead. */
   get usedBytes(): number {
     return this.mem.top;
   }
-  /** Bytes of memory held. */
+  /** Bytes of memory allocated. */
   get memoryBytes(): number {
     return this.mem.memory.buffer.byteLength;
   }
@@ -93,9 +104,10 @@ export class Memtable extends MemtableReads implements Run {
     return this.mem.top >= this.fullBytes;
   }
   /**
-   * Writes one version; key and value are copied. REQUIRES: modRevision greater than that of the key's newest version.
-   * @throws KvError KEY_TOO_LARGE, VALUE_TOO_LARGE, INVALID_ARGUMENT (an empty key), REQUEST_TOO_LARGE (the memory is at its maximum), INTERNAL
-   * (a revision that does not grow). Nothing has changed then.
+   * Writes one version, copying the key and value. Changes nothing if it throws.
+   * REQUIRES: `modRevision` is higher than that of the key's newest version.
+   * @throws KvError KEY_TOO_LARGE, VALUE_TOO_LARGE, INVALID_ARGUMENT (empty key), REQUEST_TOO_LARGE (memory
+   * limit reached) or INTERNAL (revision did not increase).
    */
   put(
     key: Uint8Array,

@@ -1,18 +1,19 @@
 /**
- * What lies where in a memtable's memory, for those who read it through views (docs/formats/memtable.md; the writer: assembly/arena.ts, skiplist.ts, memtable.ts).
+ * Field offsets in a memtable's memory, for code that reads it through typed arrays. All access to node and
+ * version fields uses these constants.
  *
- * Invariants: the fields of a node or a version are found through these constants alone; a change here is a change in assembly/ and in the document.
+ * Keep them in sync with docs/formats/memtable.md and with the writer in assembly/ (arena.ts, skiplist.ts,
+ * memtable.ts).
  */
 
 export const HEADER = 4096;
 export const HEAD_NODE = HEADER + 256;
 
-/** A tower lies before its node, level 0 last. */
+/** A skiplist node's tower of next pointers precedes it, with level 0 closest to the node. */
 export const NODE_NEXT = -4;
 export const NODE_VERSIONS = 0;
 export const NODE_KEY_LENGTH = 8;
 export const NODE_KEY = 12;
-/** Of the highest tower. */
 export const MAX_TOWER_BYTES = 48;
 
 export const VERSION_OLDER = 0;
@@ -22,14 +23,14 @@ export const VERSION_CREATE_REVISION = 16;
 export const VERSION_COUNT = 24;
 export const VERSION_SUB_REVISION = 32;
 export const VERSION_FLAGS = 36;
-/** Where the bytes of the value may begin; its phase is to be added. */
+/** Base offset of the value. The value starts `phase` bytes (its alignment padding) after it. */
 export const VERSION_VALUE = 48;
 export const MAX_PHASE = 7;
-/** Lease (i64) and expiry (f64), 8-aligned behind the value. */
+/** An optional trailer holds the lease (i64) and expiry (f64). It follows the value, 8-byte aligned. */
 export const TERM_EXPIRES = 8;
 export const TERM_BYTES = 16;
 
-// The value word: length, phase, and the sign bit for a term.
+// The value word packs the length and the phase. Its sign bit marks a lease and expiry trailer.
 const LENGTH_MASK = 0xff_ffff;
 const PHASE_SHIFT = 24;
 
@@ -39,7 +40,7 @@ export function valueWord(length: number, phase: number): number {
 export function valueLength(word: number): number {
   return word & LENGTH_MASK;
 }
-/** Where a version's value lies. */
+/** Returns the address of a version's value. */
 export function valuePlace(version: number, word: number): number {
   return version + VERSION_VALUE + ((word >>> PHASE_SHIFT) & MAX_PHASE);
 }
@@ -47,7 +48,10 @@ export function valuePlace(version: number, word: number): number {
 export function hasTerm(word: number): boolean {
   return (word | 0) < 0;
 }
-/** Where the lease and the expiry lie. REQUIRES: hasTerm. */
+/**
+ * Returns the address of the lease and expiry trailer.
+ * REQUIRES: `hasTerm` is true.
+ */
 export function termPlace(version: number, word: number): number {
   return (valuePlace(version, word) + valueLength(word) + 7) & ~7;
 }

@@ -1,11 +1,14 @@
 /**
- * The views of one memtable's WebAssembly memory, and what lies where in it (assembly/arena.ts, memtable.ts, skiplist.ts;
- * docs/formats/memtable.md).
+ * Typed array access to one memtable's WebAssembly memory. For the layout, see docs/formats/memtable.md and
+ * assembly/ (arena.ts, memtable.ts, skiplist.ts).
  *
- * Invariants: this file alone makes views. Growth gives a shared memory a new buffer object; old views stay valid for what they
- * cover, but do not reach what was added, so `refresh` runs after every reservation that may have grown it. Whatever JavaScript reads
- * (nodes, versions, values) lies inside reservations; only hash tables, which it never reads, may lie beyond the views. In a thread that does not write, `reach` runs after
- * each search instead: whatever a search can find lies below `top`.
+ * Invariants:
+ * - Only this file creates views.
+ * - Growing a shared memory creates a new buffer object. Old views stay valid but do not cover the added
+ *   range, so the writer calls `refresh` after every reservation that may grow it.
+ * - Nodes, versions and values lie inside reservations. Only hash tables, which JavaScript never reads, may
+ *   lie beyond the views.
+ * - Reader threads call `reach` after each search instead. Every search result lies below `top`.
  */
 
 import { KvError } from '../../errors.ts';
@@ -48,28 +51,31 @@ const RECORD_COUNT = (HEADER + 20) >>> 2;
 const DATA_BYTES = (HEADER + 24) >>> 3;
 const LARGEST_REVISION = (HEADER + 32) >>> 3;
 const SMALLEST_REVISION = (HEADER + 40) >>> 3;
-/** Records that one collect call can find. */
+/** Maximum number of records per collect call. */
 export const BATCH_ENTRIES = 256;
 const STAGE = 8192;
-/** The longest key that can be looked for: a stored key (64 KiB + 1), or a bound made from one. */
+/** Maximum length of a search key: a stored key (64 KiB + 1), or a range bound derived from one. */
 export const MAX_STAGED_BYTES = 65536 + 64;
 const STAGE_BYTES = 65536 + 128;
-/** Words from the start of a slot. */
+/** Offset of the result batch within a slot, in 32-bit words. */
 const BATCH = (STAGE_BYTES + 8) >>> 2;
-/** What each thread needs for itself. */
+/** Size of each thread's private scratch slot. */
 export const SLOT_BYTES = 68 * 1024;
 
 const SLACK = 64;
-/** Up to here a loop beats the call of a built-in. */
+/** Up to this length, a byte loop is faster than `set()`. */
 const SHORT_COPY_BYTES = 16;
-/** From here on, a copy by words saves more than the bytes that it takes to bring a value into phase. */
+/** From this value size on, a word-wise copy is worth the alignment padding. */
 const MIN_PHASED_BYTES = 64;
 
-/** The address space that a memory may grow into: addresses stay below 2 GiB, so that they never turn negative. */
+/** Keeps addresses below 2 GiB, so that they are never negative as signed 32-bit integers. */
 const ADDRESS_LIMIT = 2 ** 31 - 65536;
 const GROWTH_BYTES = 2 ** 30;
 
-/** How often a thread looks whether its memory object has noticed that the memory grew: it does so at the next turn of a loop. */
+/**
+ * Maximum polls until this thread sees that another one grew the memory. Normally the next loop iteration
+ * sees it.
+ */
 const GROWTH_LOOKS = 100_000;
 
 const NO_BYTES = new Uint8Array(0);
@@ -87,7 +93,7 @@ export class MemtableMemory {
   private f64: Float64Array;
   private i64: BigInt64Array;
 
-  /** A memory of its own, for its writer. `maximumBytes` defaults to 1 GiB more than the beginning. */
+  /** Creates a new memory for the writer thread. `maximumBytes` defaults to `initialBytes` plus 1 GiB. */
   static create(
     initialBytes: number,
     build: WasmBuild,
@@ -100,7 +106,10 @@ export class MemtableMemory {
     );
   }
 
-  /** The memory of a memtable that another thread writes. REQUIRES: no other thread uses `slot`. */
+  /**
+   * Attaches to the memory of a memtable that another thread writes.
+   * REQUIRES: no other thread uses `slot`.
+   */
   static attach(memory: WasmMemory, slot: number, build: WasmBuild = 'release'): MemtableMemory {
     return new MemtableMemory(memory, slot, build);
   }
@@ -121,8 +130,8 @@ export class MemtableMemory {
   }
 
   /**
-   * Makes sure that the views cover everything that a search may have found; gives the search's answer back.
-   * @throws KvError UNAVAILABLE when this thread's memory object does not notice that the memory has grown.
+   * Extends the views to cover any search result, and returns `found` unchanged.
+   * @throws KvError UNAVAILABLE if the memory's growth does not become visible to this thread.
    */
   reach(found: number): number {
     if (this.u32[TOP]! > this.byteLength) this.reachTop();
@@ -170,7 +179,10 @@ export class MemtableMemory {
     return this.f64[SMALLEST_REVISION]!;
   }
 
-  /** Writes key and value to where `commit` will find them, growing the memory if need be. Gives the value word; -1: it cannot grow so far. */
+  /**
+   * Copies the key and value to where `commit` expects them, growing the memory if needed. Returns the value
+   * word, or -1 if the memory cannot grow enough.
+   */
   place(key: Uint8Array, value: Uint8Array): number {
     const keyLength = key.length;
     const bytes = value.length;
@@ -184,20 +196,21 @@ export class MemtableMemory {
       u32 = this.u32;
     }
     copyInto(this.u8, u32[NODE_TOP]! + NODE_KEY, key);
-    // Into shared memory, words are copied only between places that are alike in their last three bits: four times as fast. Places in the memory are 8-aligned.
+    // Copies into shared memory are word-wise, and four times faster, only if source and target are equal
+    // modulo 8. The target is 8-byte aligned, so pad it to match the source.
     const phase = bytes < MIN_PHASED_BYTES ? 0 : value.byteOffset & MAX_PHASE;
     copyInto(this.u8, u32[TOP]! + VERSION_VALUE + phase, value);
     return valueWord(bytes, phase);
   }
 
-  /** Writes a key to this thread's stage, where the search functions look. False: longer than any key can be. */
+  /** Copies a search key to this thread's staging area. Returns false if it exceeds the maximum length. */
   stage(key: Uint8Array): boolean {
     if (key.length > MAX_STAGED_BYTES) return false;
     copyInto(this.u8, this.stageAt, key);
     return true;
   }
 
-  /** Like `stage`, for the bound of a range, which has no answer when it is too long. */
+  /** Stages a range bound and returns its length. Throws KEY_TOO_LARGE if it is too long. */
   stageBound(bound: Uint8Array): number {
     if (this.stage(bound)) return bound.length;
     throw new KvError('KEY_TOO_LARGE', `a range bound has ${bound.length} bytes`, {
@@ -205,7 +218,7 @@ export class MemtableMemory {
     });
   }
 
-  /** The nodes and versions that the last collect call found: node, version, node, version, ... Valid until the next one. */
+  /** Returns the (node, version) address pairs of the last collect call. Valid until the next one. */
   batch(): Uint32Array {
     return this.u32.subarray(this.batchAt, this.batchAt + 2 * BATCH_ENTRIES);
   }

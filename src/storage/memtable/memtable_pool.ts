@@ -1,13 +1,17 @@
 /**
- * Memtables to use again: a memory that was touched once needs no page faults the second time, and its address space is already reserved.
+ * Recycles memtables, which avoids new page faults and address space reservations.
  *
- * Invariants: what `acquire` gives is empty; at most `maxPooled` memtables wait here; one that grew far beyond its soft size is dropped,
- * so that one large entry does not hold its memory for ever. Whoever releases a memtable holds no view of it any more.
+ * Invariants:
+ * - `acquire` returns an empty memtable.
+ * - At most `maxPooled` memtables are idle.
+ * - A memtable that grew far beyond its soft size is dropped, so that one large entry does not pin memory
+ *   forever.
+ * - Callers hold no views into a memtable after releasing it.
  */
 import { KvError } from '../../errors.ts';
 import { Memtable, type MemtableOptions } from './memtable.ts';
 
-/** A memory this much larger than the soft size is not kept. */
+/** A memtable that outgrew its soft size by both this factor and this margin is not pooled. */
 const MAX_KEPT_GROWTH = 1.5;
 const MAX_KEPT_EXTRA_BYTES = 8 * 1024 * 1024;
 
@@ -18,7 +22,10 @@ export class MemtablePool {
   private readonly onDropped: (memtable: Memtable) => void;
   private readonly lent = new Set<Memtable>();
 
-  /** `options` are those of every memtable of the pool; `onDropped` hears of each that is neither lent nor kept any more. */
+  /**
+   * `options` apply to every memtable. `onDropped` is called for each released memtable that the pool
+   * discards.
+   */
   constructor(
     options: MemtableOptions,
     maxPooled: number,
@@ -29,19 +36,19 @@ export class MemtablePool {
     this.onDropped = onDropped;
   }
 
-  /** Memtables that wait to be used again. */
+  /** Number of idle memtables. */
   get pooled(): number {
     return this.free.length;
   }
 
-  /** Bytes of memory held by waiting memtables. */
+  /** Bytes of memory held by idle memtables. */
   get pooledBytes(): number {
     return this.free.reduce((sum, memtable) => sum + memtable.memoryBytes, 0);
   }
 
   /**
-   * An empty memtable.
-   * @throws KvError UNAVAILABLE when the system has no memory for another one.
+   * Returns an empty memtable.
+   * @throws KvError UNAVAILABLE if memory allocation fails.
    */
   acquire(): Memtable {
     const memtable = this.free.pop() ?? new Memtable(this.options);
@@ -50,8 +57,10 @@ export class MemtablePool {
   }
 
   /**
-   * Takes a memtable back. REQUIRES: nobody holds views or handles of it.
-   * @throws KvError INTERNAL for one that is not lent: two owners would write over each other.
+   * Returns a memtable to the pool.
+   * REQUIRES: no views or handles into it are still in use.
+   * @throws KvError INTERNAL if it is not currently acquired from this pool. Two owners would overwrite each
+   * other's data.
    */
   release(memtable: Memtable): void {
     if (!this.lent.delete(memtable)) {

@@ -1,9 +1,14 @@
 /**
- * Reading a memtable, in the thread that writes it or in any other that has its memory.
+ * The memtable's read path, usable from the writer thread or any thread that shares the memory.
  *
- * Invariants: nothing here writes to the memtable but to the slot of its own thread (docs/formats/memtable.md); views handed out are valid until the memtable is reset.
- * Beside a writer in another thread only reads at a revision that was published are sure of their answer; the counters may be in between.
- * Keys are just bytes here. A *handle* is the address of a version, 0 for none: point reads need no object per answer.
+ * Keys are opaque bytes. A handle is the address of a version, or 0 for none, so point reads need no
+ * allocation.
+ *
+ * Invariants:
+ * - Reads write only to their own thread's scratch slot (docs/formats/memtable.md).
+ * - Returned views are valid until the memtable is reset.
+ * - While another thread writes, only reads at a published revision are consistent. The counters may reflect
+ *   a partial write.
  */
 
 import {
@@ -40,22 +45,22 @@ export class MemtableReads {
     return this.mem.smallestRevision;
   }
 
-  /** Handle of the newest version of a key, tombstones included; 0: none. */
+  /** Returns the handle of a key's newest version, which may be a tombstone, or 0 if there is none. */
   find(key: Uint8Array): number {
     return this.mem.stage(key) ? this.mem.reach(this.mem.wasm.find(key.length)) : 0;
   }
 
-  /** Handle of the newest version of a key at or below a revision, tombstones included; 0: none. */
+  /** Like `find`, but for the newest version at or below `revision`. */
   findAt(key: Uint8Array, revision: number): number {
     return this.mem.stage(key) ? this.mem.reach(this.mem.wasm.findAt(key.length, revision)) : 0;
   }
 
-  /** The value of a handle, without a copy. */
+  /** Returns a zero-copy view of a handle's value. */
   valueView(handle: number): Uint8Array {
     return this.mem.valueView(handle);
   }
 
-  /** A copy of the value of a handle. Small ones share an ArrayBuffer. */
+  /** Returns a copy of a handle's value. Small copies share an ArrayBuffer. */
   valueCopy(handle: number): Uint8Array {
     return this.mem.valueCopy(handle);
   }
@@ -80,42 +85,48 @@ export class MemtableReads {
     return (this.mem.flags(handle) & FLAG_TOMBSTONE) !== 0;
   }
 
-  /** The record of a handle; its value is a view. */
+  /** Returns a handle's record. Its value is a view into the memtable. */
   recordOf(key: Uint8Array, handle: number): StoredRecord {
     return this.mem.record(key, handle, false);
   }
 
-  /** True when any version of the key is here, a tombstone counting. */
+  /** Returns true if the memtable has any version of the key, even a tombstone. */
   has(key: Uint8Array): boolean {
     return this.find(key) !== 0;
   }
 
-  /** The newest value of a live key as a view; undefined when the key is not here or its newest version is a tombstone. */
+  /** Returns a view of a key's newest value, or undefined if the key is absent or deleted. */
   getView(key: Uint8Array): Uint8Array | undefined {
     const handle = this.find(key);
     return handle === 0 || this.isTombstone(handle) ? undefined : this.mem.valueView(handle);
   }
 
-  /** Like getView, as a copy. */
+  /** Like `getView`, but returns a copy. */
   getCopy(key: Uint8Array): Uint8Array | undefined {
     const handle = this.find(key);
     return handle === 0 || this.isTombstone(handle) ? undefined : this.valueCopy(handle);
   }
 
-  /** The newest version of a key, tombstones included. `key` of the record is the caller's. */
+  /** Returns a key's newest version, which may be a tombstone. The record reuses the caller's `key` array. */
   latest(key: Uint8Array): StoredRecord | undefined {
     const handle = this.find(key);
     return handle === 0 ? undefined : this.mem.record(key, handle, false);
   }
 
-  /** The newest version at or below a revision, tombstones included. `key` of the record is the caller's. */
+  /**
+   * Returns the newest version at or below `revision`, which may be a tombstone. The record reuses the
+   * caller's `key` array.
+   */
   at(key: Uint8Array, revision: number, copiesValue = false): StoredRecord | undefined {
     const handle = this.findAt(key, revision);
     if (handle === 0) return undefined;
     return this.mem.recordWith(key, copiesValue ? this.valueCopy(handle) : this.valueView(handle), handle);
   }
 
-  /** Per key of a range, the newest version at or below a revision. Records are views. `more` is exact. */
+  /**
+   * Returns each key's newest version at or below the requested revision. Records are views, and `more` is
+   * exact.
+   */
   scan(request: ScanRequest): ScanPage {
     const records: StoredRecord[] = [];
     const { start, end, revision, limit, maxBytes, keysOnly } = request;
@@ -135,7 +146,7 @@ export class MemtableReads {
     }
     let bytes = 0;
     while (node !== 0 && records.length < limit && bytes < maxBytes) {
-      // The size of a record is known only here: small batches first, so that a byte bound does not waste a long walk.
+      // `collect` has no byte limit, so start with a small batch in case `maxBytes` is reached early.
       const wanted = Math.min(limit - records.length, records.length === 0 ? 16 : BATCH_ENTRIES);
       const found = mem.reach(wasm.collect(node, stop, revision, reverse, tombstones, wanted));
       node = wasm.cursorNode();
@@ -150,7 +161,7 @@ export class MemtableReads {
     return { records, more };
   }
 
-  /** Versions of the keys of a range, in record order. Records are views. `more` is exact. */
+  /** Returns the versions in a key range, in record order. Records are views, and `more` is exact. */
   versions(request: VersionsRequest): ScanPage {
     const records: StoredRecord[] = [];
     const { start, end, after, minRevision, maxRevision, limit, maxBytes } = request;
@@ -186,7 +197,7 @@ export class MemtableReads {
     return { records, more };
   }
 
-  /** Every version, in record order. Other reads, and puts, may happen between two steps. */
+  /** Iterates over all versions in record order. Reads and puts are allowed between steps. */
   records(): IterableIterator<StoredRecord> {
     return new RecordIterator(this.mem);
   }
@@ -200,7 +211,10 @@ export class MemtableReads {
   }
 }
 
-/** Walks all versions, a batch at a time. The batch is copied out, as any other read of the memtable overwrites it. */
+/**
+ * Walks all versions, a batch at a time. The batch is copied out, as any other read of the memtable
+ * overwrites it.
+ */
 class RecordIterator implements IterableIterator<StoredRecord> {
   private readonly mem: MemtableMemory;
   private readonly batch = new Uint32Array(2 * BATCH_ENTRIES);

@@ -1,13 +1,15 @@
 /**
- * The directories of a RocksDB tree: one database at a time counts, and CURRENT says which.
+ * Manages the directories of a RocksDB tree. CURRENT names the active database.
  *
- *     CURRENT          the name of the directory that counts, and a line feed
- *     rocksdb-N        a database; N grows by one with every `install`
- *     CURRENT.tmp      a CURRENT that was not finished
+ *     CURRENT          the name of the active directory, followed by a newline
+ *     rocksdb-N        a database; each `install` increments N
+ *     CURRENT.tmp      an unfinished update of CURRENT
  *
- * Invariants: CURRENT changes by write, fsync, rename, directory fsync, after everything in the database that it will name is durable: after a crash at any point the
- * old or the new content counts as a whole. A database that CURRENT names exists; the others are left over and removed. A database stays open until its last
- * reader is done, also when another one counts by then.
+ * Invariants:
+ * - CURRENT is replaced (write, fsync, rename, directory fsync) only after the new database is durable. A
+ *   crash leaves either the old or the new content in full.
+ * - The database that CURRENT names exists. Any others are leftovers and are removed.
+ * - A replaced database stays open until its last reader finishes.
  */
 import { KvError } from '../../errors.ts';
 import type { Disk } from '../disk/disk.ts';
@@ -16,7 +18,7 @@ import { decodeState, STATE_KEY, type TreeState } from './row_codec.ts';
 
 const DIRECTORY = /^rocksdb-([1-9]\d{0,14})$/;
 
-/** One database and who is using it. */
+/** A reference-counted open database. */
 export class Generation {
   readonly number: number;
   readonly directory: string;
@@ -39,7 +41,7 @@ export class Generation {
     if (--this.#users === 0) this.#ending?.();
   }
 
-  /** Closes the database when nobody uses it any more. Nobody may begin to from now on. */
+  /** Closes the database after its last user releases it. Do not call `retain` afterwards. */
   async close(): Promise<void> {
     if (this.#users > 0) await new Promise<void>((resolve) => (this.#ending = resolve));
     try {
@@ -49,7 +51,10 @@ export class Generation {
     }
   }
 
-  /** What was flushed last; undefined when nothing was. @throws KvError CORRUPT */
+  /**
+   * Returns the state of the last flush, or undefined if nothing was flushed.
+   * @throws KvError CORRUPT
+   */
   async readState(): Promise<TreeState | undefined> {
     let value: Buffer | undefined;
     try {
@@ -73,7 +78,7 @@ export class GenerationFiles {
   }
 
   /**
-   * Opens the database that counts, creating the first one in an empty directory, and removes what is left over.
+   * Opens the active database, or creates the first one in an empty directory. Removes leftover databases.
    * @throws KvError CORRUPT, LOCKED, STORAGE_FAILED; DiskError
    */
   async openCurrent(): Promise<Generation> {
@@ -88,13 +93,16 @@ export class GenerationFiles {
     return generation;
   }
 
-  /** An empty database in a directory of its own, which does not count yet. */
+  /** Creates an empty database that is not active yet. */
   async openFresh(number: number): Promise<Generation> {
     await this.remove(number);
     return this.#openDatabase(number, true);
   }
 
-  /** Makes a database count from now on. REQUIRES: everything in it is durable. */
+  /**
+   * Atomically makes a database the active one.
+   * REQUIRES: its content is durable.
+   */
   async makeCurrent(number: number): Promise<void> {
     const path = `${this.#path}/CURRENT`;
     await this.#disk.syncDirectory(this.#path);
@@ -114,7 +122,9 @@ export class GenerationFiles {
     await this.#disk.removeTree(this.#directoryOf(number));
   }
 
-  /** Without CURRENT nothing was ever flushed: it is written before a database is used. */
+  /**
+   * Handles a missing CURRENT. That file is written before first use, so any flushed data means corruption.
+   */
   async #openFirst(numbers: readonly number[]): Promise<Generation> {
     const missing = new KvError('CORRUPT', `${this.#path} holds a database, and CURRENT is missing`);
     if (numbers.some((number) => number !== 1)) throw missing;

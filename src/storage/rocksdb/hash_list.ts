@@ -1,4 +1,4 @@
-/** Hashes of the keys that a filter is to know, gathered while the number of keys is not known yet: four bytes a key. */
+/** Collects key hashes, four bytes each, for a Bloom filter whose size is not known yet. */
 import { KeyFilter } from './key_filter.ts';
 import { hashKey } from './key_hash.ts';
 
@@ -21,7 +21,7 @@ export class HashList {
     this.#hashes[this.#count++] = hash;
   }
 
-  /** A filter with room for as many keys again. */
+  /** Builds a filter with capacity for twice the collected keys. */
   filter(): KeyFilter {
     const filter = new KeyFilter(this.#count * 2);
     for (let i = 0; i < this.#count; i++) filter.add(this.#hashes[i]!);

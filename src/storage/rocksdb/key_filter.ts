@@ -1,16 +1,17 @@
 /**
- * Which keys may be in the tree: a split block bloom filter (Putze, Sanders, Singler 2007: "Cache-, hash- and space-efficient bloom filters") over 32-bit key
- * hashes, one bit in each of a block's eight words, so that a look-up touches one cache line.
+ * A split block Bloom filter over 32-bit hashes of the tree's keys (Putze, Sanders, Singler 2007: "Cache-,
+ * hash- and space-efficient bloom filters"). Each key sets one bit in each of a block's eight words, so a
+ * lookup touches one cache line.
  *
- * Invariant: never false for a key that was added. Keys that have left the tree stay until the filter is built anew.
+ * There are no false negatives. Keys removed from the tree stay in the filter until it is rebuilt.
  */
 const WORDS = 8;
-/** Bytes per key at the capacity: about 0.1 % false positives. */
+/** At full capacity, this yields about 0.1% false positives. */
 const BYTES_PER_KEY = 2;
 const MAX_BLOCKS = 1 << 24;
 
 export class KeyFilter {
-  /** Keys that it holds with the intended precision. */
+  /** Number of keys that fit at the target false positive rate. */
   readonly capacity: number;
   #words: Uint32Array;
   #shift: number;
@@ -24,7 +25,7 @@ export class KeyFilter {
     this.#shift = 32 - Math.log2(blocks);
   }
 
-  /** Distinct hashes added (nearly: a false positive is not counted). */
+  /** Approximate number of distinct hashes added. False positives are not counted. */
   get count(): number {
     return this.#count;
   }

@@ -1,4 +1,7 @@
-/** Hashing of keys for a filter in memory: FNV-1a over the bytes, then murmur3's finaliser so that every bit depends on every byte. */
+/**
+ * Hashing of keys for a filter in memory: FNV-1a over the bytes, then murmur3's finaliser so that every bit
+ * depends on every byte.
+ */
 
 /** A 32-bit hash of bytes [start, start + length). Never stored on disk. */
 export function hashKey(bytes: Uint8Array, start: number, length: number): number {

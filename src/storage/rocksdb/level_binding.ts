@@ -1,11 +1,12 @@
 /**
- * The part of level-rocksdb 5 that the tree uses, and how it is loaded: an optional dependency without types, so what comes out of it is checked before it
- * is believed. Probe it first (rocksdb_probe.ts): loading it can end the process.
+ * Types and loading for the subset of level-rocksdb 5 that the tree uses. It is an untyped optional
+ * dependency, so its exports are validated at runtime. Probe it first (rocksdb_probe.ts), because loading it
+ * can abort the process.
  */
 import { isError, KvError, messageOf } from '../../errors.ts';
 
 export interface LevelIterator {
-  /** Calls back with the next row; without a key at the end. One call at a time. */
+  /** Calls back with the next row, or with no key at the end. Only one call may be in flight. */
   next(callback: (error: Error | null | undefined, key?: Buffer, value?: Buffer) => void): unknown;
   seek(target: Buffer): void;
   end(callback: (error?: Error | null) => void): void;
@@ -54,7 +55,10 @@ const OPTIONS = {
   maxOpenFiles: 1000,
 };
 
-/** Takes what `import('level-rocksdb')` gave. @throws KvError TREE_UNAVAILABLE when it is not what it should be. */
+/**
+ * Builds the open function from the imported level-rocksdb module.
+ * @throws KvError TREE_UNAVAILABLE if the module has an unexpected shape.
+ */
 export function levelOpen(module: unknown): LevelOpen {
   const factory = isObject(module) ? module['default'] : undefined;
   if (typeof factory !== 'function') throw unexpected('its export is not a function');
@@ -68,7 +72,7 @@ export function levelOpen(module: unknown): LevelOpen {
     });
 }
 
-/** The KvError for what RocksDB reported. */
+/** Converts a RocksDB error to a KvError. */
 export function rocksDbError(error: unknown, doing: string): KvError {
   if (error instanceof KvError) return error;
   // levelup wraps an error of the binding in one of its own.

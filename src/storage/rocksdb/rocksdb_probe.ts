@@ -1,9 +1,10 @@
 /**
- * Finds out in a child process whether level-rocksdb can be loaded: its prebuilt binary (of 2021) aborts the whole process on some Node builds
- * (`std::bad_alloc` while loading, seen on official builds of Node 20.12, 22 and 24), which no try/catch survives.
+ * Tests in a child process whether level-rocksdb can be loaded. Its prebuilt binary from 2021 aborts the
+ * process with an uncatchable `std::bad_alloc` on some Node builds, including official builds of Node 20.12,
+ * 22 and 24.
  */
 import { spawn } from 'node:child_process';
-// Not by its name: bundlers would follow what it is asked for.
+// The package path is passed as an argument, so that bundlers do not try to resolve it.
 import nodeModule from 'node:module';
 import { pathToFileURL } from 'node:url';
 import { KvError } from '../../errors.ts';
@@ -22,8 +23,8 @@ export interface ProbeOptions {
 
 /**
  * Tries to load the package in a child process.
- * @returns the URL to import it by.
- * @throws KvError TREE_UNAVAILABLE that says what happened and what to do.
+ * @returns The URL from which to import the package.
+ * @throws KvError TREE_UNAVAILABLE with the cause and a remedy.
  */
 export async function probeRocksDb(options: ProbeOptions): Promise<string> {
   const packageName = options.packageName ?? 'level-rocksdb';
@@ -45,10 +46,10 @@ export async function probeRocksDb(options: ProbeOptions): Promise<string> {
   return pathToFileURL(path).href;
 }
 
-/** What went wrong; undefined when it loaded. */
+/** Returns a description of the failure, or undefined if the package loaded. */
 function loadInChild(path: string, timers: Timers, limitMs: number): Promise<string | undefined> {
   return new Promise((resolve) => {
-    // NODE_OPTIONS may name another type for texts.
+    // Set the input type explicitly, because NODE_OPTIONS may change it.
     const child = spawn(process.execPath, ['--input-type=commonjs', '-e', SCRIPT, path], {
       stdio: ['ignore', 'pipe', 'pipe'],
     });
@@ -78,7 +79,7 @@ function loadInChild(path: string, timers: Timers, limitMs: number): Promise<str
   });
 }
 
-/** The line of a complaint that says the most: an error's message, or else what stands last. */
+/** Returns the most informative line of stderr: the first error message, or else the last line. */
 function lastLines(complaint: string): string {
   const lines = complaint.split('\n').filter((line) => line.trim() !== '');
   return (lines.find((line) => /Error|what\(\)|abort/i.test(line)) ?? lines.at(-1) ?? '').trim();

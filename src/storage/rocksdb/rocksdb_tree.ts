@@ -1,14 +1,16 @@
 /**
- * The tree on RocksDB (level-rocksdb 5, optional). docs/formats/rocksdb_tree.md describes rows and directories.
+ * Implements `Tree` on RocksDB (level-rocksdb 5, optional). See docs/formats/rocksdb_tree.md for rows and
+ * directories.
  *
- * Invariants
- * - A flush may take many batches. Its rows carry its number in their keys, and the last batch, written with fsync, also writes the state row with that
- *   number and the applied state. Rows with a larger number than the state row's are not shown, and are removed at open: so a flush is there as a whole or
- *   not at all, and what a crash left of one can neither hide nor replace anything.
- * - After a failed write nothing more is written (known failure 1: what a failed fsync left behind is unknown).
- * - `mayContain` asks a filter in memory that knows every key that was flushed since the tree was opened or found then.
+ * Invariants:
+ * - A flush is atomic although it may span many batches. Its row keys carry the flush ID, and its last batch
+ *   syncs a state row with that ID and the applied state. Rows with a higher ID are invisible and are removed
+ *   on open.
+ * - A failed write stops all further writes, because the on-disk state after a failed fsync is unknown.
+ * - `mayContain` uses an in-memory Bloom filter of all keys found on open or flushed since.
  *
- * Cost: opening reads every row's key (to fill the filter and to find what a crash left over): some seconds per million rows.
+ * Opening reads every row key to build the filter and find incomplete flushes. This takes a few seconds per
+ * million rows.
  */
 import { KvError } from '../../errors.ts';
 import type { Ports, Timers } from '../../ports.ts';
@@ -28,21 +30,24 @@ import { everyRow, NEXT, newestRecord, STOP, scanRows, versionRows } from './row
 import { RowWriter } from './row_writer.ts';
 import { RowsSnapshot } from './rows_snapshot.ts';
 
-/** A pass that removes superseded versions begins when at least one row in so many may have become superseded since the last. */
+/** A cleanup pass starts once at least one in this many rows may have been superseded since the last pass. */
 const CLEAN_SHARE = 4;
 const ROWS_PER_BATCH = 512;
 const LAST_FLUSH_EVER = Number.MAX_SAFE_INTEGER;
 
 export interface RocksDbTreeOptions {
-  /** The real disk: RocksDB itself goes to the file system past this port. */
+  /** Must be the real disk, because RocksDB accesses the file system directly. */
   readonly disk: Disk;
   readonly path: string;
   readonly ports: Ports;
-  /** The binding, where it was loaded before. */
+  /** The binding, if it is already loaded. */
   readonly binding?: LevelOpen;
 }
 
-/** Probes and loads level-rocksdb. @throws KvError TREE_UNAVAILABLE that says why it cannot be used here and what to do. */
+/**
+ * Probes and loads level-rocksdb.
+ * @throws KvError TREE_UNAVAILABLE with the cause and a remedy.
+ */
 export async function loadRocksDb(timers: Timers): Promise<LevelOpen> {
   const url = await probeRocksDb({ timers });
   const binding: unknown = await import(/* webpackIgnore: true */ url);
@@ -59,17 +64,19 @@ export class RocksDbTree implements Tree {
   #filter = new KeyFilter(0);
   #recordCount = 0;
   #sizeBytes = 0;
-  /** Bytes written that RocksDB may still hold in its own memory, where it does not count them. */
+  /** Written bytes that may still be in RocksDB's memtables, which its size estimate omits. */
   #unsettledBytes = 0;
   #compactRevision = 0;
-  /** Rows that the last pass left above its revision, and those flushed since: only among them can something new be superseded. */
+  /**
+   * Number of rows above the last cleanup's revision or flushed since. Only these can produce new garbage.
+   */
   #unclean = 0;
   #cleaning: Promise<void> | undefined;
   #failure: KvError | undefined;
   #closed = false;
   readonly #snapshots = new Set<RowsSnapshot>();
   readonly #retired = new Set<Promise<void>>();
-  /** Flushes and installs, one after the other. */
+  /** Serializes flushes and installs. */
   readonly #writes = new SerialLock();
 
   private constructor(ports: Ports, files: GenerationFiles, generation: Generation) {
@@ -78,7 +85,10 @@ export class RocksDbTree implements Tree {
     this.#generation = generation;
   }
 
-  /** @throws KvError TREE_UNAVAILABLE when the binding cannot be used here, CORRUPT, LOCKED, STORAGE_FAILED; DiskError */
+  /**
+   * @throws KvError TREE_UNAVAILABLE when the binding cannot be used here, CORRUPT, LOCKED, STORAGE_FAILED;
+   * DiskError
+   */
   static async open(options: RocksDbTreeOptions): Promise<RocksDbTree> {
     const binding = options.binding ?? (await loadRocksDb(options.ports.timers));
     const files = new GenerationFiles(options.disk, options.path, binding);
@@ -122,7 +132,7 @@ export class RocksDbTree implements Tree {
     return this.#writes.run(() => this.#failing(() => this.#flush(run, applied)));
   }
 
-  /** A flush is durable by itself. */
+  /** Nothing to sync, because every flush is already durable. */
   async checkpoint(): Promise<void> {
     this.#assertUsable();
   }
@@ -170,7 +180,7 @@ export class RocksDbTree implements Tree {
     await Promise.all(this.#retired);
   }
 
-  /** Waits until no removal of superseded versions is under way or wanted. */
+  /** Waits until no cleanup of superseded versions is running or due. */
   async settled(): Promise<void> {
     while (this.#cleaning !== undefined) await this.#cleaning;
   }
@@ -188,7 +198,10 @@ export class RocksDbTree implements Tree {
     }
   }
 
-  /** A read of the database as of the last flush. `work` must begin its iterator before it waits for anything. */
+  /**
+   * Runs a read as of the last flush.
+   * REQUIRES: `work` creates its iterator before its first await.
+   */
   async #read<T>(work: (database: LevelDatabase, lastFlush: number) => Promise<T>): Promise<T> {
     this.#assertOpen();
     const generation = this.#generation;
@@ -200,7 +213,7 @@ export class RocksDbTree implements Tree {
     }
   }
 
-  /** Runs a write; when it fails, it was the last. */
+  /** Runs a write. If it fails, the tree rejects all later writes. */
   async #failing(write: () => Promise<void>): Promise<void> {
     this.#assertUsable();
     try {
@@ -261,7 +274,7 @@ export class RocksDbTree implements Tree {
       throw error;
     }
     const filter = await this.#filterOf(fresh.database);
-    // From here on the new database may count after a crash, so it must count now, too.
+    // From here on a restart may find the new database active, so either switch to it or fail the tree.
     await this.#failing(() => this.#files.makeCurrent(fresh.number)).catch(async (error: unknown) => {
       await fresh.close();
       throw error;
@@ -284,14 +297,14 @@ export class RocksDbTree implements Tree {
       .close()
       .then(() => this.#files.remove(old.number))
       .catch((error: unknown) => {
-        // What could not be removed is removed at the next open. A tree that cannot close its database has failed.
+        // The next open removes any leftover files. The error still fails the tree.
         this.#failure ??= rocksDbError(error, `cannot remove ${old.directory}`);
       })
       .finally(() => this.#retired.delete(retired));
     this.#retired.add(retired);
   }
 
-  /** Reads all row keys: counts them, fills the filter, and removes the rows of a flush that a crash cut short. */
+  /** Scans all row keys to count them, build the filter, and remove the rows of an interrupted flush. */
   async #takeStock(): Promise<void> {
     const { database } = this.#generation;
     const pass = everyRow(database, LAST_FLUSH_EVER, false);
@@ -319,7 +332,7 @@ export class RocksDbTree implements Tree {
     this.#filter = hashes.filter();
   }
 
-  /** A filter that knows every key of a database, with room for as many again. */
+  /** Builds a filter of all keys in a database, with capacity for twice as many. */
   async #filterOf(database: LevelDatabase): Promise<KeyFilter> {
     const hashes = new HashList();
     const pass = everyRow(database, LAST_FLUSH_EVER, false);
@@ -344,7 +357,7 @@ export class RocksDbTree implements Tree {
     });
   }
 
-  /** Starts a pass that removes superseded versions where it is wanted and not under way. */
+  /** Starts a cleanup of superseded versions if one is due and none is running. */
   #clean(): void {
     const worthwhile = this.#unclean > 0 && this.#unclean * CLEAN_SHARE >= this.#recordCount;
     if (this.#cleaning !== undefined || this.#closed || this.#compactRevision === 0 || !worthwhile) return;

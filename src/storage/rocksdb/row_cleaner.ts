@@ -1,8 +1,11 @@
 /**
- * Removing versions that compaction allows to go: one pass over all rows, in slices.
+ * Removes compacted versions in one time-sliced pass over all rows.
  *
- * Invariants: a version goes only when a newer one at or below the revision is there, or when it is a tombstone at or below it; a tombstone goes after everything
- * below it has gone, in the same batch or a later one (RocksDB keeps a prefix of its batches after a crash), so nothing that was deleted comes back.
+ * Invariants:
+ * - A version is removed only if it is superseded at or below the compact revision, or is a tombstone at or
+ *   below it.
+ * - A tombstone is removed in the same batch as its older versions or a later one. RocksDB keeps a prefix of
+ *   its batches after a crash, so deleted keys never reappear.
  */
 import type { TimeSlice } from '../time_slice.ts';
 import { type LevelDatabase, rocksDbError } from './level_binding.ts';
@@ -13,11 +16,14 @@ const ROWS_PER_SLICE = 256;
 
 export interface CleanResult {
   readonly removedRows: number;
-  /** Rows above the revision: what a later pass may find to remove. */
+  /** Number of rows above the compact revision, which a later pass may remove. */
   readonly rowsAbove: number;
 }
 
-/** @returns undefined when `isWanted` turned false on the way. @throws KvError STORAGE_FAILED, CORRUPT */
+/**
+ * @returns Undefined if `isWanted` cancelled the pass.
+ * @throws KvError STORAGE_FAILED, CORRUPT
+ */
 export async function removeSuperseded(
   database: LevelDatabase,
   lastFlush: number,

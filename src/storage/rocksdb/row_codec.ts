@@ -1,20 +1,24 @@
 /**
- * Records as rows of RocksDB.
+ * Encodes records as RocksDB rows.
  *
  *   state row    key   := 0x00
  *                value := format u8 (1), flushId u64, index u64, term u64, state byte[...], crc u32
- *   record row   key   := 0x01, escaped stored key, 0x00 0x01, inverted modRevision u64be, inverted flushId u64be, flags u8
- *                value := crc u32, shape u8, subRevision u32, createRevision u64, version u64, [lease i64], [expiresAtMs u64], value byte[...]
- *   escaped      := each 0x00 as 0x00 0xff, every other byte as it is
- *   inverted n   := 2^53 - 1 - n, so that the larger number comes first
- *   shape        := bit 0: lease is there; bit 1: expiresAtMs is there
+ *   record row   key   := 0x01, escaped stored key, 0x00 0x01, inverted modRevision u64be,
+ *                         inverted flushId u64be, flags u8
+ *                value := crc u32, shape u8, subRevision u32, createRevision u64, version u64,
+ *                         [lease i64], [expiresAtMs u64], value byte[...]
+ *   escaped      := each 0x00 as 0x00 0xff, other bytes unchanged
+ *   inverted n   := 2^53 - 1 - n, so that larger numbers sort first
+ *   shape        := bit 0: lease is present; bit 1: expiresAtMs is present
  *
- * Numbers are little-endian but for those in keys. The crc covers the row's key and everything in the value but itself: this RocksDB binding does not check
- * its block checksums when it reads.
+ * Numbers are little-endian, except in keys. A record's CRC covers the row key and the rest of the value,
+ * because this binding does not verify block checksums on reads.
  *
- * Invariants: RocksDB's order of the rows (unsigned bytes) is record order, for any bytes in keys: the terminator 0x00 0x01 is smaller than whatever can follow a key
- * that goes on (0x00 0xff, or a byte from 0x01), so a key comes before those that it begins. Of the rows of one version the one of the
- * newest flush comes first. No two flushes write the same row.
+ * Invariants:
+ * - RocksDB's bytewise row order equals record order for any key. The terminator 0x00 0x01 sorts before any
+ *   continuation (0x00 0xff, or a nonzero byte), so a prefix sorts before longer keys.
+ * - Among the rows of one version, the newest flush sorts first.
+ * - No two flushes write the same row.
  */
 import { KvError } from '../../errors.ts';
 import { type AppliedState, FLAG_TOMBSTONE, type StoredRecord } from '../../record.ts';
@@ -23,7 +27,7 @@ import { crc32 } from '../crc32.ts';
 const FORMAT = 1;
 const RECORD_PREFIX = 1;
 const TWO_32 = 0x1_0000_0000;
-/** What follows the escaped key. */
+/** Sizes of the fields that follow the escaped key. */
 const TERMINATOR_BYTES = 2;
 const SUFFIX_BYTES = TERMINATOR_BYTES + 8 + 8 + 1;
 const SHAPE_LEASE = 1;
@@ -36,7 +40,7 @@ export const STATE_KEY: Buffer = Buffer.of(0);
 export const RECORDS_START: Buffer = Buffer.of(RECORD_PREFIX);
 export const RECORDS_END: Buffer = Buffer.of(RECORD_PREFIX + 1);
 
-/** Where a scan for stored keys from `key` on begins (and one for keys before `key` ends). */
+/** Returns the row bound for a stored key, usable as an inclusive start or an exclusive end. */
 export function boundOf(key: Uint8Array): Buffer {
   const bound = Buffer.allocUnsafe(1 + escapedBytes(key));
   bound[0] = RECORD_PREFIX;
@@ -44,17 +48,17 @@ export function boundOf(key: Uint8Array): Buffer {
   return bound;
 }
 
-/** Before the rows of `key` with modRevision at most `revision`. */
+/** Returns a bound just before the rows of `key` whose modRevision is at most `revision`. */
 export function boundOfVersion(key: Uint8Array, revision: number): Buffer {
   return keyWithSuffix(key, 8, (bound, at) => putInverted(bound, at, revision));
 }
 
-/** Behind the rows of `key` with modRevision at least `revision`. */
+/** Returns a bound just after the rows of `key` whose modRevision is at least `revision`. */
 export function boundAfterVersion(key: Uint8Array, revision: number): Buffer {
   return keyWithSuffix(key, 16, (bound, at) => bound.fill(0xff, putInverted(bound, at, revision)));
 }
 
-/** Behind all rows of the key that this row is of, before those of any greater key. */
+/** Returns a bound after all rows of this row's key and before any greater key. */
 export function boundAfterKey(row: Row): Buffer {
   const bound = Buffer.from(row.bytes.subarray(0, row.escapedEnd + TERMINATOR_BYTES));
   bound[bound.length - 1] = 2;
@@ -68,7 +72,7 @@ export function encodeRowKey(record: StoredRecord, flushId: number): Buffer {
   });
 }
 
-/** The value for a record at the row key; `scratch` is used when it is large enough. */
+/** Encodes a record's row value, using `scratch` if it is large enough. */
 export function encodeRowValue(record: StoredRecord, rowKey: Buffer, scratch: Buffer): Buffer {
   const hasLease = record.lease !== 0n;
   const expires = record.expiresAtMs !== 0;
@@ -86,7 +90,7 @@ export function encodeRowValue(record: StoredRecord, rowKey: Buffer, scratch: Bu
   return target;
 }
 
-/** A record row's key, taken apart. One object serves a whole iteration. */
+/** A parsed record row key. Instances are reused throughout an iteration. */
 export class Row {
   bytes: Buffer = STATE_KEY;
   escapedEnd = 0;
@@ -110,7 +114,7 @@ export class Row {
     return (this.flags & FLAG_TOMBSTONE) !== 0;
   }
 
-  /** Whether another row, parsed before, is of the same stored key. */
+  /** Returns true if another parsed row has the same stored key. */
   hasKeyOf(other: Row): boolean {
     return (
       this.escapedEnd === other.escapedEnd &&
@@ -118,7 +122,7 @@ export class Row {
     );
   }
 
-  /** The stored key: a view where it holds no zero byte. */
+  /** Returns the unescaped stored key. It is a view if the key contains no zero byte. */
   storedKey(): Uint8Array {
     const { bytes, escapedEnd } = this;
     let zero = bytes.indexOf(0, 1);
@@ -136,7 +140,10 @@ export class Row {
     return key.subarray(0, length);
   }
 
-  /** The record, with this row's value. @throws KvError CORRUPT when the checksum does not fit. */
+  /**
+   * Decodes the record from this row's key and `value`.
+   * @throws KvError CORRUPT on a checksum mismatch.
+   */
   record(value: Buffer, keysOnly = false): StoredRecord {
     if (value.length < FIXED_VALUE_BYTES || value.readUInt32LE(0) !== rowCrc(this.bytes, value))
       throw damaged('a record does not fit its checksum');
@@ -160,7 +167,7 @@ export class Row {
 }
 
 export interface TreeState {
-  /** The last flush that is complete. */
+  /** ID of the last completed flush. */
   readonly flushId: number;
   readonly applied: AppliedState;
 }

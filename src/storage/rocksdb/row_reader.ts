@@ -1,8 +1,10 @@
 /**
- * Reads over RocksDB rows: the newest version of a key, scans, all versions.
+ * Point reads, scans and version scans over RocksDB rows.
  *
- * Invariants: an iterator is a consistent view as of the moment it was made; rows of a flush later than `lastFlush` (one that is under way) are passed over, so an
- * answer shows whole flushes only; of several rows of one version the first (the newest flush's) counts.
+ * Invariants:
+ * - An iterator is a consistent view as of its creation.
+ * - Rows of a flush after `lastFlush` are skipped, so results contain only completed flushes.
+ * - If a version has several rows, the one from the newest flush wins.
  */
 import type { ScanPage, ScanRequest, StoredRecord, VersionsRequest } from '../../record.ts';
 import { type LevelDatabase, type LevelIterator, type LevelRange, rocksDbError } from './level_binding.ts';
@@ -16,17 +18,17 @@ import {
   Row,
 } from './row_codec.ts';
 
-/** So many rows of one key are passed one by one; then the iterator is sent to the next key. */
+/** After skipping this many rows of one key, the iterator seeks to the next key. */
 const SEEK_AFTER_ROWS = 16;
 const READ_AHEAD_BYTES = 64 * 1024;
 
-/** What a visitor of rows answers. */
+/** Return values of a row visitor. */
 export const NEXT = 0;
 export const NEXT_KEY = 1;
 export const STOP = 2;
 export type Step = typeof NEXT | typeof NEXT_KEY | typeof STOP;
 
-/** One pass over record rows, in slices if wanted. */
+/** A resumable pass over record rows. */
 export class RowPass {
   readonly #iterator: LevelIterator;
   readonly #lastFlush: number;
@@ -41,19 +43,22 @@ export class RowPass {
     this.#lastFlush = lastFlush;
   }
 
-  /** True when the row being visited is of the same key as the one visited before it. */
+  /** True if the current row has the same key as the previous one. */
   get sameKey(): boolean {
     return this.#visited && this.row.hasKeyOf(this.previous);
   }
 
-  /** True when the row being visited is an older flush's row of the version visited before it. REQUIRES: sameKey. */
+  /**
+   * True if the current row is an older flush's duplicate of the previous version.
+   * REQUIRES: `sameKey` is true.
+   */
   get sameVersion(): boolean {
     return this.row.modRevision === this.previous.modRevision;
   }
 
   /**
-   * Visits rows from where it stopped the last time, until `visit` says STOP or there are no more.
-   * @returns true at the end.
+   * Visits rows until `visit` returns STOP or the rows run out. A later call resumes from there.
+   * @returns True if the end was reached.
    * @throws KvError CORRUPT, STORAGE_FAILED
    */
   each(visit: (value: Buffer) => Step): Promise<boolean> {
@@ -134,7 +139,7 @@ class Page {
     this.#maxBytes = maxBytes;
   }
 
-  /** Adds a record; false when the page is full now. */
+  /** Adds a record. Returns false if the page is now full. */
   add(record: StoredRecord): boolean {
     this.records.push(record);
     this.#bytes += record.key.length + record.value.length;
@@ -164,7 +169,10 @@ export async function scanRows(
   }
 }
 
-/** Within a key the newest version comes first: the first that is old enough is the answer. Gives true at the end. */
+/**
+ * A key's versions arrive newest first, so take the first one at or below the revision. Returns true at the
+ * end of the range.
+ */
 function scanForward(pass: RowPass, page: Page, request: ScanRequest): Promise<boolean> {
   let done = false;
   return pass.each((value) => {
@@ -178,7 +186,10 @@ function scanForward(pass: RowPass, page: Page, request: ScanRequest): Promise<b
   });
 }
 
-/** Within a key the oldest version comes first: the last that is old enough is the answer, known when the key is over. Gives true when there may be more. */
+/**
+ * A key's versions arrive oldest first, so take the last one at or below the revision once the key changes.
+ * Returns true if more rows may follow.
+ */
 async function scanBackward(pass: RowPass, page: Page, request: ScanRequest): Promise<boolean> {
   let best: StoredRecord | undefined;
   let full = false;
@@ -191,7 +202,7 @@ async function scanBackward(pass: RowPass, page: Page, request: ScanRequest): Pr
     if (!pass.sameKey) take();
     if (full) return STOP;
     if (row.modRevision > request.revision) return NEXT;
-    // A later row of the same version is a newer flush's: it replaces this one as a newer version would.
+    // A later row of the same version comes from a newer flush, so it correctly replaces this one.
     best = row.isTombstone && request.tombstones !== true ? undefined : row.record(value, request.keysOnly);
     return NEXT;
   });
@@ -225,7 +236,7 @@ export async function versionRows(
   }
 }
 
-/** A pass over everything; without values where they are not needed. */
+/** Returns a pass over all record rows. Reads values only if `values` is true. */
 export function everyRow(database: LevelDatabase, lastFlush: number, values: boolean): RowPass {
   return new RowPass(database, { gte: RECORDS_START, lt: RECORDS_END, values }, lastFlush);
 }

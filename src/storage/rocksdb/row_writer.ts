@@ -1,7 +1,7 @@
 /**
  * Collects the rows of one flush into RocksDB batches of bounded size.
  *
- * Invariant: a record's bytes are copied out of engine memory by `put`; nothing of it is used afterwards.
+ * `put` copies a record's bytes and keeps no reference to engine memory.
  */
 import type { KvError } from '../../errors.ts';
 import type { StoredRecord } from '../../record.ts';
@@ -16,7 +16,7 @@ export class RowWriter {
   readonly #database: LevelDatabase;
   readonly #flushId: number;
   readonly #onKey: (key: Uint8Array) => void;
-  /** The binding copies a row's bytes while it takes them: one scratch serves all values. */
+  /** One buffer serves all values, because the binding copies each row when it is added. */
   readonly #scratch = Buffer.allocUnsafe(SCRATCH_BYTES);
   #batch: LevelBatch;
   #batchBytes = 0;
@@ -26,7 +26,7 @@ export class RowWriter {
   rows = 0;
   totalBytes = 0;
 
-  /** @param onKey told of each record's key before it can be read. */
+  /** @param onKey Called with each record's key before the record becomes readable. */
   constructor(database: LevelDatabase, flushId: number, onKey: (key: Uint8Array) => void) {
     this.#database = database;
     this.#flushId = flushId;
@@ -34,7 +34,7 @@ export class RowWriter {
     this.#batch = database.batch();
   }
 
-  /** Adds a record; true when the batch is full and should be written. */
+  /** Adds a record. Returns true if the batch is full and should be written. */
   put(record: StoredRecord): boolean {
     this.#onKey(record.key);
     const key = encodeRowKey(record, this.#flushId);
@@ -51,9 +51,9 @@ export class RowWriter {
   }
 
   /**
-   * Writes what was collected, all or nothing. Without `sync` it answers when the write before it has ended, so that one batch is written while the next is
-   * collected; with `sync` when this and everything before it is durable.
-   * @throws KvError STORAGE_FAILED, also for a write before it
+   * Writes the current batch atomically. Without `sync`, waits only for the previous write, so the caller can
+   * fill the next batch meanwhile. With `sync`, waits until all batches are durable.
+   * @throws KvError STORAGE_FAILED, including for an earlier write.
    */
   async write(sync: boolean): Promise<void> {
     const batch = this.#batch;
@@ -70,7 +70,10 @@ export class RowWriter {
     if (sync) await this.settled();
   }
 
-  /** Waits until no write is under way. @throws KvError STORAGE_FAILED when one failed */
+  /**
+   * Waits for the write in flight.
+   * @throws KvError STORAGE_FAILED if any write has failed.
+   */
   async settled(): Promise<void> {
     await this.#underWay;
     if (this.#failure !== undefined) throw this.#failure;

@@ -1,4 +1,7 @@
-/** A consistent view of all records as of a flush: one RocksDB iterator, which keeps its database open until it is released. */
+/**
+ * A consistent view of all records as of a flush: one RocksDB iterator, which keeps its database open until
+ * it is released.
+ */
 import { KvError } from '../../errors.ts';
 import type { AppliedState, StoredRecord } from '../../record.ts';
 import type { TreeSnapshot } from '../tree.ts';
@@ -27,10 +30,13 @@ export class RowsSnapshot implements TreeSnapshot {
     this.#pass = everyRow(generation.database, lastFlush, true);
   }
 
-  /** REQUIRES: the call before it has answered. @throws KvError CLOSED after `release`, CORRUPT */
+  /**
+   * REQUIRES: the previous call has settled.
+   * @throws KvError CORRUPT, or CLOSED after `release`.
+   */
   next(maxBytes: number): Promise<StoredRecord[]> {
     const read = this.#read(maxBytes);
-    // The caller sees the failure; here it only matters that the read is over.
+    // The caller receives any error. This promise only tracks completion.
     this.#reading = read.catch(() => undefined);
     return read;
   }
@@ -39,7 +45,7 @@ export class RowsSnapshot implements TreeSnapshot {
     void this.end();
   }
 
-  /** Resolves when the iterator is gone. */
+  /** Resolves when the iterator is closed. */
   end(): Promise<void> {
     this.#ended ??= this.#end();
     return this.#ended;

@@ -1,13 +1,21 @@
 /**
- * The control block: what reader threads must know of the engine, in a few shared words that the engine's thread alone writes.
+ * The control block publishes engine state to reader threads through shared memory. Only the engine's thread
+ * writes it.
  *
- *     words (32 bits)   0 closed    16 version of the newest list    32 visible revision    48 compact revision    64 lists    then the epochs (epochs.ts)
- *     revision          high low high    (Lamport 1977, "Concurrent reading and writing": written from left to right, read from right to left, right when both highs agree)
- *     list              16 of 64 words: count id...    memtables, newest first; list v lies at 64 + 64 * (v mod 16)
+ *     32-bit words   0 closed, 16 version of the newest list, 32 visible revision,
+ *                    48 compact revision, 64 lists, then the epochs (epochs.ts)
+ *     revision       high low high
+ *     list           count id...   memtable IDs, newest first, in one of 16 slots of 64 words;
+ *                                  list v is at 64 + 64 * (v mod 16)
  *
- * Invariants: a list is never changed while it may be read: it is written before its version is published, and who has copied one looks whether the version has
- * meanwhile come so near to going round that its place may have been written again. A reader that loads the visible revision first and the newest list after it
- * finds every version up to that revision in the list's memtables, or else in the tree as it was published before the list.
+ * A revision is written left to right and read right to left. The read is valid if both high words match
+ * (Lamport 1977, "Concurrent reading and writing").
+ *
+ * Invariants:
+ * - A list is written before its version is published. After copying a list, a reader retries if the ring may
+ *   have wrapped around to its slot.
+ * - A reader that loads the visible revision before the list finds every version up to that revision, either
+ *   in the listed memtables or in the tree published before the list.
  */
 import { KvError } from '../../errors.ts';
 import { epochWords } from './epochs.ts';
@@ -19,12 +27,12 @@ const COMPACTED = 48;
 const LISTS = 64;
 const LIST_WORDS = 64;
 const LIST_COUNT = 16;
-/** More memtables than a list can name: readers then have to ask. */
+/** Maximum number of memtables in a published list. */
 export const MAX_LISTED = LIST_WORDS - 1;
 const EPOCHS = LISTS + LIST_WORDS * LIST_COUNT;
 const TWO_32 = 2 ** 32;
 
-/** A tree of tables has 62 places, one of them its own. */
+/** Limited by the tables tree, which has 62 thread slots and uses one itself. */
 export const MAX_READERS = 60;
 
 function loadRevision(words: Int32Array, at: number): number {
@@ -47,12 +55,12 @@ function storeRevision(words: Int32Array, at: number, revision: number): void {
   Atomics.store(words, at + 2, high);
 }
 
-/** The words of the epochs within a control block. */
+/** Returns the epoch section of a control block. */
 export function epochsOf(buffer: SharedArrayBuffer, readers: number): Int32Array {
   return new Int32Array(buffer, EPOCHS * 4, epochWords(readers));
 }
 
-/** The engine's side. */
+/** Writes the control block from the engine's thread. */
 export class ControlWriter {
   readonly buffer: SharedArrayBuffer;
   readonly #words: Int32Array;
@@ -69,26 +77,28 @@ export class ControlWriter {
     return this.#visible;
   }
 
-  /** Memtables by id, newest first. */
+  /** Publishes the IDs of the readable memtables, newest first. */
   publishList(ids: readonly number[]): void {
     const version = (this.#version + 1) | 0;
     const at = listAt(version);
     const count = ids.length <= MAX_LISTED ? ids.length : 0;
     for (let i = 0; i < count; i++) Atomics.store(this.#words, at + 1 + i, ids[i]!);
-    // A list that is too long tells nothing, which is right: a reader that finds nothing asks the engine's thread.
+    // An oversized list is published as empty, so readers find no key in any memtable.
     Atomics.store(this.#words, at, count);
     Atomics.store(this.#words, LIST_VERSION, version);
     this.#version = version;
   }
 
-  /** Everything up to this revision is in the memtables and the tree. Lower ones than before are ignored. */
+  /**
+   * Publishes the revision up to which all writes are in the memtables or the tree. Never moves it backwards.
+   */
   publishRevision(revision: number): void {
     if (revision <= this.#visible) return;
     this.#visible = revision;
     storeRevision(this.#words, VISIBLE, revision);
   }
 
-  /** Versions that are superseded at or below this revision may go from now on. */
+  /** Publishes that versions superseded at or below this revision may now be discarded. */
   publishCompacted(revision: number): void {
     if (revision <= this.#compacted) return;
     this.#compacted = revision;
@@ -104,7 +114,7 @@ function listAt(version: number): number {
   return LISTS + LIST_WORDS * (version & (LIST_COUNT - 1));
 }
 
-/** A reader's side. */
+/** Reads the control block from a reader thread. */
 export class ControlReader {
   readonly #words: Int32Array;
 
@@ -128,7 +138,7 @@ export class ControlReader {
     return Atomics.load(this.#words, LIST_VERSION);
   }
 
-  /** Puts the newest list into `ids`; gives its version. */
+  /** Copies the newest list into `ids` and returns its version. */
   readList(ids: number[]): number {
     for (;;) {
       const version = this.listVersion;

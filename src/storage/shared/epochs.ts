@@ -1,22 +1,27 @@
 /**
- * Epochs: when memory that other threads may still look at can be used again (Fraser 2004, "Practical lock-freedom", section 5.2.3). One writer thread, a fixed number of
- * reader threads, nobody waits.
+ * Epoch-based reclamation of shared memory (Fraser 2004, "Practical lock-freedom", section 5.2.3). There is
+ * one writer thread and a fixed number of readers. No thread blocks.
  *
- *     words   0 the global epoch   1-15 not used here   16 x (1 + reader) that reader's epoch, 0 while it reads nothing   (64 bytes each: no two threads write to one cache line)
+ *     word 0                   the global epoch (words 1-15 are unused here)
+ *     word 16 * (1 + reader)   that reader's epoch, or 0 while idle; one 64-byte cache line each
  *
- * A reader stores the global epoch into its word, then loads pointers to shared things, follows them, and stores 0. The writer first makes a thing unreachable
- * (an atomic store that readers load atomically), then takes a stamp: the present epoch, which ends with it. The thing may be used again when every reader's word
- * is 0 or beyond the stamp: a reader that was seen idle loads its pointers later than it was seen, so it finds the thing unreachable.
+ * A reader copies the global epoch to its word, loads and follows shared pointers, and then stores 0. The
+ * writer atomically unlinks an object and then ends the current epoch, which becomes the object's stamp. The
+ * object may be reused once every reader's word is 0 or later than the stamp. An idle reader is safe because
+ * it will load its pointers after the unlink.
  *
- * Invariants: all of this holds only in the one total order of sequentially consistent atomics, so every load and store here and every pointer that is published is one
- * (Atomics in JavaScript, `atomic` in WebAssembly); only the writer changes word 0; a reader's word is its own until its thread has ended.
+ * Invariants:
+ * - Every access to these words and to published pointers is a sequentially consistent atomic (Atomics in
+ *   JavaScript, `atomic` in WebAssembly).
+ * - Only the writer changes word 0.
+ * - Only a reader changes its own word, until its thread exits.
  */
 import { KvError } from '../../errors.ts';
 
 const WORDS_PER_LINE = 16;
 const IDLE = 0;
 
-/** Words (32 bits each) that the epochs of so many readers take. */
+/** Returns the number of 32-bit words needed for this many readers. */
 export function epochWords(readers: number): number {
   return WORDS_PER_LINE * (1 + readers);
 }
@@ -30,15 +35,18 @@ interface Retired {
   readonly free: () => void;
 }
 
-/** The writer's side. */
+/** The writer's side: advances the epoch and frees retired objects. */
 export class Epochs {
   readonly #words: Int32Array;
-  /** Readers from this number on have never been there. */
+  /** Number of reader slots to check. Higher slots have never been used. */
   #readers: number;
-  /** In the order of their stamps. */
+  /** Objects that wait to be freed, in stamp order. */
   #retired: Retired[] = [];
 
-  /** `words`: epochWords(readers) zeroed words of shared memory. `expected`: none from this number on reads before `expect` was called for it. */
+  /**
+   * @param words Zeroed shared memory of `epochWords(readers)` words.
+   * @param expected Readers from this index on must be registered with `expect` before they read.
+   */
   constructor(words: Int32Array, readers: number, expected = readers) {
     if (words.length < epochWords(readers)) {
       throw new KvError('INTERNAL', `${words.length} words for the epochs of ${readers} readers`);
@@ -48,52 +56,61 @@ export class Epochs {
     Atomics.store(words, 0, 1);
   }
 
-  /** Call it before a reader's thread begins: the fewer there are, the less is looked at. */
+  /** Registers a reader before its thread starts. Checks skip the slots above the highest registered one. */
   expect(reader: number): void {
     this.#readers = Math.max(this.#readers, reader + 1);
   }
 
-  /** Whether a reader is inside. False: what was made unreachable before this call may be used again, without a stamp. */
+  /**
+   * Returns true if any reader is inside an epoch. Otherwise objects unlinked before this call may be reused
+   * without a stamp.
+   */
   anyInside(): boolean {
     for (let reader = 0; reader < this.#readers; reader++)
       if (Atomics.load(this.#words, readerWord(reader)) !== IDLE) return true;
     return false;
   }
 
-  /** Things that wait for readers to leave. */
+  /** Number of retired objects that are not freed yet. */
   get waiting(): number {
     return this.#retired.length;
   }
 
   /**
-   * Ends the present epoch and gives its stamp. Call it after something was made unreachable; one stamp may stand for many things.
-   * Their memory may be used again when `isOver(stamp)`.
+   * Ends the current epoch and returns its stamp. Call this after unlinking one or more objects. They may be
+   * reused once `isOver` returns true for the stamp.
    */
   stamp(): number {
     const stamp = Atomics.load(this.#words, 0);
-    // 0 stands for an idle reader, and comes up once in four thousand million stamps.
+    // Skip 0 on wraparound, because it marks an idle reader.
     const next = (stamp + 1) | 0;
     Atomics.store(this.#words, 0, next === IDLE ? 1 : next);
     return stamp;
   }
 
-  /** True when no reader can see any more what was unreachable at the stamp. Stays true. REQUIRES: a stamp of the last 2^31. */
+  /**
+   * Returns true once no reader can reach objects unlinked before `stamp`. The result then stays true.
+   * REQUIRES: `stamp` is among the last 2^31 stamps.
+   */
   isOver(stamp: number): boolean {
     for (let reader = 0; reader < this.#readers; reader++) {
       const epoch = Atomics.load(this.#words, readerWord(reader));
-      // The difference, not the order: epochs go round.
+      // Compare by signed difference, because epochs wrap around.
       if (epoch !== IDLE && ((epoch - stamp) | 0) <= 0) return false;
     }
     return true;
   }
 
-  /** Has `free` called when nobody can see any more what was made unreachable before this call: at once, or in a later `retire` or `collect`. */
+  /**
+   * Calls `free` once no reader can reach objects unlinked before this call, either immediately or in a later
+   * `retire` or `collect`.
+   */
   retire(free: () => void): void {
     this.#retired.push({ stamp: this.stamp(), free });
     this.collect();
   }
 
-  /** Frees what may be freed now. Gives how many things still wait. */
+  /** Frees the retired objects that no reader can reach. Returns how many remain. */
   collect(): number {
     const retired = this.#retired;
     if (retired.length === 0) return 0;
@@ -105,14 +122,17 @@ export class Epochs {
     return this.#retired.length;
   }
 
-  /** Takes a reader for idle. REQUIRES: its thread has ended, or it stands for no thread. */
+  /**
+   * Marks a reader as idle.
+   * REQUIRES: its thread has exited or never existed.
+   */
   forget(reader: number): void {
     Atomics.store(this.#words, readerWord(reader), IDLE);
     this.collect();
   }
 }
 
-/** One reader's side, in its own thread. */
+/** Enters and leaves epochs on behalf of one reader thread. */
 export class EpochReader {
   readonly #words: Int32Array;
   readonly #word: number;
@@ -126,12 +146,12 @@ export class EpochReader {
     return Atomics.load(this.#words, this.#word) !== IDLE;
   }
 
-  /** Pointers to shared things may be loaded from here on. Not nested: the outermost reading enters and leaves. */
+  /** Starts a critical section in which shared pointers may be loaded. Calls must not nest. */
   enter(): void {
     Atomics.store(this.#words, this.#word, Atomics.load(this.#words, 0));
   }
 
-  /** No pointer that was loaded since `enter` is used from here on. */
+  /** Ends the critical section. Pointers loaded since `enter` must not be used afterwards. */
   leave(): void {
     Atomics.store(this.#words, this.#word, IDLE);
   }

@@ -1,8 +1,12 @@
 /**
- * The engine's side of reads by other threads: publishes what is in memory, and sends memories to the threads that need them.
+ * The engine's side of multithreaded reads. Publishes the memtable list and sends each memtable's memory to
+ * the reader threads.
  *
- * Invariants: a list of memtables is published only after the memory of each was sent to every attached reader, so who finds an unknown id in a list finds the memory
- * among its messages; a memtable leaves the list before its epoch is ended (engine_layers.ts does that), and comes back to use only when the epoch is over.
+ * Invariants:
+ * - A memtable's memory is sent to all readers before a list names it, so a reader finds any unknown ID in
+ *   its message queue.
+ * - A memtable is removed from the list before it is retired (engine_layers.ts), and is reused only after all
+ *   readers have left that epoch.
  */
 import { KvError } from '../../errors.ts';
 import type { SharedTree, SharedTreePlace } from '../tree.ts';
@@ -10,23 +14,23 @@ import type { WasmMemory } from '../wasm_module.ts';
 import { ControlWriter, epochsOf, MAX_READERS } from './control_block.ts';
 import { Epochs } from './epochs.ts';
 
-/** To a reader thread: a memtable's memory by its id, or an id whose memory is not used any more. */
+/** A message to a reader thread that shares a memtable's memory or withdraws it. */
 export type MemoryMessage =
   | { readonly type: 'memory'; readonly id: number; readonly memory: WasmMemory }
   | { readonly type: 'forget'; readonly id: number };
 
-/** What a reader needs to begin with; goes to its thread as a message. */
+/** The initial state that is sent to a reader thread. */
 export interface SharedAttachment {
   readonly control: SharedArrayBuffer;
-  /** Which of how many. */
+  /** This reader's index, below `readers`. */
   readonly reader: number;
   readonly readers: number;
   readonly memories: readonly { readonly id: number; readonly memory: WasmMemory }[];
-  /** undefined: what is in the tree has to be asked for. */
+  /** Undefined if the tree is not shared, so that tree reads must go through the engine's thread. */
   readonly tree: SharedTreePlace | undefined;
 }
 
-/** Something with a memory of its own that readers may search: a memtable. */
+/** A memtable, reduced to the shared memory that readers search. */
 export interface SharedMemoryOwner {
   readonly sharedMemory: WasmMemory;
 }
@@ -35,15 +39,15 @@ export class SharedReads {
   readonly readers: number;
   readonly epochs: Epochs;
   readonly #control: ControlWriter;
-  /** In use or in the pool. */
+  /** IDs of the memtables that are in use or pooled. */
   readonly #ids = new Map<SharedMemoryOwner, number>();
   readonly #senders = new Map<number, (message: MemoryMessage) => void>();
-  /** Set by the engine, before anybody attaches: its tree, where that can be shared. */
+  /** The engine's tree, if it can be shared. Set before any reader attaches. */
   tree: SharedTree | undefined;
   readonly #places = new Map<number, SharedTreePlace>();
   #newestId = 0;
 
-  /** @throws KvError CONFIG_INVALID for an impossible number of readers. */
+  /** @throws KvError CONFIG_INVALID if the number of readers is out of range. */
   constructor(readers: number) {
     if (!Number.isSafeInteger(readers) || readers < 1 || readers > MAX_READERS) {
       throw new KvError('CONFIG_INVALID', `${readers} readers, allowed: 1 to ${MAX_READERS}`);
@@ -57,12 +61,15 @@ export class SharedReads {
     return this.#control.visibleRevision;
   }
 
-  /** Memories that readers may hold on to. */
+  /** Number of memtable memories shared with readers. */
   get memories(): number {
     return this.#ids.size;
   }
 
-  /** The memtables that make up the newest state above the tree, newest first. The tree shows what was flushed before this is called without it. */
+  /**
+   * Publishes the current memtables, newest first.
+   * REQUIRES: a flushed memtable's records are visible in the tree before a list omits it.
+   */
   publishList(memtables: readonly SharedMemoryOwner[]): void {
     this.#control.publishList(memtables.map((memtable) => this.#idOf(memtable)));
   }
@@ -75,7 +82,7 @@ export class SharedReads {
     this.#control.publishCompacted(revision);
   }
 
-  /** A memtable will not be used again. */
+  /** Notifies readers to release a memtable that will not be reused. */
   forget(memtable: SharedMemoryOwner): void {
     const id = this.#ids.get(memtable);
     if (id === undefined) return;
@@ -83,7 +90,10 @@ export class SharedReads {
     for (const send of this.#senders.values()) send({ type: 'forget', id });
   }
 
-  /** Begins a reader: `send` must put a message where the reader's thread finds it without its event loop. REQUIRES: the reader is not attached. */
+  /**
+   * Attaches a reader. `send` must queue messages so that the reader can receive them synchronously.
+   * REQUIRES: the reader is not attached yet.
+   */
   attach(reader: number, send: (message: MemoryMessage) => void): SharedAttachment {
     if (this.#senders.has(reader) || reader < 0 || reader >= this.readers) {
       throw new KvError('INTERNAL', `reader ${reader} is attached already or none of ${this.readers}`);
@@ -95,7 +105,7 @@ export class SharedReads {
     return { control: this.#control.buffer, reader, readers: this.readers, memories, tree };
   }
 
-  /** The reader's thread has ended, wherever in a read it was. */
+  /** Cleans up after a reader's thread exits, even in the middle of a read. */
   detach(reader: number): void {
     if (!this.#senders.delete(reader)) return;
     this.epochs.forget(reader);
@@ -104,7 +114,7 @@ export class SharedReads {
     if (place !== undefined) this.tree?.removeReader(place);
   }
 
-  /** Readers refuse from now on. */
+  /** Makes readers reject all further reads. */
   close(): void {
     this.#control.close();
   }

@@ -1,7 +1,9 @@
 /**
- * The engine as a reader thread sees it: the memtables of the newest list, at the newest visible revision.
+ * A reader thread's view of the engine: the latest published memtables at the latest visible revision.
  *
- * Invariants: what `find` gives is valid between `enter` and `leave` only; nothing here waits for the engine's thread.
+ * Invariants:
+ * - Lookup results are valid only between `enter` and `leave`.
+ * - No call waits for the engine's thread.
  */
 import { KvError } from '../../errors.ts';
 import { MemtableMemory } from '../memtable/memtable_memory.ts';
@@ -20,11 +22,11 @@ export class SharedView {
   #version = -1;
   #list: MemtableReads[] = [];
 
-  /** `nextMessage` takes the next message that was sent to this reader, without the event loop. */
+  /** `nextMessage` synchronously dequeues the next message sent to this reader. */
   constructor(attachment: SharedAttachment, nextMessage: () => MemoryMessage | undefined) {
     this.#control = new ControlReader(attachment.control);
     this.#epoch = new EpochReader(epochsOf(attachment.control, attachment.readers), attachment.reader);
-    // Slot 0 of every memtable is its writer's.
+    // Slot 0 of every memtable belongs to the writer.
     this.#slot = attachment.reader + 1;
     this.#nextMessage = nextMessage;
     for (const { id, memory } of attachment.memories) this.take({ type: 'memory', id, memory });
@@ -33,7 +35,7 @@ export class SharedView {
   get closed(): boolean {
     return this.#control.closed;
   }
-  /** Never goes back. */
+  /** Never decreases. */
   get visibleRevision(): number {
     return this.#control.visibleRevision;
   }
@@ -48,13 +50,16 @@ export class SharedView {
     this.#epoch.leave();
   }
 
-  /** The memtables, newest first. REQUIRES: inside, and the revision to be read was loaded before. */
+  /**
+   * Returns the memtables, newest first.
+   * REQUIRES: the caller has called `enter` and has already loaded its read revision.
+   */
   memtables(): readonly MemtableReads[] {
     if (this.#control.listVersion !== this.#version) this.#refresh();
     return this.#list;
   }
 
-  /** A message that came by another way than `nextMessage`. */
+  /** Applies a memory message. Call this for messages that do not arrive through `nextMessage`. */
   take(message: MemoryMessage): void {
     if (message.type === 'forget') {
       this.#memtables.delete(message.id);
@@ -66,7 +71,7 @@ export class SharedView {
 
   #refresh(): void {
     const version = this.#control.readList(this.#ids);
-    // After the list was read: every memory that it names was sent before it was published.
+    // Drain messages after reading the list, because every memory in it was sent before it was published.
     for (let message = this.#nextMessage(); message !== undefined; message = this.#nextMessage())
       this.take(message);
     this.#list = this.#ids.map((id) => {

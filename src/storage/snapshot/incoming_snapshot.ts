@@ -1,10 +1,12 @@
 /**
- * A snapshot on its way in, stored chunk by chunk so that a transfer goes on where it stopped, over restarts too.
+ * Stores an incoming snapshot chunk by chunk, so that a transfer can resume, even after a restart.
  *
- *     incoming-I-T-S   the first bytes of the snapshot at index I and term T of S bytes
+ *     incoming-I-T-S   the received prefix of the snapshot with index I, term T and size S
  *
- * Invariants: at most one; its file's length is what has been written; at most MAX_PENDING_BYTES wait to be written, beyond that chunks are left for the
- * sender to send again; nothing in it is believed before `finish` has checked all of it (bytes that a crash lost show there).
+ * Invariants:
+ * - There is at most one incoming snapshot, and its file length equals the bytes written.
+ * - At most MAX_PENDING_BYTES are buffered. Further chunks are ignored, and the sender resends them.
+ * - The content is untrusted until `finish` verifies all of it, which also detects bytes lost in a crash.
  */
 import { KvError } from '../../errors.ts';
 import { type Disk, DiskError, type DiskFile } from '../disk/disk.ts';
@@ -13,7 +15,7 @@ import { openSnapshot, readThrough } from './snapshot_reader.ts';
 const NAME = /^incoming-(\d{1,16})-(\d{1,16})-(\d{1,16})$/;
 const MAX_PENDING_BYTES = 16 * 1024 * 1024;
 
-/** What a leader calls a snapshot. */
+/** Identifies a snapshot that a leader sends. */
 export interface SnapshotKey {
   readonly index: number;
   readonly term: number;
@@ -35,7 +37,10 @@ export class IncomingSnapshot {
     this.#directory = directory;
   }
 
-  /** Takes up what `names` of the directory show was coming in; of several (which a crash may leave) none is kept. */
+  /**
+   * Resumes the partial snapshot among the directory entries `names`. If a crash left several, removes them
+   * all.
+   */
   static async open(disk: Disk, directory: string, names: readonly string[]): Promise<IncomingSnapshot> {
     const incoming = new IncomingSnapshot(disk, directory);
     const found = names.filter((name) => NAME.test(name));
@@ -68,7 +73,7 @@ export class IncomingSnapshot {
     this.#wanted += bytes.length;
     this.#enqueue(async () => {
       try {
-        // Behind a failed write there must be no other: the file's length says what is there.
+        // Skip writes after a failure, so that the file length never covers a gap.
         if (this.#failure === undefined) await this.#file?.write([bytes], offset);
       } finally {
         this.#pendingBytes -= bytes.length;
@@ -78,8 +83,9 @@ export class IncomingSnapshot {
   }
 
   /**
-   * Waits for what is being written and checks the whole file.
-   * @throws KvError CORRUPT when it is no good: it begins anew with the next chunk; INVALID_ARGUMENT when it is not complete.
+   * Waits for pending writes, then syncs and verifies the whole file.
+   * @throws KvError CORRUPT if it is invalid, which restarts the transfer, or INVALID_ARGUMENT if it is
+   * incomplete.
    */
   async finish(): Promise<{ key: SnapshotKey; path: string }> {
     const key = this.#key;
@@ -104,13 +110,13 @@ export class IncomingSnapshot {
     return { key, path };
   }
 
-  /** The finished file has been renamed. */
+  /** Resets the state after the caller has renamed the finished file. */
   taken(): void {
     this.#key = undefined;
     this.#wanted = 0;
   }
 
-  /** The finished file could not be taken over: all begins anew. */
+  /** Deletes the received data, so that the transfer restarts from the beginning. */
   async discard(): Promise<void> {
     this.#startOver(undefined);
     await this.#writes;
@@ -139,7 +145,7 @@ export class IncomingSnapshot {
     return current?.index === key.index && current.term === key.term && current.sizeBytes === key.sizeBytes;
   }
 
-  /** Forgets what came in so far; with a key, begins another one. */
+  /** Discards the current transfer, and starts a new one if `key` is set. */
   #startOver(key: SnapshotKey | undefined): void {
     const old = this.#key;
     this.#key = key;

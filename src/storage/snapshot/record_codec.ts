@@ -1,13 +1,14 @@
 /**
- * The packed form of a record, as it stands in snapshot files.
+ * The record encoding used in snapshot files.
  *
- *     record := modRevision:varint keyLength:varint valueLength:varint shape:u8 createRevision:varint version:varint subRevision:varint
- *               [lease:i64le, when shape has LEASE] [expiresAtMs:varint, when shape has EXPIRES] key value
- *     shape  := the record's flags (0 to 63), with LEASE and EXPIRES
- *     varint := groups of 7 bits, least significant first, the top bit set on all but the last; at most 53 bits
+ *     record := modRevision:varint keyLength:varint valueLength:varint shape:u8
+ *               createRevision:varint version:varint subRevision:varint
+ *               [lease:i64le, if shape has LEASE] [expiresAtMs:varint, if shape has EXPIRES] key value
+ *     shape  := the record's flags (0 to 63), ORed with LEASE and EXPIRES
+ *     varint := 7-bit groups, least significant first, top bit set on all but the last; at most 53 bits
  *
- * Invariants: encoding is canonical for what the encoder writes; the decoder takes nothing on trust: lengths are checked against the end of the bytes
- * and numbers against MAX_SAFE_INTEGER.
+ * The encoder's output is canonical. The decoder checks all lengths against the end of the buffer and all
+ * numbers against MAX_SAFE_INTEGER.
  */
 import { KvError } from '../../errors.ts';
 import type { StoredRecord } from '../../record.ts';
@@ -15,17 +16,17 @@ import type { StoredRecord } from '../../record.ts';
 const LEASE = 0x80;
 const EXPIRES = 0x40;
 const FLAG_MASK = 0x3f;
-/** Of the last group of a number of 53 bits. */
+/** Multiplier of the last 7-bit group of a 53-bit varint. */
 const MAX_FACTOR = 2 ** 49;
 
-/** The longest key and value that a record may have: a key's limit, its space byte and the expiry index's prefix; a value's limit. */
+/** Size limits for a record. The key limit allows for the keyspace byte and the expiry index prefix. */
 export const MAX_RECORD_KEY_BYTES = 64 * 1024 + 64;
 export const MAX_RECORD_VALUE_BYTES = 8 * 1024 * 1024;
-/** Nothing before the key is longer than this. */
+/** Maximum encoded size of the fields before the key. */
 const MAX_RECORD_HEADER_BYTES = 8 + 3 + 4 + 1 + 8 + 8 + 8 + 8 + 8;
 export const MAX_RECORD_BYTES = MAX_RECORD_HEADER_BYTES + MAX_RECORD_KEY_BYTES + MAX_RECORD_VALUE_BYTES;
 
-/** An upper bound of the packed size. */
+/** Returns an upper bound on a record's encoded size. */
 export function recordSizeBound(record: StoredRecord): number {
   return MAX_RECORD_HEADER_BYTES + record.key.length + record.value.length;
 }
@@ -46,9 +47,10 @@ function writeVarint(target: Uint8Array, at: number, value: number): number {
 }
 
 /**
- * Packs a record at `at`. REQUIRES: `recordSizeBound(record)` bytes of room.
- * @returns the offset behind it.
- * @throws KvError INVALID_ARGUMENT when a key or value is longer than any limit allows, or a flag is unknown.
+ * Encodes a record at offset `at`.
+ * REQUIRES: `target` has `recordSizeBound(record)` bytes available.
+ * @returns The offset after the record.
+ * @throws KvError INVALID_ARGUMENT if the key or value is too long, or a flag is unknown.
  */
 export function encodeRecord(target: Uint8Array, at: number, record: StoredRecord): number {
   const { key, value } = record;
@@ -82,10 +84,10 @@ export function encodeRecord(target: Uint8Array, at: number, record: StoredRecor
   return offset + value.length;
 }
 
-/** Reads packed records one after the other without making objects; `record()` makes one where it is wanted. */
+/** Decodes records one by one without allocating. `record()` builds an object on demand. */
 export class RecordReader {
   bytes: Uint8Array;
-  /** Where the record begins, and where the next one does. */
+  /** The current record's byte range, [start, end). */
   start = 0;
   end = 0;
   modRevision = 0;
@@ -117,7 +119,7 @@ export class RecordReader {
     let value = byte & 0x7f;
     let factor = 128;
     while (byte >= 0x80) {
-      // Endless groups of zeros would never pass MAX_SAFE_INTEGER, and come to NaN once the factor is infinite.
+      // Bound the length. A long run of zero groups would pass the range check and eventually produce NaN.
       if (factor > MAX_FACTOR) throw new RangeError('a number is longer than allowed');
       byte = bytes[offset++];
       if (byte === undefined) throw truncated();
@@ -130,8 +132,8 @@ export class RecordReader {
   }
 
   /**
-   * Reads the record at `at`.
-   * @throws RangeError when the bytes are not a record (never for bytes that `encodeRecord` wrote).
+   * Decodes the record at offset `at`.
+   * @throws RangeError if the bytes are malformed. The output of `encodeRecord` never is.
    */
   read(at: number): void {
     this.start = at;
@@ -159,7 +161,7 @@ export class RecordReader {
     if (this.end > this.bytes.length) throw truncated();
   }
 
-  /** The record last read, as views. */
+  /** Returns the last decoded record. Its key and value are views. */
   record(): StoredRecord {
     const valueStart = this.keyStart + this.keyLength;
     return {

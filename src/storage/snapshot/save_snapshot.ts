@@ -1,8 +1,8 @@
 /**
- * A portable snapshot into a file of its own.
+ * Saves a portable snapshot to a file atomically.
  *
- * Invariants: under the file's name there is either what was there before or a whole snapshot that was checked: it is written beside, synced, looked through, and renamed; what failed leaves
- * nothing behind.
+ * The data goes to a temporary file, which is synced, checked and renamed. The target holds either its old
+ * content or a complete snapshot. A failure removes the temporary file.
  */
 import { KvError } from '../../errors.ts';
 import { type Disk, DiskError } from '../disk/disk.ts';
@@ -10,19 +10,19 @@ import { openPortable } from './trailer.ts';
 
 export interface SavedSnapshot {
   readonly path: string;
-  /** Where it lies. */
+  /** The parent directory of `path`. */
   readonly directory: string;
-  /** Of all chunks. */
+  /** Expected total size of all chunks. */
   readonly sizeBytes: number;
   readonly chunks: AsyncIterable<Uint8Array>;
 }
 
-/** @throws KvError what the chunks end with; CORRUPT, NO_SPACE, STORAGE_FAILED */
+/** @throws KvError CORRUPT, NO_SPACE, STORAGE_FAILED, or any error from `chunks`. */
 export async function saveSnapshot(disk: Disk, snapshot: SavedSnapshot): Promise<void> {
   const { path, directory } = snapshot;
   const beside = `${path}.part`;
   try {
-    // Of a run that was killed.
+    // Remove a temporary file left by a killed process.
     if (await disk.exists(beside)) await disk.remove(beside);
     try {
       await write(disk, beside, snapshot);

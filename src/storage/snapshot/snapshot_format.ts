@@ -1,14 +1,16 @@
 /**
- * The bytes of a snapshot file (docs/formats/snapshot.md). All integers little-endian.
+ * The snapshot file format (docs/formats/snapshot.md). All integers are little-endian.
  *
  *     file    := header block* footer
- *     header  := magic "KVSNAP\r\n"  version:u16 (1)  reserved:u16 (0)  stateLength:u32  index:u64  term:u64  state  crc:u32
+ *     header  := magic "KVSNAP\r\n"  version:u16 (1)  reserved:u16 (0)  stateLength:u32
+ *                index:u64  term:u64  state  crc:u32
  *     block   := payloadLength:u32 (> 0)  recordCount:u32 (> 0)  crc:u32  payload
  *     footer  := 0:u32  recordCount:u64  sizeBytes:u64  blocksCrc:u32  crc:u32
  *
- * A header's and a footer's `crc` covers all of it that comes before; a block's covers its payload and the two fields before the crc. `blocksCrc` is
- * the CRC-32 over the four-byte crcs of all blocks, in order: no block can be missing, doubled or moved. `sizeBytes` is the whole file's length.
- * A payload is packed records (record_codec.ts) in record order, which goes on from block to block.
+ * Each `crc` covers all other bytes of its header, block or footer. `blocksCrc` is the CRC-32 of all
+ * four-byte block CRCs in order, which detects missing, duplicated or reordered blocks. `sizeBytes` is the
+ * length of the whole file. Payloads hold encoded records (record_codec.ts), sorted in record order across
+ * blocks.
  */
 
 import { crc32 } from 'node:zlib';
@@ -25,7 +27,7 @@ export const HEADER_FIXED_BYTES = 32;
 export const CRC_BYTES = 4;
 export const BLOCK_HEADER_BYTES = 12;
 export const FOOTER_BYTES = 28;
-/** A block is closed when its payload has reached this. */
+/** A block is closed once its payload reaches this size. */
 export const BLOCK_TARGET_BYTES = 64 * 1024;
 export const MAX_PAYLOAD_BYTES = BLOCK_TARGET_BYTES + MAX_RECORD_BYTES;
 export const MAX_STATE_BYTES = 1024 * 1024 * 1024;
@@ -35,7 +37,7 @@ function setU64(view: DataView, at: number, value: number): void {
   view.setUint32(at + 4, Math.floor(value / 0x100000000), true);
 }
 
-/** A number above MAX_SAFE_INTEGER is given as undefined. */
+/** Returns undefined if the value exceeds MAX_SAFE_INTEGER. */
 function getU64(view: DataView, at: number): number | undefined {
   const value = view.getUint32(at, true) + view.getUint32(at + 4, true) * 0x100000000;
   return Number.isSafeInteger(value) ? value : undefined;
@@ -62,7 +64,7 @@ export function encodeHeader(applied: AppliedState): Uint8Array {
   return bytes;
 }
 
-/** What went wrong, in words, or what was read. */
+/** A decoded value, or a description of why decoding failed. */
 export type Decoded<T> =
   | { readonly ok: true; readonly value: T }
   | { readonly ok: false; readonly problem: string };
@@ -71,7 +73,7 @@ function bad(problem: string): { ok: false; problem: string } {
   return { ok: false, problem };
 }
 
-/** The state's length from the fixed part of a header. */
+/** Validates the fixed part of a header and returns the length of the state. */
 export function decodeStateLength(fixed: Uint8Array, fileBytes: number): Decoded<number> {
   if (fixed.length < HEADER_FIXED_BYTES) return bad('the header is cut off');
   for (let i = 0; i < MAGIC.length; i++) if (fixed[i] !== MAGIC[i]) return bad('this is not a snapshot file');
@@ -85,7 +87,10 @@ export function decodeStateLength(fixed: Uint8Array, fileBytes: number): Decoded
   return { ok: true, value: length };
 }
 
-/** The version of a snapshot that a later release wrote; undefined for any other file. `header`: as far as its length leads, or the fixed part. */
+/**
+ * Returns the format version if a newer release wrote the snapshot, otherwise undefined. `header` is the full
+ * header if available, or else its fixed part.
+ */
 export function laterVersion(header: Uint8Array): number | undefined {
   if (header.length < HEADER_FIXED_BYTES || MAGIC.some((byte, i) => header[i] !== byte)) return undefined;
   const found = viewOf(header).getUint16(8, true);
@@ -98,7 +103,7 @@ export function laterVersion(header: Uint8Array): number | undefined {
   return isNewer({ found, known: VERSION, holdsWith }) ? found : undefined;
 }
 
-/** A whole header, as long as `decodeStateLength` told. */
+/** Decodes a complete header, sized according to `decodeStateLength`. */
 export function decodeHeader(bytes: Uint8Array): Decoded<AppliedState> {
   const view = viewOf(bytes);
   const end = bytes.length - CRC_BYTES;
@@ -110,7 +115,7 @@ export function decodeHeader(bytes: Uint8Array): Decoded<AppliedState> {
   return { ok: true, value: { index, term, state: bytes.subarray(HEADER_FIXED_BYTES, end) } };
 }
 
-/** Fills in a block's header. `block` is header and payload. Gives the block's crc. */
+/** Fills in the header at the start of `block`, which also holds the payload. Returns the block's CRC. */
 export function sealBlock(block: Uint8Array, recordCount: number): number {
   const view = viewOf(block);
   view.setUint32(0, block.length - BLOCK_HEADER_BYTES, true);
@@ -125,7 +130,7 @@ export function blockCrc(block: Uint8Array): number {
 }
 
 export interface BlockHeader {
-  /** 0: this is the footer. */
+  /** 0 marks the footer. */
   readonly payloadLength: number;
   readonly recordCount: number;
   readonly crc: number;
@@ -140,7 +145,7 @@ export function decodeBlockHeader(bytes: Uint8Array): BlockHeader {
   };
 }
 
-/** The running value of `blocksCrc`. */
+/** Adds a block's CRC to the running `blocksCrc`. */
 export function extendBlocksCrc(blocksCrc: number, crc: number): number {
   const bytes = new Uint8Array(4);
   viewOf(bytes).setUint32(0, crc, true);

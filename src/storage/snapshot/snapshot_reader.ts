@@ -1,8 +1,8 @@
 /**
- * Reads a snapshot file (snapshot_format.ts), one block in memory at a time.
+ * Reads a snapshot file (snapshot_format.ts), holding one block in memory at a time.
  *
- * Invariant: whatever it hands out has passed every check up to there: checksums, counts, lengths and the order of records. That the file is complete is
- * known when the last block has been followed by the footer.
+ * Returned data has passed the checksum, count, length and record order checks. The file is known to be
+ * complete only after the footer is read.
  */
 
 import { corruptFile, KvError } from '../../errors.ts';
@@ -28,7 +28,7 @@ import {
   VERSION,
 } from './snapshot_format.ts';
 
-/** What a snapshot is read from. */
+/** The file operations needed to read a snapshot. */
 export type SnapshotFile = Pick<DiskFile, 'path' | 'read' | 'sizeBytes' | 'close'>;
 
 export interface FileProblem {
@@ -40,7 +40,7 @@ export interface FileProblem {
 export class SnapshotReader {
   readonly applied: AppliedState;
   readonly sizeBytes: number;
-  /** Records handed out so far. */
+  /** Number of records returned so far. */
   recordCount = 0;
   readonly #file: SnapshotFile;
   #offset: number;
@@ -55,7 +55,10 @@ export class SnapshotReader {
     this.#offset = firstBlock;
   }
 
-  /** Reads and checks the header. Takes over the file. `sizeBytes`: of the snapshot, which something else may follow in the file. */
+  /**
+   * Reads and validates the header, and takes ownership of the file. `sizeBytes` is the snapshot's size,
+   * excluding any trailing data in the file.
+   */
   static async start(file: SnapshotFile, sizeBytes: number = file.sizeBytes()): Promise<SnapshotReader> {
     const headerBytes = await headerLength(file, sizeBytes);
     const header = decodeHeader(await readBytes(file, 0, headerBytes));
@@ -64,8 +67,8 @@ export class SnapshotReader {
   }
 
   /**
-   * The next block's payload and its records' count, all checked; undefined behind the last, when the footer has been checked too. The bytes are the
-   * caller's to keep.
+   * Returns the next validated block, whose bytes the caller owns. After the last block, validates the footer
+   * and returns undefined.
    * @throws KvError CORRUPT with `file` and `offset`; DiskError
    */
   async nextBlock(): Promise<{ payload: Uint8Array; recordCount: number } | undefined> {
@@ -91,7 +94,10 @@ export class SnapshotReader {
     return { payload, recordCount };
   }
 
-  /** All records, a block at a time; they are views of bytes that nobody else uses. Closes the file at the end. */
+  /**
+   * Yields the records block by block, then closes the file. Records are views into buffers that are never
+   * reused.
+   */
   async *records(): AsyncGenerator<StoredRecord[], void, void> {
     try {
       for (let block = await this.nextBlock(); block !== undefined; block = await this.nextBlock()) {
@@ -150,7 +156,10 @@ export class SnapshotReader {
   }
 }
 
-/** How long the header of a snapshot of `sizeBytes` is. @throws KvError CORRUPT, UNSUPPORTED_VERSION */
+/**
+ * Returns the header length of a snapshot whose total size is `sizeBytes`.
+ * @throws KvError CORRUPT, UNSUPPORTED_VERSION
+ */
 export async function headerLength(file: SnapshotFile, sizeBytes: number): Promise<number> {
   const fixed = await readBytes(file, 0, HEADER_FIXED_BYTES);
   const stateLength = decodeStateLength(fixed, sizeBytes);
@@ -160,7 +169,10 @@ export async function headerLength(file: SnapshotFile, sizeBytes: number): Promi
   throw corruptFile(file.path, 0, stateLength.problem);
 }
 
-/** The header of a file whose version is unknown, if its length is where it is today; else its fixed part. */
+/**
+ * Reads the header of an unknown format version, assuming the current layout. Returns only the fixed part if
+ * the length is implausible.
+ */
 async function laterHeader(file: SnapshotFile, fixed: Uint8Array): Promise<Uint8Array> {
   if (fixed.length < HEADER_FIXED_BYTES) return fixed;
   const stateLength = new DataView(fixed.buffer, fixed.byteOffset).getUint32(12, true);
@@ -169,7 +181,7 @@ async function laterHeader(file: SnapshotFile, fixed: Uint8Array): Promise<Uint8
 }
 
 /**
- * Opens a snapshot file: its header is checked at once, its blocks as they are read.
+ * Opens a snapshot file and validates its header. Blocks are validated as they are read.
  * @throws KvError CORRUPT, UNSUPPORTED_VERSION; DiskError
  */
 export async function openSnapshot(disk: Disk, path: string): Promise<SnapshotReader> {
@@ -182,7 +194,7 @@ export async function openSnapshot(disk: Disk, path: string): Promise<SnapshotRe
   }
 }
 
-/** Reads a whole snapshot file for the offline checker: what is wrong with it, an empty list when nothing is. */
+/** Verifies a whole snapshot file for the offline checker. Returns the first problem, or an empty list. */
 export async function verifySnapshot(disk: Disk, path: string): Promise<FileProblem[]> {
   let reader: SnapshotReader | undefined;
   try {
@@ -198,7 +210,10 @@ export async function verifySnapshot(disk: Disk, path: string): Promise<FileProb
   }
 }
 
-/** Reads all blocks, so that each is checked. @throws KvError CORRUPT; DiskError */
+/**
+ * Reads and validates all remaining blocks.
+ * @throws KvError CORRUPT; DiskError
+ */
 export async function readThrough(reader: SnapshotReader): Promise<void> {
   while ((await reader.nextBlock()) !== undefined);
 }

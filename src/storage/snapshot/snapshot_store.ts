@@ -1,14 +1,19 @@
 /**
- * The snapshots of a node: finished ones, to be sent to other nodes, and the one that is coming in.
+ * Stores a node's snapshots: finished ones to send to other nodes, and the incoming one.
  *
- *     snapshot-IIIIIIIIIIIIIIII-TTTTTTTTTTTTTTTT.kvsnap   a finished one (snapshot_format.ts); I: index, T: term, decimal
- *     *.tmp                                               one that was not finished
- *     incoming-I-T-S                                      what has come in (incoming_snapshot.ts)
+ *     snapshot-I-T.kvsnap   finished (snapshot_format.ts); index I and term T as 16 decimal digits
+ *     *.tmp                 unfinished
+ *     incoming-I-T-S        partly received (incoming_snapshot.ts)
  *
- * Invariants: a file gets its final name when all of it is on stable storage. The newest one is kept while somebody reads it, and of those before it at most MAX_OLDER
- * that were read from since the one after them came, so that a transfer under way can end. One that nobody reads goes: it is a copy of the whole store. Opening removes all but the newest, and that
- * one too if it is damaged: what is not needed keeps no store shut. One that is asked for from its beginning again may have been damaged on this disk: it is checked, and
- * thrown away if so, or the others would be sent it for ever.
+ * Invariants:
+ * - A file gets its final name only after it is fully durable.
+ * - Idle snapshots are deleted, because each is a full copy of the store.
+ * - Up to `MAX_OLDER` older snapshots are kept if they were read recently, so that running transfers can
+ *   finish.
+ * - Opening removes all but the newest snapshot, and that one too if it is corrupt, so it cannot block
+ *   startup.
+ * - If a transfer restarts from offset 0, the snapshot is verified and deleted if corrupt. Otherwise it would
+ *   be resent forever.
  */
 import { isDamage, KvError } from '../../errors.ts';
 import { type Disk, DiskError, type DiskFile } from '../disk/disk.ts';
@@ -22,44 +27,47 @@ import { writeSnapshot } from './snapshot_writer.ts';
 const NAME = /^snapshot-(\d{16})-(\d{16})\.kvsnap$/;
 const PAGE_BYTES = 256 * 1024;
 const MAX_OLDER = 2;
-/** Rounds of `sweep` that a snapshot, or a claim to one, may stay unused; less while room is short. */
+/**
+ * Number of `sweep` calls after which an unused snapshot or claim expires. The lower limit applies when disk
+ * space is low.
+ */
 const MAX_IDLE_ROUNDS = 60;
 const MAX_IDLE_ROUNDS_IN_NEED = 10;
 
-/** A finished snapshot. */
+/** Metadata of a finished snapshot. */
 export interface SnapshotFile {
   readonly path: string;
   readonly index: number;
   readonly term: number;
   readonly sizeBytes: number;
-  /** The state machine's bytes, as of `index`. */
+  /** The serialized state machine state as of `index`. */
   readonly state: Uint8Array;
 }
 
-/** The right of one reader to a snapshot, until it is released. Whoever does not begin to read loses it after a while. */
+/** Keeps a snapshot available to one reader until released. Expires if the reader stays idle. */
 export interface SnapshotClaim {
-  /** As SnapshotStore.readSync. */
+  /** Works like `SnapshotStore.readSync`. */
   read(offset: number, maxBytes: number): Uint8Array | undefined;
   release(): void;
 }
 
 interface Held extends SnapshotFile {
   readonly file: DiskFile;
-  /** Readers in this process, with the rounds that each has not read in. */
+  /** Claims by readers in this process, each with its number of idle sweeps. */
   readonly claims: Map<SnapshotClaim, number>;
-  /** Since it was last read from. */
+  /** Number of sweeps since the last `readSync`. */
   idleRounds: number;
-  /** Read from since the newest one came. */
+  /** True if `readSync` has read this snapshot since the newest one was published. */
   read: boolean;
-  /** How often it was read from its beginning. */
+  /** Number of reads at offset 0. */
   begun: number;
-  /** At so many beginnings it is checked whole. */
+  /** The whole file is verified when `begun` reaches this count. */
   checkAt: number;
 }
 
 export interface SnapshotStoreOptions {
   readonly disk: Disk;
-  /** A directory of its own; created when it is missing. */
+  /** A directory dedicated to snapshots. It is created if missing. */
   readonly path: string;
 }
 
@@ -71,7 +79,10 @@ export class SnapshotStore {
   readonly #incoming: IncomingSnapshot;
   readonly #lock = new SerialLock();
   #closed = false;
-  /** Hears why a finished snapshot was thrown away: it could not be read whole any more. Set by whoever keeps the log. */
+  /**
+   * Called with the error when an unreadable snapshot is discarded or a deletion fails. Set by the owner for
+   * logging.
+   */
   onThrownAway: (error: unknown) => void = () => undefined;
 
   private constructor(disk: Disk, path: string, incoming: IncomingSnapshot) {
@@ -103,7 +114,8 @@ export class SnapshotStore {
   }
 
   /**
-   * Writes a view of the tree to a file, unless there is a snapshot at its index already. Does not release the view.
+   * Writes a tree view to a snapshot file, unless one exists at its index or later. Does not release the
+   * view.
    * @throws KvError NO_SPACE, CLOSED; DiskError
    */
   create(view: TreeSnapshot): Promise<SnapshotFile> {
@@ -128,7 +140,10 @@ export class SnapshotStore {
     return openSnapshot(this.#disk, held.path);
   }
 
-  /** Bytes [offset, offset + maxBytes) of the snapshot at `index`, fewer at its end; undefined when it is gone. */
+  /**
+   * Reads up to `maxBytes` at `offset` from the snapshot at `index`. Returns undefined if that snapshot no
+   * longer exists.
+   */
   readSync(index: number, offset: number, maxBytes: number): Uint8Array | undefined {
     const held = this.#find(index);
     if (held === undefined) return undefined;
@@ -138,7 +153,10 @@ export class SnapshotStore {
     return readPart(held, offset, maxBytes);
   }
 
-  /** For a reader in this process: the snapshot stays until it releases it, and goes then unless other nodes read it as well. undefined: there is none at `index`. */
+  /**
+   * Claims a snapshot for a reader in this process, or returns undefined if there is none at `index`.
+   * Releasing the last claim deletes the snapshot unless other nodes are reading it.
+   */
   claim(index: number): SnapshotClaim | undefined {
     const held = this.#find(index);
     if (held === undefined) return undefined;
@@ -156,7 +174,7 @@ export class SnapshotStore {
     return claim;
   }
 
-  /** Lets go what nobody has read for some time: to be called once a second. */
+  /** Expires idle claims and deletes idle snapshots. Call this once a second. */
   sweep(roomIsShort: boolean): void {
     const maxRounds = roomIsShort ? MAX_IDLE_ROUNDS_IN_NEED : MAX_IDLE_ROUNDS;
     for (const held of this.#held) {
@@ -169,10 +187,11 @@ export class SnapshotStore {
   }
 
   /**
-   * Takes a chunk of an incoming snapshot: stored when it begins at the byte that is wanted next, else left. Another snapshot than the last time
-   * begins anew. Writing goes on in the background.
-   * @returns the offset of the byte wanted next: the snapshot's size when it is complete, so that `finishIncoming` may be called.
-   * @throws KvError PROTOCOL for a chunk beyond the snapshot's size, NO_SPACE when an earlier chunk could not be written; DiskError
+   * Stores a chunk of an incoming snapshot in the background. Ignores it unless it starts at the expected
+   * offset. A different `key` restarts the transfer.
+   * @returns The next expected offset. When that equals the snapshot's size, call `finishIncoming`.
+   * @throws KvError PROTOCOL if the chunk exceeds the snapshot's size, NO_SPACE if an earlier chunk could not
+   * be written; DiskError
    */
   receive(key: SnapshotKey, offset: number, data: Uint8Array): number {
     this.#assertOpen();
@@ -180,8 +199,9 @@ export class SnapshotStore {
   }
 
   /**
-   * Checks the incoming snapshot whole and makes it the newest one.
-   * @throws KvError CORRUPT when it is damaged or is not what it was announced as: it is then thrown away, to be sent again; NO_SPACE
+   * Verifies the incoming snapshot and publishes it as the newest one.
+   * @throws KvError NO_SPACE, or CORRUPT if it is damaged or does not match its key. It is then discarded and
+   * must be resent.
    */
   finishIncoming(): Promise<SnapshotFile> {
     return this.#exclusive(async () => {
@@ -230,7 +250,10 @@ export class SnapshotStore {
     return `${this.#path}/snapshot-${String(index).padStart(16, '0')}-${String(term).padStart(16, '0')}.kvsnap`;
   }
 
-  /** Checks all of a snapshot beside other work. Not at each beginning: that is asked for again while an answer is under way, too. */
+  /**
+   * Verifies a snapshot in the background. Backs off exponentially, because offset 0 is also reread while a
+   * response is still in flight.
+   */
   #suspect(held: Held): void {
     held.checkAt = Number.POSITIVE_INFINITY;
     this.#check(held).then(
@@ -255,7 +278,7 @@ export class SnapshotStore {
     this.#drop(held);
   }
 
-  /** Nobody can read it from now on. */
+  /** Makes a snapshot unavailable immediately and deletes its file in the background. */
   #drop(held: Held): void {
     if (!this.#held.includes(held)) return;
     this.#held = this.#held.filter((other) => other !== held);
@@ -267,7 +290,7 @@ export class SnapshotStore {
       .catch((error: unknown) => this.onThrownAway(error));
   }
 
-  /** Gives a complete file its name, and lets older ones go. */
+  /** Renames a complete file to its final name and deletes unused older snapshots. */
   async #publish(from: string, path: string): Promise<SnapshotFile> {
     await this.#disk.rename(from, path);
     await this.#disk.syncDirectory(this.#path);
@@ -289,14 +312,17 @@ export class SnapshotStore {
     return newest;
   }
 
-  /** A damaged one is of no use to anybody, one of a later release is left alone. */
+  /**
+   * Opens a snapshot found at startup. Deletes it if it is corrupt, and ignores it if a newer release wrote
+   * it.
+   */
   async #holdOrRemove(path: string): Promise<void> {
     try {
       await this.#hold(path);
     } catch (error) {
       if (isDamage(error)) {
         await this.#disk.remove(path);
-        // Else it would be back after a loss of power.
+        // Without this sync, the file could reappear after a power loss.
         await this.#disk.syncDirectory(this.#path);
       } else if (!(error instanceof KvError && error.code === 'UNSUPPORTED_VERSION')) throw error;
     }

@@ -1,8 +1,10 @@
 /**
- * Writes a snapshot file (snapshot_format.ts) from records that come in pages.
+ * Writes a snapshot file (snapshot_format.ts) from pages of records.
  *
- * Invariants: when it answers, the whole file is on stable storage (its name is not: the caller syncs the directory); at most about one page and
- * WRITE_BYTES are in memory; a file that could not be finished is removed.
+ * Invariants:
+ * - On success the file's content is durable. The caller must sync the directory.
+ * - Memory use is about one page plus WRITE_BYTES.
+ * - On failure the partial file is removed.
  */
 import { isError, KvError } from '../../errors.ts';
 import { type AppliedState, compareKeys, type MaybePromise, type StoredRecord } from '../../record.ts';
@@ -21,7 +23,7 @@ import {
 const WRITE_BYTES = 512 * 1024;
 const BUFFER_BYTES = WRITE_BYTES + 4 * BLOCK_TARGET_BYTES;
 
-/** Packs records into blocks in one buffer, which is handed out to be written and then used again. */
+/** Packs records into blocks in a buffer that is reused after each write. */
 class BlockPacker {
   #buffer = new Uint8Array(BUFFER_BYTES);
   #size = 0;
@@ -57,7 +59,10 @@ class BlockPacker {
     this.#blockRecords = 0;
   }
 
-  /** What is packed, as a view: to be written before the next `append`. REQUIRES: no open block. */
+  /**
+   * Returns a view of the packed blocks, valid until the next `append`.
+   * REQUIRES: no block is open.
+   */
   take(): Uint8Array {
     const bytes = this.#buffer.subarray(0, this.#size);
     this.#size = 0;
@@ -82,10 +87,10 @@ class BlockPacker {
 }
 
 /**
- * Writes `path`, which must not exist. `nextRecords` gives pages in record order, an empty one at the end; records are used up in the turn in
- * which they come, so views are fine.
- * @returns the file's size in bytes.
- * @throws DiskError, KvError INTERNAL for records out of order, and whatever `nextRecords` throws.
+ * Writes a snapshot to `path`, which must not exist. `nextRecords` returns pages in record order and an empty
+ * page at the end. Each page is consumed synchronously, so records may be views.
+ * @returns The file size in bytes.
+ * @throws DiskError, KvError INTERNAL if records are out of order, or any error from `nextRecords`.
  */
 export async function writeSnapshot(
   disk: Disk,
@@ -131,7 +136,10 @@ async function writeTo(
   return sizeBytes;
 }
 
-/** Closes and removes what was begun; a failure of that must not hide why it was given up. */
+/**
+ * Closes and removes a partial file. A cleanup error is attached to the original error instead of replacing
+ * it.
+ */
 async function abandon(disk: Disk, file: DiskFile, cause: unknown): Promise<void> {
   try {
     await file.close();

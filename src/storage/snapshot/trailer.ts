@@ -1,11 +1,14 @@
 /**
- * Snapshots as they leave the cluster and come back: the file of docs/formats/snapshot.md, alone or with what etcd's clients want to find behind it.
+ * The export and import format for snapshots: the file from docs/formats/snapshot.md, optionally followed by
+ * the checksum trailer that etcd clients expect.
  *
  *     portable := file [padding sha256]
- *     padding  := zeros up to a multiple of 512 bytes       sha256: 32 bytes, over everything before it
+ *     padding  := zeros up to a multiple of 512 bytes
+ *     sha256   := 32 bytes, over everything before it
  *
- * Invariants: whether a trailer is there follows from the length alone (length % 512 is 32), as clients of etcd decide it; a snapshot of that very length is taken for one without trailer when its own
- * footer ends the file; what follows a snapshot and is no trailer is damage.
+ * etcd clients detect the trailer by length alone (length % 512 is 32). This module treats a file that ends
+ * with its own footer as having no trailer, even at that length. Any data after the footer other than a valid
+ * trailer is corruption.
  */
 
 import { createHash } from 'node:crypto';
@@ -19,12 +22,12 @@ const ALIGNMENT_BYTES = 512;
 const DIGEST_BYTES = 32;
 const READ_BYTES = 1024 * 1024;
 
-/** What a snapshot of so many bytes takes with its trailer. */
+/** Returns a snapshot's size including its trailer. */
 export function sizeWithTrailer(sizeBytes: number): number {
   return Math.ceil(sizeBytes / ALIGNMENT_BYTES) * ALIGNMENT_BYTES + DIGEST_BYTES;
 }
 
-/** The chunks of a snapshot, then its trailer. */
+/** Yields a snapshot's chunks, followed by its trailer. */
 export async function* withTrailer(
   chunks: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array, void, void> {
@@ -39,7 +42,10 @@ export async function* withTrailer(
   yield Buffer.concat([padding, hash.update(padding).digest()]);
 }
 
-/** Opens a snapshot with or without trailer; the trailer is checked, the header too, blocks as they are read. @throws KvError CORRUPT, DiskError */
+/**
+ * Opens a snapshot and validates its header and optional trailer. Blocks are validated as they are read.
+ * @throws KvError CORRUPT; DiskError
+ */
 export async function openPortable(disk: Disk, path: string): Promise<SnapshotReader> {
   const file = await disk.open(path, 'read');
   try {
@@ -52,7 +58,10 @@ export async function openPortable(disk: Disk, path: string): Promise<SnapshotRe
   }
 }
 
-/** Steps from block to block to the footer. What the steps go by is checked when the blocks are read. */
+/**
+ * Returns the size without the trailer by following block lengths to the footer. The lengths are verified
+ * later, when the blocks are read.
+ */
 async function contentBytes(file: DiskFile): Promise<number> {
   const total = file.sizeBytes();
   let at = await headerLength(file, total);

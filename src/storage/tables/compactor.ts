@@ -1,9 +1,14 @@
 /**
- * Compaction in the background: picks (compaction_picker.ts), has a runner merge, commits.
+ * Background compaction: picks a compaction (compaction_picker.ts), runs the merge on a job runner and
+ * commits the result.
  *
- * Invariants: one compaction at a time; it changes nothing that a reader could see but the place of records, and drops only what the compact revision allows; where a
- * merge has no room, a part of it is done that has (fitting_compaction.ts); one that finds no space after all is given up without a trace and tried again later; a table in
- * which damage was met is in no compaction from then on.
+ * Invariants:
+ * - One compaction runs at a time.
+ * - A compaction never changes read results. It moves records and drops only those that the compact revision
+ *   allows.
+ * - If a merge does not fit the free space, a smaller part of it runs instead (fitting_compaction.ts).
+ * - A merge that still runs out of space is discarded and retried later.
+ * - A table known to be damaged is excluded from all later compactions.
  */
 
 import { KvError } from '../../errors.ts';
@@ -27,15 +32,17 @@ import type { FileNumbers, JobRunner, MergeControl } from './jobs/job_runner.ts'
 import type { TableStore } from './table_store.ts';
 
 const RETRY_MS = 5_000;
-/** Room for so many flushes is left beside a compaction, if one can be done that leaves it. */
+/** A compaction leaves free space for this many flushes, if possible. */
 const AMPLE_FLUSHES = 3;
-/** Runs in level 0, as multiples of the trigger, from which writers are slowed, and with which they stand still. */
+/** Level 0 run counts, as multiples of `l0Trigger`, at which writes are throttled and at which they stall. */
 const SLOW_AT = 2;
 const STOP_AT = 5;
-/** The same for the bytes that wait to be rewritten, as multiples of levelBaseBytes. */
+/** The throttle and stall thresholds for pending compaction bytes, as multiples of `levelBaseBytes`. */
 const SLOW_AT_BASES = 64;
 const STOP_AT_BASES = 256;
-/** A compaction that damage keeps from its work slows writers no more than this: repair needs them. */
+/**
+ * Maximum write pressure while damage blocks compaction. Writes must not stall, because repair needs them.
+ */
 const BLOCKED_PRESSURE = 0.75;
 
 export interface CompactorOptions {
@@ -45,19 +52,19 @@ export interface CompactorOptions {
   readonly ports: Ports;
   readonly picking: CompactionOptions;
   readonly tables: TableOptions;
-  /** Bytes a second while nothing presses. */
+  /** Compaction rate limit when there is no backlog. */
   readonly idleBytesPerSecond: number;
-  /** Numbers of damaged tables; `onDamage` adds to it. */
+  /** File numbers of damaged tables. `onDamage` adds to this set. */
   readonly damaged: ReadonlySet<number>;
-  /** A merge met damage in a table. */
+  /** Called when a merge finds damage in an input table. */
   readonly onDamage: (fileNumber: number, error: KvError) => void;
 }
 
 export class Compactor {
-  /** Bytes that compactions have written, and read, since the tree was opened. */
+  /** Bytes written and read by compactions since the tree was opened. */
   bytesWritten = 0;
   bytesRead = 0;
-  /** Tables that moved without being rewritten. */
+  /** Number of tables moved to another level without a rewrite. */
   tablesMoved = 0;
   compactions = 0;
   readonly #options: CompactorOptions;
@@ -65,13 +72,16 @@ export class Compactor {
   #running: Promise<void> | undefined;
   #control: { cancelled: boolean } | undefined;
   #retry: TimerHandle | undefined;
-  /** Nothing is begun while this is above 0. */
+  /** No compaction starts while this is above 0. */
   #holds = 0;
   #blocked = false;
   #pressure = 0;
-  /** A merge ran out of space: what merges leave out is not counted on any more until compaction has caught up. */
+  /**
+   * Whether output estimates subtract garbage. Cleared when a merge runs out of space, and set again once
+   * compaction has caught up.
+   */
   #countsOnGarbage = true;
-  /** Output of merges whose inputs are still there, by estimate. */
+  /** Estimated output size of merges whose inputs are not deleted yet. */
   #borrowedBytes = 0;
 
   constructor(options: CompactorOptions) {
@@ -83,12 +93,12 @@ export class Compactor {
     return this.#control !== undefined;
   }
 
-  /** How far behind: 0 up to SLOW_AT, 1 when writers must wait. */
+  /** Write backpressure from the compaction backlog: 0 up to `SLOW_AT`, 1 when writes must stall. */
   get pressure(): number {
     return this.#pressure;
   }
 
-  /** Room that merges take for now, and that the end of each gives back. */
+  /** Disk space that merges use temporarily and release when they finish. */
   get borrowedBytes(): number {
     return this.#borrowedBytes;
   }
@@ -97,7 +107,9 @@ export class Compactor {
     return pendingCompactionBytes(this.#options.store.levels, this.#options.picking);
   }
 
-  /** Something changed: looks for work, also where there was no room for any before. */
+  /**
+   * Looks for work after a change. Also retries at once a compaction that was postponed for lack of space.
+   */
   wake(): void {
     this.#measure();
     if (this.#running !== undefined || this.#holds > 0) return;
@@ -107,11 +119,11 @@ export class Compactor {
     this.#running = this.#run();
   }
 
-  /** Gives up what is under way and begins nothing until `resume`. */
+  /** Cancels the running compaction and starts no other until `resume`. */
   async hold(): Promise<void> {
     this.#holds++;
     if (this.#control !== undefined) this.#control.cancelled = true;
-    // A merge that waits for its turn must hear of it.
+    // Unblock a merge waiting in the rate limiter, so that it sees the cancellation.
     this.#limiter.setRate(Number.POSITIVE_INFINITY);
     await this.#running;
   }
@@ -121,7 +133,7 @@ export class Compactor {
     this.wake();
   }
 
-  /** Waits until nothing is under way or wanted. What was given up for want of space does not count. */
+  /** Waits until no compaction is running or due. Ignores compactions postponed for lack of space. */
   async settled(): Promise<void> {
     while (this.#running !== undefined) await this.#running;
   }
@@ -134,7 +146,7 @@ export class Compactor {
   }
 
   async #run(): Promise<void> {
-    // Not in the turn of whoever woke it.
+    // Yield, so that picking does not run in the caller's event loop turn.
     await new Promise<void>((resolve) => this.#options.ports.timers.afterIo(resolve));
     const { store, picking, damaged } = this.#options;
     while (this.#holds === 0 && store.failure === undefined) {
@@ -145,11 +157,11 @@ export class Compactor {
       this.#measure();
     }
     this.#measure();
-    // In the turn that found nothing more to do, so that whatever comes next starts anew.
+    // Clear this in the same turn as the last pick, so that any later `wake` starts a new run.
     this.#running = undefined;
   }
 
-  /** False: not now. */
+  /** Runs one compaction. Returns false if the compaction loop should stop for now. */
   async #compact(compaction: Compaction): Promise<boolean> {
     const control = { cancelled: false };
     this.#control = control;
@@ -208,7 +220,7 @@ export class Compactor {
       borrowed.end();
       throw error;
     }
-    // What a reader still holds goes later: nobody waits for that.
+    // Not awaited: inputs that a reader still holds are deleted later.
     void store.tidy().then(() => borrowed.end());
   }
 
@@ -240,21 +252,27 @@ export class Compactor {
     };
   }
 
-  /** After a final failure files stay: which manifest a restart finds is not known, and it removes what that one does not name. */
+  /**
+   * Deletes a failed merge's outputs. After a fatal store failure they are kept, because it is unknown which
+   * manifest a restart will find. The restart deletes unreferenced files.
+   */
   async #discard(numbers: FileNumbers): Promise<void> {
     const { store } = this.#options;
     if (store.failure === undefined) await store.discard(numbers);
   }
 
-  /** The compaction, or a part of it, for which there is room beside a flush; else one that removes garbage, if there is room for that. */
+  /**
+   * Returns the compaction, or a part of it, that fits the free space together with a flush. Otherwise
+   * returns a garbage-removing compaction that fits, if there is one.
+   */
   async #fitting(compaction: Compaction): Promise<Compaction | undefined> {
     if (compaction.kind === 'move') return compaction;
     const { disk, store, tables, picking, damaged } = this.#options;
     const leftBytes = await disk.spaceLeftBytes(store.directory);
     const { levels, compactRevision } = store;
-    // A small store is flushed in small pieces.
+    // Assume that a small store has small flushes.
     const flushBytes = Math.min(tables.tableSizeBytes, bytesOfTables(levels.all()));
-    // Writes go on meanwhile: the last room is taken only where nothing else can be done.
+    // Writes continue during the merge, so use up the flush headroom only as a last resort.
     for (const flushes of [AMPLE_FLUSHES, 1]) {
       const roomBytes = leftBytes - flushes * flushBytes;
       const fits = (merge: Merge): boolean => this.#outputBytes(merge) <= roomBytes;
@@ -267,14 +285,15 @@ export class Compactor {
     return undefined;
   }
 
-  /** What a merge will write, by estimate; the most that it can, after one has run out of space. */
+  /** Estimates the output size of a merge. Returns the worst case after a merge has run out of space. */
   #outputBytes(merge: Merge): number {
     const { store } = this.#options;
     const inputs = merge.inputs.flat();
     if (!this.#countsOnGarbage) return bytesOfTables(inputs);
     const lower = new Set(store.levels.level(merge.level).filter((table) => inputs.includes(table)));
     const records = [...lower].reduce((sum, { info }) => sum + info.recordCount, 0);
-    // What a tombstone from above takes with it: on a full disk that is what makes the merge possible.
+    // Average bytes that one upper-level tombstone removes. On a full disk, the merge fits only if these are
+    // counted.
     const hiddenBytes = records === 0 ? 0 : bytesOfTables([...lower]) / records;
     const isBottom = merge.below.length === 0;
     let outputBytes = 0;
@@ -294,12 +313,12 @@ export class Compactor {
     return false;
   }
 
-  /** After a compaction failed: whether to look for another one at once. */
+  /** Handles a failed compaction. Returns whether to pick another one immediately. */
   #survives(error: unknown, compaction: Compaction): boolean {
     const { store } = this.#options;
     if (error instanceof KvError) {
       if (error.code === 'CANCELLED') return false;
-      // No memory for it, or no space: both may come back.
+      // Lack of memory or disk space may be temporary.
       if (error.code === 'UNAVAILABLE' || error.code === 'NO_SPACE') return this.#later();
     }
     if (error instanceof DiskError && error.code === 'NO_SPACE') this.#countsOnGarbage = false;
@@ -312,7 +331,7 @@ export class Compactor {
     return judged instanceof DiskError ? this.#later() : false;
   }
 
-  /** Follows the levels: how urgent compaction is, how much writers must be slowed. */
+  /** Recomputes the write pressure and the compaction rate from the current levels. */
   #measure(): void {
     const { store, picking, idleBytesPerSecond } = this.#options;
     const runs = store.levels.runCount() / picking.l0Trigger;
@@ -325,7 +344,7 @@ export class Compactor {
   }
 }
 
-/** The output of a merge as it grows, by the share of its input that was gone through. */
+/** Estimates a running merge's output size from the fraction of its input processed so far. */
 class Borrowed {
   readonly #outputShare: number;
   readonly #change: (bytes: number) => void;
@@ -350,12 +369,12 @@ class Borrowed {
   }
 }
 
-/** Where a value lies between two others, from 0 to 1. */
+/** Returns the position of `value` between `low` and `high`, clamped to [0, 1]. */
 function share(value: number, low: number, high: number): number {
   return Math.min(1, Math.max(0, (value - low) / (high - low)));
 }
 
-/** The input that an error tells the damage of: bytes that are wrong, or that the disk does not give. */
+/** Returns the input table that `error` reports as corrupt or unreadable, if any. */
 function damagedInput(error: unknown, merge: Merge): { fileNumber: number; error: KvError } | undefined {
   const damage = asDamage(error);
   const path = String(damage?.details['file'] ?? '');
@@ -375,7 +394,7 @@ function asDamage(error: unknown): KvError | undefined {
   });
 }
 
-/** A merge that lost or invented records must not be committed. */
+/** Checks record counts, so that a merge that lost or added records is not committed. */
 function checkOutputs(
   inputs: readonly PlacedTable[],
   outputs: readonly TableInfo[],

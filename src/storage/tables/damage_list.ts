@@ -1,7 +1,9 @@
 /**
- * The damage that reads and compactions have met in tables: which file, where, and which keys may be affected.
+ * Tracks table damage found by reads and compactions: the file, the offset and the affected key range.
  *
- * Invariants: one entry for a table, the first that was met; a table that is no longer part of the tree is not on the list.
+ * Invariants:
+ * - Only the first damage found in each table is recorded.
+ * - A table that has left the tree is not listed.
  */
 import type { KvError } from '../../errors.ts';
 import { parseTableName } from './format/format.ts';
@@ -13,7 +15,7 @@ export interface DamagedTable {
   readonly level: number;
   readonly offset: number;
   readonly problem: string;
-  /** Reads of keys from here to `largestKey`, both included, may fail; those of other keys do not. */
+  /** Only reads of keys from `smallestKey` to `largestKey`, inclusive, may fail. */
   readonly smallestKey: Uint8Array;
   readonly largestKey: Uint8Array;
 }
@@ -27,13 +29,13 @@ interface Damage {
 export class DamageList {
   readonly #tables = new Map<number, Damage>();
 
-  /** Numbers of the damaged tables; a live view. */
+  /** A live view of the damaged tables' file numbers. */
   get fileNumbers(): ReadonlySet<number> {
     return this.#fileNumbers;
   }
   readonly #fileNumbers = new Set<number>();
 
-  /** Notes a KvError CORRUPT that names a table's file. False: it names none, or the table was on the list. */
+  /** Records a CORRUPT error. Returns false if it names no table file or the table is already listed. */
   note(error: KvError): boolean {
     const file = String(error.details['file'] ?? '');
     const table = parseTableName(file.slice(file.lastIndexOf('/') + 1));
@@ -48,7 +50,7 @@ export class DamageList {
     return true;
   }
 
-  /** Forgets tables that are gone. */
+  /** Removes the entries of tables that are no longer in `levels`. */
   keepOnly(levels: Levels): void {
     if (this.#tables.size === 0) return;
     const present = new Set(levels.fileNumbers().flat());

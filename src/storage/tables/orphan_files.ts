@@ -1,13 +1,13 @@
 /**
- * Removing table files that no manifest names: what a crash, a job that was given up or a compaction left behind.
+ * Deletes table files that no manifest references: leftovers from crashes, aborted jobs and compactions.
  *
- * Invariant: files that are not named like a table are nobody's business here.
+ * Invariant: files without a table file name are never touched.
  */
 import { type Disk, DiskError } from '../disk/disk.ts';
 import { parseTableName } from './format/format.ts';
 
 /**
- * Removes the table files, finished or not, that `isOrphan` picks by their number. Gives how many.
+ * Deletes the finished and temporary table files that `isOrphan` selects. Returns the number deleted.
  * @throws DiskError
  */
 export async function removeOrphans(

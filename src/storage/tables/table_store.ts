@@ -1,12 +1,16 @@
 /**
- * What a tree of tables consists of at a moment, in memory and on disk: the levels, the manifest that names them, the open tables, the files.
+ * The current state of the LSM tree in memory and on disk: levels, manifest, open tables and files.
  *
- * The order of every change: new table files are written, synced and named by whoever made them; `commit` syncs their directory, opens them, replaces the
- * manifest, and only then shows the new levels to readers. A crash anywhere leaves the old state or the new one, and perhaps files that no manifest names:
- * they are removed at the next open, or here once nobody reads them any more.
+ * A job first writes, syncs and renames its new tables. `commit` then syncs their directory, opens them,
+ * replaces the manifest and finally publishes the new levels. A crash leaves the old or the new state, and
+ * possibly unreferenced files, which the next open deletes. Replaced tables are deleted once their last
+ * reader finishes.
  *
- * Invariants: changes come one after the other; `applied` and the levels change together (known failure 7); after a change whose outcome on disk is
- * unknown nothing is changed any more (known failure 1), reads go on.
+ * Invariants:
+ * - Changes are serialized.
+ * - `applied` and the levels change atomically, so the applied index always matches the data after a crash.
+ * - If a change has an unknown outcome on disk, such as a failed sync, all later changes are rejected: a
+ *   retry could hide lost data. Reads continue.
  */
 import { KvError, messageOf } from '../../errors.ts';
 import { Histogram, SYNC_BOUNDS } from '../../observability/metrics/instruments.ts';
@@ -29,7 +33,7 @@ import { TableSet } from './lookup/table_set.ts';
 import { removeIfThere, removeOrphans } from './orphan_files.ts';
 
 export const TABLES_DIRECTORY = 'tables';
-/** Tables that are opened at a time at the start. */
+/** Number of tables opened concurrently at startup. */
 const OPEN_AT_ONCE = 8;
 
 export interface TableStoreOptions {
@@ -40,9 +44,9 @@ export interface TableStoreOptions {
   readonly cacheMayGrow?: (() => boolean) | undefined;
 }
 
-/** A change of the whole. */
+/** An atomic change to the store. */
 export interface StoreChange {
-  /** Gives the new levels from those of the moment. */
+  /** Computes the new levels from those current at commit time. */
   readonly levels: (levels: Levels) => Levels;
   /** New tables, whose files are finished but whose directory is not synced. */
   readonly added: readonly TableInfo[];
@@ -59,17 +63,17 @@ export class TableStore {
   readonly #path: string;
   #manifest: Manifest;
   #nextFileNumber: number;
-  /** Newer than the manifest's until the next change is written. */
+  /** May be ahead of the manifest's value until the next commit. */
   #compactRevision: number;
   #failure: KvError | undefined;
   readonly #changes = new SerialLock();
   readonly #clock: Clock;
-  /** How long it takes to replace the manifest. */
+  /** Latency of manifest replacements. */
   readonly commitSeconds = new Histogram(SYNC_BOUNDS);
-  /** Tables that no manifest names any more and whose files are still there. */
+  /** Tables removed from the manifest whose files are not deleted yet. */
   readonly #leaving = new Set<number>();
   #tidyWaiters: (() => void)[] = [];
-  /** Called when other levels were published. */
+  /** Called after new levels are published. */
   onPublished: () => void = () => {};
   #named: Set<number>;
 
@@ -87,8 +91,10 @@ export class TableStore {
   }
 
   /**
-   * Opens what a directory holds, or makes an empty store there; removes what a crash left behind. Reads the manifest and, of each table, filter and index: no data.
-   * @throws KvError CORRUPT for a damaged or missing file that must be there, STORAGE_FAILED; DiskError
+   * Opens the store in a directory, or creates an empty one, and deletes files left by a crash. Reads the
+   * manifest and each table's filter and index, but no data blocks.
+   * @throws KvError STORAGE_FAILED, or CORRUPT if a required file is damaged or missing.
+   * @throws DiskError
    */
   static async open(options: TableStoreOptions): Promise<TableStore> {
     const { disk, path, ports } = options;
@@ -123,7 +129,7 @@ export class TableStore {
     return this.#manifest.levels;
   }
 
-  /** Another number whenever other levels are published. */
+  /** Changes whenever new levels are published. */
   get version(): number {
     return this.#manifest.sequence;
   }
@@ -140,14 +146,14 @@ export class TableStore {
     return this.#failure;
   }
 
-  /** Goes to disk with the next change: until then nothing was dropped because of it. */
+  /** The next commit persists the new value. That is safe because no record is dropped before a commit. */
   raiseCompactRevision(revision: number): boolean {
     if (revision <= this.#compactRevision) return false;
     this.#compactRevision = revision;
     return true;
   }
 
-  /** @throws KvError STORAGE_FAILED after a failure that was final */
+  /** @throws KvError STORAGE_FAILED after a fatal failure. */
   assertUsable(): void {
     if (this.#failure === undefined) return;
     throw new KvError('STORAGE_FAILED', `no table is written after a failure: ${this.#failure.message}`, {
@@ -155,7 +161,7 @@ export class TableStore {
     });
   }
 
-  /** Numbers for new files, never given before to a file that a manifest named. */
+  /** Reserves `count` file numbers that no manifest has ever referenced. */
   reserve(count: number): FileNumbers {
     const first = this.#nextFileNumber;
     this.#nextFileNumber += count;
@@ -164,7 +170,8 @@ export class TableStore {
 
   /**
    * Makes a change durable, then visible.
-   * @throws KvError STORAGE_FAILED (final), CLOSED; DiskError NO_SPACE: nothing has changed then
+   * @throws KvError STORAGE_FAILED (fatal), CLOSED
+   * @throws DiskError NO_SPACE, in which case the store is unchanged.
    */
   commit(change: StoreChange): Promise<void> {
     return this.#changes.run(async () => {
@@ -212,7 +219,10 @@ export class TableStore {
     this.onPublished();
   }
 
-  /** Opens new tables. What was just written and does not read back was never there: the disk lies. */
+  /**
+   * Opens new tables. Corruption in a table that was just written is fatal, because the disk cannot be
+   * trusted.
+   */
   async #open(added: readonly TableInfo[]): Promise<number[]> {
     const opened: number[] = [];
     try {
@@ -229,7 +239,10 @@ export class TableStore {
     return opened;
   }
 
-  /** Remembers a failure that was final. Gives the error to throw: KvErrors and NO_SPACE as they are, all else as STORAGE_FAILED. */
+  /**
+   * Records a fatal failure and returns the error to throw. KvErrors and NO_SPACE pass through. Any other
+   * error becomes STORAGE_FAILED.
+   */
   judge(error: unknown): unknown {
     if (error instanceof DiskError && error.code === 'NO_SPACE') return error;
     const failure = error instanceof KvError ? error : finalError('the tables cannot be written', error);
@@ -237,7 +250,7 @@ export class TableStore {
     return failure;
   }
 
-  /** Removes the files of a job that failed or was given up. A disk that refuses leaves them to the next open. */
+  /** Deletes the files of a failed or cancelled job. On a disk error, the next open deletes them instead. */
   async discard(numbers: FileNumbers): Promise<void> {
     const { first, count } = numbers;
     try {
@@ -251,9 +264,9 @@ export class TableStore {
     }
   }
 
-  /** Waits until the files of tables that nobody reads any more are removed. */
+  /** Waits until all obsolete tables without readers have been deleted. */
   async tidy(): Promise<void> {
-    // Of those that leave, the ones still open are pinned.
+    // Do not wait for obsolete tables that are still open: those are pinned.
     while (this.#leaving.size > Math.max(0, this.set.stats().openTables - this.#named.size))
       await new Promise<void>((resolve) => this.#tidyWaiters.push(resolve));
   }
@@ -264,7 +277,9 @@ export class TableStore {
     while (this.#leaving.size > 0) await new Promise<void>((resolve) => this.#tidyWaiters.push(resolve));
   }
 
-  /** A table is read no more: its file goes, if the manifest does not name it (at the end, all are closed). */
+  /**
+   * Deletes a closed table's file if it is obsolete. Live tables are also closed at shutdown, and must stay.
+   */
   #closed(fileNumber: number): void {
     if (!this.#leaving.has(fileNumber)) return;
     void this.#remove(fileNumber).then(() => {
@@ -274,18 +289,18 @@ export class TableStore {
   }
 
   async #remove(fileNumber: number): Promise<void> {
-    // After a failure it is not known what a restart will find the manifest to name.
+    // After a fatal failure, the manifest on disk may still reference this file.
     if (this.#failure !== undefined) return;
     try {
       await removeIfThere(this.#disk, tablePath(this.directory, fileNumber));
     } catch (error) {
-      // What could not be removed now is removed by the next open.
+      // Ignore disk errors: the next open deletes the file.
       if (!(error instanceof DiskError)) throw error;
     }
   }
 }
 
-/** The first manifest: from then on its absence is damage. */
+/** Writes the initial manifest. Once tables exist, a missing manifest counts as corruption. */
 async function createManifest(disk: Disk, path: string): Promise<Manifest> {
   const directory = `${path}/${TABLES_DIRECTORY}`;
   const names = await disk.list(directory);
@@ -321,7 +336,7 @@ async function openAll(set: TableSet, directory: string, tables: readonly TableI
   for (const result of results) if (result.status === 'rejected') throw result.reason;
 }
 
-/** A file that the manifest names and that is not there was lost. */
+/** Converts NOT_FOUND for a table listed in the manifest to CORRUPT. */
 function asMissing(error: unknown, file: string): unknown {
   if (!(error instanceof DiskError && error.code === 'NOT_FOUND')) return error;
   const problem = 'the manifest names this table, and the file is missing';

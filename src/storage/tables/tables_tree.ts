@@ -1,16 +1,17 @@
 /**
- * The tree on Kvorum's own tables: immutable sorted files in levels, written from memtables, compacted in the background (docs/decisions/0009_leveled_compaction.md).
+ * Kvorum's native LSM tree: immutable sorted tables in levels, flushed from memtables and compacted in the
+ * background (docs/decisions/0009_leveled_compaction.md).
  *
- *     MANIFEST    which tables there are, and the applied state up to which they hold everything (manifest.ts)
+ *     MANIFEST    the list of tables and the applied state that they cover (manifest.ts)
  *     tables/     the table files (docs/formats/table.md)
  *
- * Invariants
- * - A flush is durable when it answers: tables written and synced, their names synced, then the manifest replaced. `durable` moves with it, never before (known failures
- *   6 and 7); a crash anywhere leaves the flush whole or absent.
- * - No space (known failure 8): a flush fails with NO_SPACE and leaves nothing behind, so that it can be tried again; a compaction is given up in silence until there
- *   is room. Any other failure of a write or a sync is the last write: STORAGE_FAILED from then on, reads go on.
- * - Damage (known failure 9): reads that need the damaged bytes fail with CORRUPT, all others go on; a table in which damage was met is kept as it is and is never
- *   compacted, so that bad bytes do not get a good checksum.
+ * Invariants:
+ * - A flush is atomic, and durable once it resolves: it syncs the tables and their directory, then replaces
+ *   the manifest. `durable` advances only then, so the log never drops entries that the tree could lose.
+ * - On a full disk, a flush fails with NO_SPACE, leaves no files and can be retried. Compaction is silently
+ *   postponed. After any other write or sync failure, writes fail with STORAGE_FAILED and reads continue.
+ * - Only reads that need damaged bytes fail with CORRUPT. A damaged table is never compacted, so corrupt data
+ *   never gets a valid checksum.
  */
 
 import { isDamage, KvError } from '../../errors.ts';
@@ -44,19 +45,19 @@ import { buildTables } from './writer/record_table_builder.ts';
 
 const MIB = 1024 * 1024;
 const BITS_PER_KEY = 10;
-/** An install may write any number of tables. */
+/** File numbers reserved for a snapshot install, whose table count is not known in advance. */
 const INSTALL_NUMBERS = 1_000_000;
 
 export interface TablesTreeSettings {
   readonly blockSizeBytes: number;
   readonly tableSizeBytes: number;
   readonly blockCacheBytes: number;
-  /** Asked now and then while the cache grows. While it returns false, the cache keeps its size. */
+  /** Polled while the cache grows. The cache keeps its size while this returns false. */
   readonly cacheMayGrow?: (() => boolean) | undefined;
   readonly compression: 'none' | 'lz4';
-  /** Bytes a second of compaction while nothing presses. */
+  /** Compaction rate limit in bytes per second when there is no backlog. */
   readonly compactionRateBytes: number;
-  /** About the bytes of `l0Trigger` flushes: what the levels' sizes start from. */
+  /** Base for the level size targets: about the size of `l0Trigger` flushes. */
   readonly levelBaseBytes: number;
   readonly growth: number;
   readonly l0Trigger: number;
@@ -78,7 +79,7 @@ export interface TablesTreeOptions {
   readonly path: string;
   readonly ports: Ports;
   readonly settings?: Partial<TablesTreeSettings>;
-  /** Where flushes and merges run; on this thread, in slices, unless given. Closed with the tree. */
+  /** Runs flushes and merges. Default: time slices on this thread. The tree closes it. */
   readonly runner?: JobRunner;
   readonly onDamage?: (error: Error) => void;
 }
@@ -96,7 +97,7 @@ export class TablesTree implements Tree {
   readonly #damages = new DamageList();
   readonly #tables: TableOptions;
   readonly #picking: CompactionOptions;
-  /** Flushes and installs, one after the other. */
+  /** Serializes flushes and installs. */
   readonly #writes = new SerialLock();
   readonly #snapshots = new Set<TablesSnapshot>();
   #bytesFlushed = 0;
@@ -132,7 +133,7 @@ export class TablesTree implements Tree {
   }
 
   /**
-   * Opens the tree of a directory, or begins one there. Takes over the runner, also when it fails.
+   * Opens or creates the tree in a directory. Takes ownership of the runner, even on failure.
    * @throws KvError CORRUPT naming file and offset, STORAGE_FAILED, UNAVAILABLE (no memory); DiskError
    */
   static async open(options: TablesTreeOptions): Promise<TablesTree> {
@@ -154,7 +155,7 @@ export class TablesTree implements Tree {
     return this.#store.applied;
   }
 
-  /** Reads have been quick lately. */
+  /** True if recent reads were fast. */
   get synchronous(): boolean {
     return this.#store.set.warm;
   }
@@ -200,7 +201,7 @@ export class TablesTree implements Tree {
     return this.#noticing(() => this.#scanner.versions(request));
   }
 
-  /** @throws KvError STORAGE_FAILED (final), CLOSED; DiskError NO_SPACE: may be tried again */
+  /** @throws KvError STORAGE_FAILED (fatal), CLOSED; DiskError NO_SPACE (retryable) */
   flush(run: Run, applied: AppliedState): Promise<void> {
     return this.#writes.run(async () => {
       this.#assertUsable();
@@ -223,7 +224,7 @@ export class TablesTree implements Tree {
     });
   }
 
-  /** A flush is durable by itself. */
+  /** Writes nothing, because every flush is already durable. */
   async checkpoint(): Promise<void> {
     this.#assertUsable();
   }
@@ -258,7 +259,10 @@ export class TablesTree implements Tree {
     return snapshot;
   }
 
-  /** @throws what the stream throws; KvError STORAGE_FAILED (final), CLOSED; DiskError NO_SPACE. The old content is there then. */
+  /**
+   * On failure, the tree keeps its old content.
+   * @throws Errors from `records`; KvError STORAGE_FAILED (fatal), CLOSED; DiskError NO_SPACE
+   */
   install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void> {
     return this.#writes.run(async () => {
       this.#assertUsable();
@@ -292,18 +296,18 @@ export class TablesTree implements Tree {
     return treeStats(this.#store, this.#compactor, this.#bytesFlushed, this.damages().length);
   }
 
-  /** Tables in which damage was met. */
+  /** Returns the tables known to be damaged. */
   damages(): DamagedTable[] {
     return this.#damages.list(this.#store.levels);
   }
 
-  /** Waits until no compaction is under way or wanted, and the files that it replaced are gone, but for those that a snapshot or a scan holds. */
+  /** Waits until compaction is idle and its inputs are deleted, except pinned ones. */
   async settled(): Promise<void> {
     await this.#compactor.settled();
     await this.#store.tidy();
   }
 
-  /** Gives up compaction and an install under way, ends snapshots, waits for a flush under way. */
+  /** Aborts compaction and any install, waits for a running flush and releases snapshots. */
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
@@ -337,7 +341,7 @@ export class TablesTree implements Tree {
     return buildTables({ disk: this.#disk, directory, records, options, nextFileNumber });
   }
 
-  /** Runs what writes tables and commits them. When it fails their files go, unless it is unknown whether the manifest names them. */
+  /** Runs `work`. On failure, deletes its tables unless the manifest might reference them. */
   async #writing(numbers: FileNumbers, work: () => Promise<void>): Promise<void> {
     try {
       await work();
@@ -365,7 +369,7 @@ export class TablesTree implements Tree {
     });
   }
 
-  /** Levels that hold a whole content. */
+  /** Builds levels that contain only `tables`, all in the bottom level for their size. */
   #contentOf(tables: readonly TableInfo[]): Levels {
     const flushSequence = this.#store.levels.flushSequence + 1;
     const level = lastLevelFor(totalFileBytes(tables), this.#picking);
@@ -407,7 +411,7 @@ export class TablesTree implements Tree {
   }
 }
 
-/** What the source of an install threw: not a failure of the disk. */
+/** Wraps an error from an install's record stream, so it is not treated as a disk failure. */
 class StreamFailure extends Error {
   constructor(cause: unknown) {
     super('the source of an install failed', { cause });
@@ -416,7 +420,7 @@ class StreamFailure extends Error {
 
 const PAGE_RECORDS = 256;
 
-/** The records of a run in pages. Copies: the views in a record live for one step. */
+/** Yields a run's records in pages. Copies them, because their views expire at the next iteration. */
 async function* pagesOf(run: Run): AsyncGenerator<StoredRecord[], void, void> {
   let page: StoredRecord[] = [];
   for (const record of run.records()) {

@@ -1,4 +1,4 @@
-/** What a tree of tables tells of itself. */
+/** Statistics and metrics of the LSM tree. */
 import type { Compactor } from './compactor.ts';
 import { bytesOfTables, type Levels, overlaps } from './format/levels.ts';
 import type { TableSetStats } from './lookup/table_set.ts';
@@ -15,15 +15,15 @@ export interface TablesTreeStats {
   readonly levels: readonly LevelStats[];
   /** Flushes in level 0 that were not compacted yet. */
   readonly runs: number;
-  /** Since the tree was opened, as all counters here. */
+  /** Counted since the tree was opened, like all counters here. */
   readonly bytesFlushed: number;
-  /** Written by compactions. */
+  /** Bytes written by compactions. */
   readonly bytesCompacted: number;
-  /** Flushes and compactions together. */
+  /** Bytes written by flushes and compactions. */
   readonly bytesWritten: number;
   /** bytesWritten / bytesFlushed; 1 before the first flush. */
   readonly writeAmplification: number;
-  /** Bytes on disk / bytes of what is live, by estimate; 1 for an empty tree. */
+  /** Bytes on disk divided by estimated live bytes. 1 for an empty tree. */
   readonly spaceAmplification: number;
   readonly compactionsRunning: number;
   readonly compactions: number;
@@ -35,8 +35,9 @@ export interface TablesTreeStats {
 }
 
 /**
- * Bytes of tables that lie over nothing older, less what is superseded or deleted within them: newer versions above them are counted as replacing what they
- * lie over (RocksDB's estimate-live-data-size).
+ * Estimates the live data size, like RocksDB's estimate-live-data-size. Counts only tables that overlap no
+ * older table, minus their superseded and deleted records. Newer tables are assumed to overwrite existing
+ * keys.
  */
 export function liveBytesOf(levels: Levels): number {
   let bytes = 0;
@@ -84,7 +85,7 @@ export function treeStats(
   };
 }
 
-/** The same as plain numbers, for a node's status. */
+/** Flattens the statistics into named numbers for the node status. */
 export function treeMetrics(stats: TablesTreeStats): Record<string, number> {
   const { cache } = stats;
   const metrics: Record<string, number> = {

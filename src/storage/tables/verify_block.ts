@@ -1,10 +1,13 @@
 /**
- * Checks the blocks of one table, each for itself, in a WebAssembly memory that is made for that table.
+ * Verifies a table's blocks one at a time, in a WebAssembly memory sized for that table.
  *
  *     8192
- *     | key buffer | scratch descriptor | summary | descriptors | keys | filter bits | window of the file | payload | slack |
+ *     | key buffer | scratch descriptor | summary | descriptors | keys | filter bits |
+ *     | file window | payload | slack |
  *
- * Invariant: a block's bytes are believed only as far as they were checked; its key views are valid until the next block is checked.
+ * Invariants:
+ * - Block bytes are validated before they are used.
+ * - A block's key views are valid until the next block is checked.
  */
 import { crc32 } from '../crc32.ts';
 import { createWasmMemory, instantiateWasm, type WasmBuild, type WasmExports } from '../wasm_module.ts';
@@ -23,7 +26,7 @@ import type { IndexView } from './format/index_section.ts';
 const START = 8192;
 const SUMMARY_BYTES = 64;
 const RAW_LENGTH_BYTES = 4;
-/** The file is read in pieces of so many bytes, if no block is larger. */
+/** Size of each file read, unless a block is larger. */
 const WINDOW_BYTES = 1024 * 1024;
 const ENTRY_PROBLEMS = [
   '',
@@ -32,7 +35,7 @@ const ENTRY_PROBLEMS = [
   'the filter does not know one of its keys',
 ];
 
-/** What a block holds. */
+/** Counts and bounds of a block's records. */
 export interface BlockSummary {
   readonly entries: number;
   readonly distinctKeys: number;
@@ -40,7 +43,7 @@ export interface BlockSummary {
   readonly dataBytes: number;
   readonly largestRevision: number;
   readonly smallestRevision: number;
-  /** Views, as is `lastKey`. */
+  /** `firstKey` and `lastKey` are views, valid until the next check. */
   readonly firstKey: Uint8Array;
   readonly firstRevision: number;
   readonly lastKey: Uint8Array;
@@ -54,7 +57,7 @@ function align(value: number): number {
 }
 
 export class BlockChecker {
-  /** Where the caller puts the file's bytes. */
+  /** Buffer into which the caller reads the file. */
   readonly window: Uint8Array;
   readonly #wasm: WasmExports;
   readonly #u8: Uint8Array;
@@ -71,7 +74,10 @@ export class BlockChecker {
   readonly #payload: number;
   readonly #payloadBytes: number;
 
-  /** `filter`: undefined when it is damaged. @throws KvError UNAVAILABLE when the system has no memory */
+  /**
+   * @param filter Undefined if the filter section is damaged.
+   * @throws KvError UNAVAILABLE if out of memory.
+   */
   constructor(index: IndexView, filter: { blocks: number; bits: Uint8Array } | undefined, build: WasmBuild) {
     let stored = 0;
     let raw = 0;
@@ -101,7 +107,7 @@ export class BlockChecker {
     if (filter !== undefined) this.#u8.set(filter.bits, this.#filter);
   }
 
-  /** Checks the block of `length` bytes (with its trailer) at `at` of the window. */
+  /** Verifies the block at window offset `at`. `length` includes the trailer. */
   check(at: number, length: number, rawLength: number, crc: number): CheckedBlock {
     const end = at + length - TRAILER_BYTES;
     const view = new DataView(this.window.buffer, this.window.byteOffset, this.window.byteLength);
@@ -113,7 +119,7 @@ export class BlockChecker {
     return this.#checkEntries(payload, rawLength);
   }
 
-  /** The address of the payload, or what is wrong. */
+  /** Returns the address of the uncompressed payload, or a description of the problem. */
   #unpack(at: number, length: number, compression: number, rawLength: number): number | string {
     if (compression === STORED_PLAIN)
       return length === rawLength ? this.#window + at : 'it has another length than the index says';

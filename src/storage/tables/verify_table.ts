@@ -1,8 +1,11 @@
 /**
- * Reads one table file from end to end and tells everything that is wrong with it.
+ * Reads a whole table file and reports all damage in it.
  *
- * Invariants: memory stays bounded by a window, the index and the filter; damage never throws, it is reported, block by block, and what can still be
- * checked is checked. A file without a finding holds what its properties (and the manifest, if given) say, and every key of it can be found.
+ * Invariants:
+ * - Memory use is bounded by one read window, the index and the filter.
+ * - Damage is reported per block, never thrown, and verification continues where possible.
+ * - A file without findings matches its properties and its manifest entry, if given. Lookups find all of its
+ *   keys.
  */
 
 import { compareKeys, type KeyRange, keyAfter } from '../../record.ts';
@@ -30,7 +33,7 @@ export interface TableDamage {
   readonly file: string;
   readonly offset: number;
   readonly problem: string;
-  /** The keys whose records may be gone or wrong; undefined when that is not known. */
+  /** Keys whose records may be lost or corrupt. Undefined if unknown. */
   readonly keyRange?: KeyRange;
 }
 
@@ -39,12 +42,13 @@ export interface VerifyOptions {
   readonly build?: WasmBuild;
 }
 
-/** More findings than this say nothing new. */
+/** Limit on findings per table. More would add no information. */
 const MAX_DAMAGES = 1000;
 
 /**
- * What is wrong with a table file; an empty list when nothing is, at most 1000 findings. `info` is what the manifest says of it.
- * @throws KvError UNAVAILABLE when the system has no memory; what `pace` throws
+ * Returns up to 1000 findings for a table file, or an empty list if it is intact. `info` is its manifest
+ * entry.
+ * @throws KvError UNAVAILABLE if out of memory, or any error from `pace`.
  */
 export async function verifyTable(
   disk: Disk,
@@ -68,7 +72,7 @@ export async function verifyTable(
   return verifier.damages;
 }
 
-/** @throws whatever is no DiskError */
+/** Returns the message of a DiskError. Rethrows any other error. */
 function textOf(error: unknown): string {
   if (!(error instanceof DiskError)) throw error;
   return error.message;
@@ -86,7 +90,7 @@ class TableVerifier {
     this.#options = options;
   }
 
-  /** Without a range of its own, a finding concerns all of the table. */
+  /** Records a finding. `keyRange` defaults to the whole table. */
   report(offset: number, problem: string, keyRange = this.#wholeRange()): void {
     if (this.damages.length === MAX_DAMAGES) return;
     this.damages.push({ file: this.#path, offset, problem, ...(keyRange === undefined ? {} : { keyRange }) });
@@ -128,7 +132,7 @@ class TableVerifier {
     if (complete && properties) this.#compareTotals(totals, properties, propertiesOffset);
   }
 
-  /** The bytes, or undefined after a report. */
+  /** Reads a byte range. On failure, records a finding and returns undefined. */
   async #read(file: DiskFile, offset: number, length: number): Promise<Uint8Array | undefined> {
     const bytes = new Uint8Array(length);
     return (await this.#fill(file, bytes, offset)) ? bytes : undefined;
@@ -180,7 +184,7 @@ class TableVerifier {
         this.report(offset, `${name} is another one than the manifest says`);
   }
 
-  /** Whether every block could be decoded. */
+  /** Verifies all blocks. Returns whether every block could be decoded. */
   async #verifyBlocks(
     file: DiskFile,
     index: IndexView,
@@ -206,7 +210,8 @@ class TableVerifier {
         windowEnd = index.offset(last) + index.length(last);
         await this.#options.pace?.step(windowEnd - windowAt);
         if (!(await this.#readWindow(file, checker, windowAt, windowEnd))) {
-          // Somewhere in the window: block by block from here, so that the others are checked.
+          // Part of the window is unreadable. Read this block separately, so that readable blocks are still
+          // verified.
           windowEnd = offset + length;
           if (!(await this.#fill(file, window.subarray(0, length), offset, range))) {
             complete = false;
@@ -229,7 +234,7 @@ class TableVerifier {
     return complete && this.damages.length < MAX_DAMAGES;
   }
 
-  /** Failures are not reported here: the blocks of the window are read one by one then. */
+  /** Returns false on failure without recording a finding. The caller then retries block by block. */
   async #readWindow(file: DiskFile, checker: BlockChecker, start: number, end: number): Promise<boolean> {
     try {
       return (await file.read(checker.window.subarray(0, end - start), start)) === end - start;
@@ -239,7 +244,10 @@ class TableVerifier {
     }
   }
 
-  /** What a block may hold: from the separator before it, whose key may go on in it, to its own. */
+  /**
+   * Returns the key range that a block may hold. It includes the previous separator, whose versions may
+   * continue in this block.
+   */
   #rangeOf(index: IndexView, block: number): KeyRange {
     const start = block === 0 ? (this.#info?.smallestKey ?? new Uint8Array(0)) : index.separator(block - 1);
     return { start: new Uint8Array(start), end: keyAfter(index.separator(block)) };
@@ -251,7 +259,7 @@ class TableVerifier {
   }
 }
 
-/** What the blocks hold together, and whether each follows the one before. */
+/** Accumulates block statistics and checks the order of consecutive blocks. */
 class Totals {
   #recordCount = 0;
   #keyCount = 0;
@@ -264,12 +272,12 @@ class Totals {
   #lastKey: Uint8Array | undefined;
   #lastRevision = 0;
 
-  /** The block before the next one is not known. */
+  /** Marks a damaged block, so that the next block is not compared with its predecessor. */
   gap(): void {
     this.#lastKey = undefined;
   }
 
-  /** Adds a block; gives what is wrong with its place among the others. */
+  /** Adds a block. Returns a problem if it conflicts with the previous block or the index. */
   add(block: BlockSummary, index: IndexView, number: number): string | undefined {
     const lastKey = this.#lastKey;
     const order = lastKey === undefined ? -1 : compareKeys(lastKey, block.firstKey);
@@ -290,7 +298,7 @@ class Totals {
       return 'its last key lies behind its separator';
     if (number > 0) {
       const separator = compareKeys(index.separator(number - 1), block.firstKey);
-      // The versions of one key may go on, and only then is the separator that key.
+      // The previous separator may equal the first key only if that key's versions span both blocks.
       if (separator > 0 || (separator === 0 && lastKey !== undefined && order !== 0))
         return 'its first key does not lie behind the separator before it';
     }
@@ -299,7 +307,10 @@ class Totals {
     return undefined;
   }
 
-  /** What the properties say wrong. REQUIRES: every block was added. */
+  /**
+   * Describes the first mismatch between the totals and `properties`, if any.
+   * REQUIRES: every block was added.
+   */
   compare(properties: TableProperties): string | undefined {
     const found = {
       recordCount: this.#recordCount,

@@ -1,8 +1,12 @@
 /**
- * The offline check of a tree of tables: its manifest, every table that it names, and what else lies there. Nothing is changed.
+ * Offline, read-only verification of a tree: its manifest, every referenced table and any other files in the
+ * directory.
  *
- * Invariants: every damage is reported with its file and offset and, where it is known, the range of keys that it concerns; damage never throws. A tree without
- * damages opens and reads whole. Files that no manifest names are notes: a crash may leave them, and the next start removes them.
+ * Invariants:
+ * - Damage is reported, never thrown. A finding has the file, the offset and, if known, the affected key
+ *   range.
+ * - A tree without damage can be opened and read completely.
+ * - Unreferenced files are only notes: a crash may leave them, and the next startup deletes them.
  */
 import { KvError } from '../../errors.ts';
 import type { AppliedState, KeyRange } from '../../record.ts';
@@ -20,18 +24,19 @@ export interface TreeFinding {
 }
 
 export interface TreeReport {
-  /** Files looked at. */
+  /** Number of directory entries examined. */
   readonly files: number;
   readonly damages: readonly TreeFinding[];
   readonly notes: readonly TreeFinding[];
-  /** What the manifest says that the tables hold; undefined when nothing was flushed, or the manifest is damaged. */
+  /** The manifest's applied state. Undefined if nothing was flushed or the manifest is damaged. */
   readonly applied: AppliedState | undefined;
 }
 
 /**
- * Verifies the tree in the directory `path`, which nobody has open; `progress` hears of every table that is done. A directory that is missing or empty is a tree that was
- * never opened: no damage.
- * @throws DiskError when a directory cannot be listed; KvError UNAVAILABLE (no memory); what `options.pace` throws
+ * Verifies the tree in `path`, which must not be open. Calls `progress` after each table. A missing or empty
+ * directory counts as a new, undamaged tree.
+ * @throws DiskError if a directory cannot be listed.
+ * @throws KvError UNAVAILABLE if out of memory, or any error from `options.pace`.
  */
 export async function verifyTree(
   disk: Disk,

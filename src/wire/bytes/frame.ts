@@ -1,12 +1,14 @@
 /**
- * Frames over a byte stream, as both the peer and the client protocol use them.
+ * Length-prefixed framing over a byte stream, used by the peer and client protocols.
  *
- *   stream := frame*
- *   frame  := length u32le, payload byte[length]
+ *     stream := frame*
+ *     frame  := length u32le, payload byte[length]
  *
- * Invariants: a length is checked against the limit before memory is taken for it; a frame that lies whole in one chunk is handed out as a view of
- * that chunk; any other frame is assembled in one allocation of its exact size; after an error the stream has no frame boundary any more, so the
- * decoder refuses everything that follows.
+ * Invariants:
+ * - A length is checked against the limit before any allocation.
+ * - A frame within one chunk is returned as a view of it. Other frames are assembled in one allocation of the
+ *   exact size.
+ * - An error loses the frame boundary, so the decoder ignores all later input.
  */
 
 import { KvError } from '../../errors.ts';
@@ -14,10 +16,13 @@ import { FrameSplitter } from './frame_splitter.ts';
 
 export const FRAME_HEADER_BYTES = 4;
 
-/** Parts up to this size are copied together before they are written: below it a copy is no dearer than one more piece of a gathered write (measured). */
+/**
+ * Parts up to this size are copied into one buffer. In benchmarks, such a copy costs no more than an extra
+ * buffer in a vectored write.
+ */
 export const GATHER_COPY_BYTES = 4 * 1024;
 
-/** Queued bytes at which a writer no longer waits for the end of the turn: the network should be busy while more is being queued. */
+/** At this many queued bytes, the writer flushes before the end of the turn to keep the network busy. */
 export const EAGER_WRITE_BYTES = 256 * 1024;
 
 const EMPTY = new Uint8Array(0);
@@ -34,25 +39,29 @@ export class FrameDecoder {
     this.#maxFrameBytes = maxFrameBytes;
   }
 
-  /** Changes the limit for the frames that follow (a handshake needs little, the traffic after it more). May be called from `onFrame`. */
+  /**
+   * Changes the size limit for later frames, for example after the handshake. May be called from `onFrame`.
+   */
   setMaxFrameBytes(maxFrameBytes: number): void {
     this.#maxFrameBytes = maxFrameBytes;
   }
 
-  /** Ignores everything from now on; also stops a `push` that is under way when called from `onFrame`. */
+  /** Ignores all further input. If called from `onFrame`, it also stops the current `push`. */
   stop(): void {
     this.#stopped = true;
   }
 
-  /** True when the stream may end here: no frame has begun. */
+  /** True if no partial frame is buffered, so the stream may end here. */
   get atBoundary(): boolean {
     return this.#splitter.unreadBytes === 0;
   }
 
   /**
-   * Takes the next bytes of the stream and calls `onFrame` with each payload that is now complete, in order. A payload may be a view of `chunk`, which
-   * must not be changed afterwards. What `onFrame` throws ends the decoder and is passed on.
-   * @throws KvError FRAME_TOO_LARGE when a length is above the limit; the decoder then ignores all further bytes.
+   * Consumes a chunk and calls `onFrame` for each completed payload, in order. Payloads may be views of
+   * `chunk`, so the caller must not modify it afterwards. An error from `onFrame` stops the decoder and is
+   * rethrown.
+   * @throws KvError FRAME_TOO_LARGE if a length exceeds the limit. The decoder then ignores all further
+   * input.
    */
   push(chunk: Uint8Array, onFrame: (payload: Uint8Array) => void): void {
     if (this.#stopped) return;
@@ -67,7 +76,10 @@ export class FrameDecoder {
     }
   }
 
-  /** To be called when the stream has ended. @throws KvError PROTOCOL when it ended inside a frame. */
+  /**
+   * Signals the end of the stream.
+   * @throws KvError PROTOCOL if it ended inside a frame.
+   */
   end(): void {
     if (this.#stopped || this.atBoundary) return;
     const have = this.#splitter.unreadBytes;
@@ -82,7 +94,7 @@ function frameTooLarge(length: number, limit: number): KvError {
   });
 }
 
-/** What the writer needs of a socket (net.Socket and tls.TLSSocket have it). */
+/** The subset of net.Socket and tls.TLSSocket that the writer uses. */
 export interface WritableSocket {
   write(chunk: Uint8Array): boolean;
   cork(): void;
@@ -94,23 +106,29 @@ export interface WritableSocket {
 
 export interface FrameWriterOptions {
   readonly maxFrameBytes: number;
-  /** Past this `writeFrame` says no. */
+  /** `writeFrame` returns false if the queue would exceed this size. */
   readonly maxQueuedBytes: number;
-  /** Runs the flush at the end of the turn: `timers.afterIo` gathers everything that one poll of the event loop brought, `timers.soon` only the current call. */
+  /**
+   * Schedules the flush. `timers.afterIo` batches frames from a whole event loop poll phase, `timers.soon`
+   * only those from the current callback.
+   */
   readonly schedule: (run: () => void) => void;
-  /** The socket took everything after it had fallen behind. */
+  /** Called when the socket has drained after backpressure. */
   readonly onDrain?: () => void;
 }
 
-/** Queues frames during a turn of the event loop and hands them to the socket in one gathered write. */
+/** Queues frames during an event loop turn and sends them in one vectored write. */
 export class FrameWriter {
   readonly #socket: WritableSocket;
   readonly #options: FrameWriterOptions;
-  /** The parts queued, and for each the payload length of the frame that begins with it, or -1 when it continues one. */
+  /**
+   * The queued parts. For each part, `#starts` holds the payload length if it starts a frame, or -1 if it
+   * continues one.
+   */
   #parts: Uint8Array[] = [];
   #starts: number[] = [];
   #pendingBytes = 0;
-  /** Bytes of frame headers and of parts small enough to be copied together. */
+  /** Total size of the frame headers and small parts that `flush` copies into one buffer. */
   #copyBytes = 0;
   #scheduled = false;
   readonly #scheduledFlush = () => {
@@ -125,14 +143,16 @@ export class FrameWriter {
     if (onDrain !== undefined) socket.on('drain', onDrain);
   }
 
-  /** Bytes that have been queued and that the operating system has not taken yet. */
+  /** Bytes queued here or in the socket and not yet passed to the OS. */
   get queuedBytes(): number {
     return this.#pendingBytes + this.#socket.writableLength;
   }
 
   /**
-   * Queues one frame whose payload is the parts joined. The parts must not be changed until they are written: treat them as given away.
-   * @returns false when the queue is full or the socket is gone; the frame was not taken. An empty queue takes any frame up to maxFrameBytes.
+   * Queues one frame whose payload is the concatenation of `parts`. The writer takes ownership of them, so
+   * the caller must not modify them.
+   * @returns False if the frame was rejected because the queue is full or the socket is destroyed. An empty
+   * queue accepts any frame up to `maxFrameBytes`.
    * @throws KvError FRAME_TOO_LARGE
    */
   writeFrame(parts: readonly Uint8Array[]): boolean {
@@ -150,7 +170,7 @@ export class FrameWriter {
     return true;
   }
 
-  /** `writeFrame` for a payload in one piece; spares the array. */
+  /** Like `writeFrame` for a single part. Avoids allocating an array. */
   writePayload(payload: Uint8Array): boolean {
     if (payload.length > this.#options.maxFrameBytes)
       throw frameTooLarge(payload.length, this.#options.maxFrameBytes);
@@ -160,7 +180,7 @@ export class FrameWriter {
     return true;
   }
 
-  /** Hands everything queued to the socket now. */
+  /** Writes all queued frames to the socket immediately. */
   flush(): void {
     const parts = this.#parts;
     if (parts.length === 0) return;

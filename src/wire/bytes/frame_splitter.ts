@@ -3,8 +3,8 @@
  *
  *     frame := length:u32le payload:byte[length]
  *
- * Invariants: the splitter checks a length before it allocates for it. It copies only frames that span chunks.
- * It never reuses memory, so a payload stays valid for as long as it is referenced.
+ * Invariants: the splitter checks a length before it allocates for it. It copies only frames that span
+ * chunks. It never reuses memory, so a payload stays valid for as long as it is referenced.
  */
 
 export const LENGTH_BYTES = 4;
@@ -29,8 +29,9 @@ export class FrameSplitter {
   #partialBytes = 0;
 
   /**
-   * @param checkLength throws to reject a frame
-   * @param trustsLengths allocate the announced length at once; otherwise at most twice what has arrived
+   * @param checkLength Throws to reject a frame.
+   * @param trustsLengths If true, allocates the declared length up front. Otherwise allocates at most twice
+   * the bytes received.
    */
   constructor(checkLength: (length: number) => void, trustsLengths: boolean) {
     this.#checkLength = checkLength;

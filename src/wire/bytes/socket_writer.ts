@@ -1,8 +1,8 @@
 /**
  * A ByteWriter that sends its bytes to a socket and reuses its buffers.
  *
- * A TCP socket usually releases a buffer before `write` returns. A TLS socket releases it later in the turn, so
- * the writer alternates between two buffers.
+ * A TCP socket usually releases a buffer before `write` returns. A TLS socket releases it later in the turn,
+ * so the writer alternates between two buffers.
  *
  * Invariant: the writer reuses a buffer only after it has seen the socket's queue empty.
  */
@@ -10,7 +10,7 @@ import type { ByteStream } from '../../streams/byte_stream.ts';
 import { ByteWriter } from './varint.ts';
 
 const FIRST_BUFFER_BYTES = 16 * 1024;
-/** The most that an idle connection keeps after a burst. */
+/** Maximum buffer memory that an idle connection retains after a burst. */
 const MAX_REUSED_BUFFER_BYTES = 1024 * 1024;
 
 export class SocketWriter extends ByteWriter {
@@ -21,7 +21,7 @@ export class SocketWriter extends ByteWriter {
     super(FIRST_BUFFER_BYTES);
   }
 
-  /** Writes everything to the socket and starts over. Always pass the same socket. */
+  /** Writes all buffered bytes to the socket and resets the writer. Always pass the same socket. */
   sendTo(socket: Pick<ByteStream, 'write' | 'writableLength'>): void {
     const released = socket.writableLength === 0 ? this.#lent : undefined;
     socket.write(this.view());

@@ -1,12 +1,14 @@
 /**
- * Reading and writing bytes: shared by every codec of this folder.
+ * The byte reader and writer shared by all wire codecs.
  *
- * Byte grammar: u8, u16, u32 and u64 are little-endian; a varint is base-128, least significant group first, high bit set on every byte but
- * the last; a byte string is varint(length) followed by the bytes; a string is a byte string holding UTF-8.
+ * u8, u16, u32 and u64 are little-endian. A varint is base-128, least significant group first, with the high
+ * bit set on all but the last byte. A byte string is varint(length) followed by the bytes. A string is a
+ * UTF-8 byte string.
  *
- * Invariants: a reader never looks outside of [offset, end) that it was given and throws KvError PROTOCOL instead; numbers above
- * Number.MAX_SAFE_INTEGER and varints in a longer form than needed are refused (one value has one encoding); nothing is allocated before the
- * length that asks for it was checked against the bytes that are left.
+ * Invariants:
+ * - A read outside [offset, end) throws KvError PROTOCOL.
+ * - Numbers above Number.MAX_SAFE_INTEGER and overlong varints are rejected, so encodings are canonical.
+ * - A length is checked against the remaining input before any allocation.
  */
 
 import { KvError } from '../../errors.ts';
@@ -17,12 +19,15 @@ const TWO_32 = 0x1_0000_0000;
 export const MAX_VARINT_BYTES = 8;
 const MAX_U64 = 0xffff_ffff_ffff_ffffn;
 
-/** What a codec throws for bytes that do not follow its grammar. */
+/** Creates the error that codecs throw for invalid input. */
 export function malformed(what: string): KvError {
   return new KvError('PROTOCOL', `malformed bytes: ${what}`);
 }
 
-/** Bytes that `varint(value)` takes. REQUIRES: a safe integer >= 0. */
+/**
+ * Returns the encoded size of a varint.
+ * REQUIRES: a safe integer >= 0.
+ */
 export function varintBytes(value: number): number {
   if (value < 0x80) return 1;
   if (value < 0x4000) return 2;
@@ -33,7 +38,10 @@ export function varintBytes(value: number): number {
   return size;
 }
 
-/** Writes a varint at `offset` and gives the offset after it. REQUIRES: a safe integer >= 0, room in `target`. */
+/**
+ * Writes a varint at `offset` and returns the offset after it.
+ * REQUIRES: a safe integer >= 0, and enough space in `target`.
+ */
 export function putVarint(target: Uint8Array, offset: number, value: number): number {
   let rest = value;
   let at = offset;
@@ -49,7 +57,7 @@ export function putVarint(target: Uint8Array, offset: number, value: number): nu
   return at;
 }
 
-/** Reads forward through [offset, end) of a byte array. Views that it gives share memory with that array. */
+/** Reads sequentially through [offset, end) of a byte array. Returned views share its memory. */
 export class ByteReader {
   bytes: Uint8Array;
   offset: number;
@@ -64,7 +72,7 @@ export class ByteReader {
     if (offset < 0 || offset > end || end > bytes.length) throw malformed('range outside of the bytes');
   }
 
-  /** Starts over on other bytes: lets a hot path keep one reader. */
+  /** Points the reader at new input, so that a hot path can reuse it. */
   reset(bytes: Uint8Array, offset = 0, end: number = bytes.length): this {
     if (bytes !== this.bytes) this.buffer = undefined;
     this.bytes = bytes;
@@ -82,7 +90,7 @@ export class ByteReader {
     return this.bytes[this.offset++] as number;
   }
 
-  /** 0 or 1; anything else is refused. */
+  /** Reads a byte that must be 0 or 1. */
   bool(): boolean {
     const value = this.u8();
     if (value > 1) throw malformed(`${value} is not a truth value`);
@@ -98,7 +106,7 @@ export class ByteReader {
     return this.u32At(this.take(4));
   }
 
-  /** A u64 that is a safe integer. */
+  /** Reads a u64 that must be a safe integer. */
   u64(): number {
     const at = this.take(8);
     const value = this.u32At(at + 4) * TWO_32 + this.u32At(at);
@@ -106,13 +114,13 @@ export class ByteReader {
     return value;
   }
 
-  /** Any u64. */
+  /** Reads a full-range u64. */
   bigU64(): bigint {
     const at = this.take(8);
     return (BigInt(this.u32At(at + 4)) << 32n) | BigInt(this.u32At(at));
   }
 
-  /** A safe integer >= 0 in its shortest form. */
+  /** Reads a varint. Rejects overlong encodings and unsafe integers. */
   varint(): number {
     const first = this.u8();
     if (first < 0x80) return first;
@@ -131,14 +139,14 @@ export class ByteReader {
     throw malformed('varint too long');
   }
 
-  /** A varint of at most `max`; `what` names it in the error. */
+  /** Reads a varint that must not exceed `max`. `what` labels it in the error message. */
   varintUpTo(max: number, what: string): number {
     const value = this.varint();
     if (value > max) throw malformed(`${what} is ${value}, allowed: at most ${max}`);
     return value;
   }
 
-  /** How many items follow, each taking at least `minItemBytes` (from 1): refused when that many cannot be there. */
+  /** Reads an item count. Throws if that many items of `minItemBytes` (>= 1) exceed the remaining input. */
   count(minItemBytes: number): number {
     const value = this.varint();
     if (value * minItemBytes > this.end - this.offset) throw malformed(`${value} items announced, cut off`);
@@ -149,17 +157,17 @@ export class ByteReader {
   view(length: number): Uint8Array {
     const at = this.take(length);
     const { bytes } = this;
-    // Not subarray: of a Buffer that is much slower.
+    // Avoid subarray, which is much slower on a Buffer.
     this.buffer ??= bytes.buffer;
     return new Uint8Array(this.buffer, bytes.byteOffset + at, length);
   }
 
-  /** A view of a byte string. */
+  /** Reads a length-prefixed byte string as a view. */
   byteString(): Uint8Array {
     return this.view(this.varint());
   }
 
-  /** A byte string as UTF-8; bytes that are not UTF-8 are refused. */
+  /** Reads a length-prefixed string. Rejects invalid UTF-8. */
   string(): string {
     const view = this.byteString();
     try {
@@ -169,7 +177,7 @@ export class ByteReader {
     }
   }
 
-  /** Like `string`, but skips the decoding if the text is `likely`, short and ASCII. */
+  /** Like `string`, but skips decoding if the text equals `likely` and is short ASCII. */
   repeatedString(likely: string): string {
     const { bytes, offset } = this;
     const { length } = likely;
@@ -182,22 +190,21 @@ export class ByteReader {
     return likely;
   }
 
-  /** A view of all that is left. */
+  /** Consumes the remaining bytes and returns them as a view. */
   rest(): Uint8Array {
     return this.view(this.end - this.offset);
   }
 
-  /** Moves on over `length` bytes. */
   skip(length: number): void {
     this.take(length);
   }
 
-  /** Refuses bytes after the end of what was read. */
+  /** Throws if any input is left unread. */
   expectEnd(): void {
     if (this.offset !== this.end) throw malformed(`${this.end - this.offset} bytes too many`);
   }
 
-  /** Moves past `length` bytes and gives the offset where they start. */
+  /** Consumes `length` bytes and returns their start offset. */
   private take(length: number): number {
     const at = this.offset;
     if (length > this.end - at) throw malformed('cut off');
@@ -218,7 +225,7 @@ export class ByteReader {
 }
 
 declare global {
-  /** Node's own writers without argument handling: not part of its typed surface, there since Node 0.x. */
+  /** Untyped Node methods that skip argument handling. They have existed since Node 0.x. */
   interface Buffer {
     utf8Write(text: string, offset: number, length: number): number;
     latin1Write(text: string, offset: number, length: number): number;
@@ -233,11 +240,11 @@ const MAX_GUESSED_CAPACITY = 320 * 1024;
 const MIN_CAPACITY = 256;
 const NO_BUFFER = Buffer.alloc(0);
 
-/** Writes into a buffer that grows. Every method gives the writer back. */
+/** Writes into a growable buffer. The write methods are chainable. */
 export class ByteWriter {
   private buffer: Buffer;
   private length = 0;
-  /** The smallest size of the next buffer. */
+  /** Minimum capacity of the next allocated buffer. */
   private nextCapacity = MIN_CAPACITY;
 
   constructor(capacity = MIN_CAPACITY) {
@@ -249,12 +256,12 @@ export class ByteWriter {
     return this.length;
   }
 
-  /** What fits into the buffer that it has now. */
+  /** Size of the current buffer. */
   get capacityBytes(): number {
     return this.buffer.length;
   }
 
-  /** Makes room for so many more bytes: for a large answer whose size is known before it is written. */
+  /** Ensures capacity for `sizeBytes` more bytes. Useful for a large response of known size. */
   reserve(sizeBytes: number): void {
     this.grow(sizeBytes);
     this.length -= sizeBytes;
@@ -306,26 +313,26 @@ export class ByteWriter {
     return this;
   }
 
-  /** The bytes alone, without a length. */
+  /** Writes bytes without a length prefix. */
   raw(bytes: Uint8Array): this {
     const at = this.grow(bytes.length);
     this.buffer.set(bytes, at);
     return this;
   }
 
-  /** The bytes after their length. */
+  /** Writes bytes with a varint length prefix. */
   byteString(bytes: Uint8Array): this {
     return this.varint(bytes.length).raw(bytes);
   }
 
-  /** `byteString` for bytes that may lie in shared memory. */
+  /** Like `byteString`, for bytes that may be in shared memory. */
   sharedByteString(bytes: Uint8Array): this {
     const at = this.varint(bytes.length).grow(bytes.length);
     copyBytes(bytes, this.buffer, at);
     return this;
   }
 
-  /** UTF-8 after its length in bytes. */
+  /** Writes UTF-8 text, prefixed with its length in bytes. */
   string(text: string): this {
     const size = Buffer.byteLength(text, 'utf8');
     this.varint(size);
@@ -334,24 +341,24 @@ export class ByteWriter {
     return this;
   }
 
-  /** Writes a u32 over four bytes that were written before: a length that is known only now. */
+  /** Overwrites a u32 written earlier, such as a length placeholder. */
   patchU32(at: number, value: number): void {
     if (at + 4 > this.length) throw new RangeError('patch outside of what was written');
     this.buffer.writeUInt32LE(value, at);
   }
 
-  /** Forgets what was written after the first `sizeBytes`. */
+  /** Discards everything after the first `sizeBytes` bytes. */
   truncate(sizeBytes: number): void {
     if (sizeBytes > this.length) throw new RangeError('cannot truncate to more than was written');
     this.length = sizeBytes;
   }
 
-  /** What was written, as a view: valid until the writer is used again after `reset`. */
+  /** Returns a view of the written bytes, valid until the first write after `reset`. */
   view(): Uint8Array {
     return this.buffer.subarray(0, this.length);
   }
 
-  /** What was written, as a copy of its own. */
+  /** Returns a copy of the written bytes. */
   copy(): Uint8Array {
     const bytes = new Uint8Array(this.length);
     if (this.length > MAX_LOOP_COPY_BYTES) bytes.set(this.view());
@@ -359,7 +366,7 @@ export class ByteWriter {
     return bytes;
   }
 
-  /** Gives the buffer away without copying; the writer starts over with a new one. */
+  /** Returns the written bytes without copying. Later writes use a new buffer. */
   finish(): Uint8Array {
     const bytes = this.buffer.subarray(0, this.length);
     this.buffer = NO_BUFFER;
@@ -368,8 +375,8 @@ export class ByteWriter {
   }
 
   /**
-   * Starts over in `next` and returns the previous buffer.
-   * A buffer that has to be allocated starts at a size that fits as much, instead of doubling its way there.
+   * Resets the writer onto `next` and returns the previous buffer. The next allocation is sized for the
+   * previous content, to avoid repeated doubling.
    */
   replaceBuffer(next: Buffer = NO_BUFFER): Buffer {
     const previous = this.buffer;
@@ -379,13 +386,13 @@ export class ByteWriter {
     return previous;
   }
 
-  /** Forgets what was written and keeps the buffer. */
+  /** Discards the written bytes and keeps the buffer. */
   reset(): this {
     this.length = 0;
     return this;
   }
 
-  /** Makes room for `size` bytes, counts them as written and gives their offset. */
+  /** Extends the output by `size` bytes and returns their offset. */
   private grow(size: number): number {
     const at = this.length;
     const needed = at + size;

@@ -1,15 +1,20 @@
 /**
- * Byte form of what the command line asks: statuses and membership (docs/formats/tcp_protocol.md).
+ * Wire encoding of node status and membership responses (docs/formats/tcp_protocol.md).
  *
- *     status      := id:varint clusterId:u64 role:u8 pid:varint term:varint leader:varint commitIndex:varint appliedIndex:varint revision:varint
- *                    compactRevision:varint version:string uptimeMs:varint rssBytes:varint dataBytes:varint health:string count:varint endpoint:string*
- *                    count:varint (name:string value:u64, the bits of an IEEE double)* alarms (maintenance_codec.ts)
+ *     status      := id:varint clusterId:u64 role:u8 pid:varint term:varint leader:varint
+ *                    commitIndex:varint appliedIndex:varint revision:varint compactRevision:varint
+ *                    version:string uptimeMs:varint rssBytes:varint dataBytes:varint health:string
+ *                    count:varint endpoint:string*
+ *                    count:varint (name:string value:u64, the bits of an IEEE double)*
+ *                    alarms (maintenance_codec.ts)
  *     statuses    := count:varint (size:varint status)*
- *     member      := id:varint peerAddress:string clientAddress:string role:u8 flags:u8 [matchIndex:varint]
+ *     member      := id:varint peerAddress:string clientAddress:string role:u8 flags:u8
+ *                    [matchIndex:varint]
  *     members     := clusterId:u64 leader:varint count:varint member*
  *     memberAdded := id:varint members
  *
- * Invariants: reading throws KvError PROTOCOL for anything but the grammar. A status of a later version may be longer: what follows is skipped.
+ * Decoders throw KvError PROTOCOL on malformed input. They skip fields that newer releases append to a
+ * status.
  */
 import type { Alarm } from '../../kv/model/maintenance_command.ts';
 import { ByteReader, ByteWriter, malformed } from '../bytes/varint.ts';
@@ -50,7 +55,7 @@ export function writeStatus(writer: ByteWriter, status: NodeStatus): void {
   writeAlarms(writer, status.alarms);
 }
 
-/** Reads a status and, so that later versions may add to it, ignores what follows. */
+/** Reads a status. Ignores trailing bytes, so that newer releases can add fields. */
 export function readStatus(reader: ByteReader): NodeStatus {
   const id = reader.varint();
   const clusterId = reader.bigU64().toString();
@@ -78,7 +83,7 @@ export function readStatus(reader: ByteReader): NodeStatus {
   };
   const count = reader.count(1);
   for (let i = 0; i < count; i++) status.endpoints.push(reader.string());
-  // Nodes before 0.2 end here.
+  // Nodes older than 0.2 send no further fields.
   if (reader.remaining === 0) return status;
   const metrics = reader.count(9);
   for (let i = 0; i < metrics; i++) {

@@ -1,5 +1,5 @@
 /**
- * Byte form of what clients say and ask about users and rights (docs/formats/tcp_protocol.md).
+ * Wire encoding of authentication, user and role requests and responses (docs/formats/tcp_protocol.md).
  *
  *     authenticate  := timeoutMs:varint (0 user:string password:string | 1 token:string)
  *     authenticated := token:string expiresAtMs:varint
@@ -12,7 +12,7 @@
  *     role          := name:string count*grant
  *     names         := count*name:string
  *
- * Invariant: reading throws KvError PROTOCOL for anything but the grammar; no message repeats a password.
+ * Decoders throw KvError PROTOCOL on malformed input. Error messages never contain a password.
  */
 import type { Grant } from '../../kv/model/auth_types.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
@@ -56,7 +56,7 @@ export function writeAuthRequest(writer: ByteWriter, request: AuthRequest): void
   }
 }
 
-/** Keys are views. */
+/** The returned keys are views into the input. */
 export function readAuthRequest(reader: ByteReader): AuthRequest {
   const from = reader.offset;
   const kind = reader.u8();
@@ -102,7 +102,7 @@ export function writeRole(writer: ByteWriter, role: RoleInfo): void {
   writer.string(role.name).varint(role.grants.length);
   for (const grant of role.grants) writeGrant(writer, grant);
 }
-/** Keys are copies. */
+/** The returned keys are copied from the input. */
 export function readRole(reader: ByteReader): RoleInfo {
   const name = reader.string();
   const grants: Grant[] = [];

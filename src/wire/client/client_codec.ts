@@ -1,22 +1,27 @@
 /**
- * Byte form of the client protocol's payloads (docs/formats/tcp_protocol.md has the whole; frames are in client_frames.ts).
+ * Wire encoding of client protocol payloads. See docs/formats/tcp_protocol.md for the full protocol and
+ * client_frames.ts for framing.
  *
  *     hello   := 'KVRM' minVersion:u8 maxVersion:u8 maxFrameBytes:varint name:string ...
  *     welcome := 'KVRM' version:u8 nodeId:varint leader:varint clusterId:u64 limit:varint{9} ...
- *                features:varint?                                                     1: TRACE frames are read
- *     trace   := traceparent:string tracestate:string                                of the next frame
- *     write   := timeoutMs:varint command                                        (command_codec.ts, to the end of the frame)
+ *                features:varint?                           1: the node accepts TRACE frames
+ *     trace   := traceparent:string tracestate:string       applies to the next frame
+ *     write   := timeoutMs:varint command                   (command_codec.ts, to the end of the frame)
  *     get     := timeoutMs:varint readOptions key:bytes
- *     scan    := timeoutMs:varint credit:varint readOptions flags:u8 start:bytes [end:bytes] limit:varint maxBytes:varint
+ *     scan    := timeoutMs:varint credit:varint readOptions flags:u8 start:bytes [end:bytes]
+ *                limit:varint maxBytes:varint
  *     watch   := timeoutMs:varint credit:varint flags:u8 fromRevision:varint start:bytes [end:bytes]
- *     range   := timeoutMs:varint readOptions flags:u8 selection key:bytes [end:bytes] maxBytes:varint      flags: 1 end present
- *     readOptions := level:u8 minRevision:varint revision:varint                  level with 0x80: the third is atTimeMs
+ *     range   := timeoutMs:varint readOptions flags:u8 selection key:bytes [end:bytes]
+ *                maxBytes:varint                            flags: 1 end present
+ *     readOptions := level:u8 minRevision:varint revision:varint
+ *                                                           if level & 0x80, the last field is atTimeMs
  *     got     := revision:varint present:u8 [record]
  *     page    := revision:varint more:u8 count:varint record*
- *     ranged  := revision:varint more:u8 count:varint count:varint record*      (keys, then records)
+ *     ranged  := revision:varint more:u8 count:varint count:varint record*    (key count, record count)
  *     batch   := revision:varint partial:u8 count:varint event*
  *
- * Invariants: readers check everything and throw KvError PROTOCOL; what they give are views of the frame. hello and welcome may grow at their end.
+ * Decoders throw KvError PROTOCOL on malformed input and return views into the frame. Newer releases may
+ * append fields to hello and welcome.
  */
 import type { KvEvent } from '../../kv/model/command.ts';
 import type { TraceContext } from '../../observability/tracing/tracer.ts';
@@ -47,11 +52,11 @@ import type {
 /** 'KVRM' as a little-endian u32. */
 export const MAGIC = 0x4d52564b;
 export const PROTOCOL_VERSION = 1;
-/** A time-out on the wire is at most this; longer ones are cut. */
+/** Longer timeouts are clamped to this value on the wire. */
 export const MAX_TIMEOUT_MS = 24 * 3_600_000;
 const MAX_NAME_BYTES = 200;
 const LEVELS: readonly ReadLevel[] = ['linearizable', 'sequential', 'eventual'];
-/** In the byte of the level. */
+/** Flag in the level byte: the revision field holds `atTimeMs` instead. */
 const AT_TIME = 0x80;
 const SCAN_REVERSE = 1;
 const SCAN_KEYS_ONLY = 2;
@@ -66,22 +71,22 @@ const WATCH_NO_DELETE = 8;
 export interface Hello {
   readonly minVersion: number;
   readonly maxVersion: number;
-  /** Longest frame that the sender takes. */
+  /** Maximum frame size that the sender accepts. */
   readonly maxFrameBytes: number;
-  /** Who connects, for logs. */
+  /** Client name, used in logs. */
   readonly name: string;
 }
 
-/** What a server tells a client about itself and its limits. */
+/** The server's handshake response: its identity and limits. */
 export interface Welcome {
   readonly version: number;
   readonly nodeId: number;
-  /** 0 when unknown. */
+  /** The leader's node ID, or 0 if unknown. */
   readonly leader: number;
-  /** Decimal, 64 bits. */
+  /** A 64-bit ID as a decimal string. */
   readonly clusterId: string;
   readonly limits: WelcomeLimits;
-  /** The node traces: it reads TRACE frames. */
+  /** True if the node has tracing enabled and accepts TRACE frames. */
   readonly traces?: boolean | undefined;
 }
 export interface WelcomeLimits {
@@ -91,11 +96,11 @@ export interface WelcomeLimits {
   readonly maxCommandBytes: number;
   readonly maxTxnOperations: number;
   readonly maxDeleteRangeKeys: number;
-  /** Writes of one session that may be unacknowledged at once. */
+  /** Maximum number of unacknowledged writes per session. */
   readonly maxSessionResults: number;
-  /** Requests of one connection that are worked on at once; the server stops reading past it. */
+  /** Maximum concurrent requests per connection. Beyond it, the server stops reading. */
   readonly maxRequests: number;
-  /** A connection from which nothing came for so long is closed. */
+  /** The server closes a connection after receiving nothing for this long. */
   readonly idleTimeoutMs: number;
 }
 
@@ -104,7 +109,7 @@ export function writeHello(writer: ByteWriter, hello: Hello): void {
   writer.string(hello.name.slice(0, MAX_NAME_BYTES / 4));
 }
 
-/** @throws KvError PROTOCOL, also when the magic is another: the peer speaks something else. */
+/** @throws KvError PROTOCOL, including for a wrong magic number, which indicates another protocol. */
 export function readHello(reader: ByteReader): Hello {
   if (reader.u32() !== MAGIC) throw malformed('not the Kvorum client protocol');
   return {
@@ -158,7 +163,7 @@ export function writeTrace(writer: ByteWriter, { traceparent, tracestate = '' }:
   writer.string(traceparent).string(tracestate);
 }
 
-/** Unchecked: sampledContext does that. */
+/** Does not validate the trace context. `sampledContext` does. */
 export function readTrace(reader: ByteReader): TraceContext {
   return { traceparent: reader.string(), tracestate: reader.string() };
 }
@@ -183,7 +188,7 @@ export function readReadOptions(reader: ByteReader): Required<ReadOptions> {
   return { level, minRevision, revision: 0, atTimeMs: number };
 }
 
-/** Everything after the time-out. */
+/** Writes the GET payload that follows the timeout field. */
 export function writeGet(writer: ByteWriter, request: GetRequest): void {
   writeReadOptions(writer, request);
   writer.byteString(request.key);
@@ -208,7 +213,7 @@ export function readGot(reader: ByteReader): GetResponse {
   return { revision, record };
 }
 
-/** Everything after time-out and credit. */
+/** Writes the SCAN payload that follows the timeout and credit fields. */
 export function writeScan(writer: ByteWriter, request: ScanPageRequest): void {
   writeReadOptions(writer, request);
   writer.u8(
@@ -250,7 +255,7 @@ export function readPage(reader: ByteReader): ScanPageResponse {
   return { revision, records, more };
 }
 
-/** Everything after the time-out. */
+/** Writes the RANGE payload that follows the timeout field. */
 export function writeRange(writer: ByteWriter, request: RangeRequest): void {
   writeReadOptions(writer, request);
   writer.u8(request.end === undefined ? 0 : RANGE_END);
@@ -272,7 +277,7 @@ export function readRange(reader: ByteReader): RangeRequest {
   return { ...options, ...selection, key, end, maxBytes };
 }
 
-/** What a record takes beside its key and value, as a rule. */
+/** Typical encoded size of a record, excluding its key and value. */
 const RECORD_FIELDS_BYTES = 40;
 
 export function writeRanged(writer: ByteWriter, answer: RangeResponse): void {
@@ -293,7 +298,7 @@ export function readRanged(reader: ByteReader): RangeResponse {
   return { revision, records, more, count };
 }
 
-/** Everything after time-out and credit. */
+/** Writes the WATCH payload that follows the timeout and credit fields. */
 export function writeWatch(writer: ByteWriter, request: WatchRequest): void {
   const { filters } = request;
   writer.u8(
@@ -320,7 +325,7 @@ export function readWatch(reader: ByteReader): WatchRequest {
   return { start, end, fromRevision, prevKv: (flags & WATCH_PREV_KV) !== 0, filters };
 }
 
-/** Writes events [from, to) of a batch; `partial`: more of the same batch follows in the next frame. */
+/** Writes events [from, to) of a batch. `partial` means that the batch continues in the next frame. */
 export function writeBatch(
   writer: ByteWriter,
   batch: WatchBatch,
@@ -345,7 +350,10 @@ export function readBatch(reader: ByteReader): WatchBatch & { readonly partial: 
   return { revision, events, partial };
 }
 
-/** A caller's time-out as it stands on the wire: whole milliseconds; 0 lets the server choose. */
+/**
+ * Converts a timeout to whole milliseconds for the wire. Undefined becomes 0, which selects the server's
+ * default.
+ */
 export function wireTimeoutMs(timeoutMs: number | undefined): number {
   if (timeoutMs === undefined) return 0;
   return Math.min(MAX_TIMEOUT_MS, Math.max(1, Math.ceil(timeoutMs)));

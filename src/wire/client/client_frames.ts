@@ -1,10 +1,14 @@
 /**
- * Frames of the client protocol (docs/formats/tcp_protocol.md): their header, their numbers, and the reader that cuts a byte stream into them.
+ * Framing of the client protocol (docs/formats/tcp_protocol.md): header, opcodes and frame reader.
  *
- *     frame := length:u32 opcode:u8 requestId:u32 payload      length counts everything after itself; little-endian
+ *     frame := length:u32 opcode:u8 requestId:u32 payload
  *
- * Invariants: a frame longer than the limit is refused as soon as its length is known, before memory is taken for it; the reader holds no more than the
- * bytes that arrived; a payload is a view of those bytes and stays valid as long as somebody holds it.
+ * Integers are little-endian. `length` counts the bytes that follow it.
+ *
+ * Invariants:
+ * - An oversized frame is rejected as soon as its length is known, before any allocation.
+ * - The reader's memory use depends on the bytes received, not on the declared length.
+ * - A payload is a view that stays valid as long as it is referenced.
  */
 
 import { KvError } from '../../errors.ts';
@@ -12,7 +16,10 @@ import { u32At } from '../../foundation/byte_views.ts';
 import { FrameSplitter, LENGTH_BYTES } from '../bytes/frame_splitter.ts';
 import type { ByteReader, ByteWriter } from '../bytes/varint.ts';
 
-/** Numbers of the frames; never reused. Below 0x80 from the client (PING and PONG: both ways), from 0x80 the server's. */
+/**
+ * Frame opcodes, which are never reused. Clients send those below 0x80 and servers the rest. PING and PONG go
+ * both ways.
+ */
 export const OPCODE = {
   HELLO: 0x01,
   PING: 0x02,
@@ -61,28 +68,30 @@ export const OPCODE = {
   GOAWAY: 0x85,
 } as const;
 
-/** Bytes before the payload, the length among them. */
+/** Header size, including the length field. */
 export const FRAME_HEADER_BYTES = 9;
-/** Longest frame of a side that has not been greeted yet. */
+/** Maximum frame size before the handshake completes. */
 export const MAX_HELLO_BYTES = 1024;
 
-/** Opens a frame in `writer`; gives the position that `endFrame` wants. */
+/** Writes a frame header and returns its position, to be passed to `endFrame`. */
 export function beginFrame(writer: ByteWriter, opcode: number, requestId: number): number {
   const start = writer.sizeBytes;
   writer.u32(0).u8(opcode).u32(requestId);
   return start;
 }
 
-/** Fills in the length of the frame that was opened at `start`; gives the bytes of its payload. */
+/** Fills in the length of the frame that begins at `start`. Returns the payload size. */
 export function endFrame(writer: ByteWriter, start: number): number {
   const sizeBytes = writer.sizeBytes - start;
   writer.patchU32(start, sizeBytes - LENGTH_BYTES);
   return sizeBytes - FRAME_HEADER_BYTES;
 }
 
-/** Cuts chunks of a byte stream into frames; the owner pulls them, so that it can stop in the middle of a chunk. */
+/**
+ * Splits a byte stream into frames. The API is pull-based, so the caller can pause in the middle of a chunk.
+ */
 export class FrameReader {
-  /** Of the frame that `next` found. */
+  /** Header fields of the current frame, set by `next`. */
   opcode = 0;
   requestId = 0;
   private maxFrameBytes: number;
@@ -92,24 +101,24 @@ export class FrameReader {
     this.maxFrameBytes = maxFrameBytes;
   }
 
-  /** Bytes that arrived and were not read as frames yet. */
+  /** Bytes received but not yet returned as frames. */
   get unreadBytes(): number {
     return this.splitter.unreadBytes;
   }
 
-  /** Sets the limit for the frames to come (without the length field). */
+  /** Sets the size limit for later frames, excluding the length field. */
   setLimit(maxFrameBytes: number): void {
     this.maxFrameBytes = maxFrameBytes;
   }
 
-  /** Takes bytes that arrived; they must not be changed afterwards. */
+  /** Adds received bytes. The caller must not modify the chunk afterwards. */
   push(chunk: Uint8Array): void {
     this.splitter.push(chunk);
   }
 
   /**
-   * Steps to the next whole frame; false when more bytes are needed.
-   * @throws KvError FRAME_TOO_LARGE, PROTOCOL: the stream cannot be followed any longer.
+   * Advances to the next complete frame. Returns false if more bytes are needed.
+   * @throws KvError FRAME_TOO_LARGE or PROTOCOL. The stream is unusable afterwards.
    */
   next(): boolean {
     if (!this.splitter.next()) return false;
@@ -119,7 +128,7 @@ export class FrameReader {
     return true;
   }
 
-  /** Points `reader` at the payload of the frame that `next` found. */
+  /** Points `reader` at the current frame's payload. */
   payload(reader: ByteReader): ByteReader {
     const { bytes, start, end } = this.splitter;
     return reader.reset(bytes, start + FRAME_HEADER_BYTES - LENGTH_BYTES, end);

@@ -1,12 +1,15 @@
 /**
- * Byte form of what clients ask about leases (docs/formats/tcp_protocol.md), each behind the time-out of its frame. Leases are granted and revoked by commands, under a session, so
- * that a retry does it once.
+ * Wire encoding of lease requests and responses (docs/formats/tcp_protocol.md). Each request follows its
+ * frame's timeout field. Grants and revokes are sent as session commands instead, so that retries are
+ * deduplicated.
  *
- *     keepAlive   := lease:u64                                        answer: revision:varint ttlMs:varint
- *     timeToLive  := lease:u64 keys:bool                              answer: revision:varint lease:u64 ttlMs:varint left:varint count*key:bytes
- *     leases      := -                                                answer: revision:varint count*lease:u64
+ *     keepAlive   := lease:u64              response: revision:varint ttlMs:varint
+ *     timeToLive  := lease:u64 keys:bool    response: revision:varint lease:u64 ttlMs:varint
+ *                                                     left:varint count*key:bytes
+ *     leases      := -                      response: revision:varint count*lease:u64
  *
- * `left` is what remains and one more, in milliseconds: 0 when there is no such lease. Invariant: reading throws KvError PROTOCOL for anything but the grammar.
+ * `left` is the remaining time in milliseconds plus one, or 0 if the lease does not exist. Decoders throw
+ * KvError PROTOCOL on malformed input.
  */
 
 import type { ByteReader, ByteWriter } from '../bytes/varint.ts';
@@ -36,7 +39,7 @@ export function writeTimeToLive(writer: ByteWriter, answer: LeaseTimeToLiveRespo
   for (const key of keys) writer.byteString(key);
 }
 
-/** Keys are copies. */
+/** The returned keys are copied from the input. */
 export function readTimeToLive(reader: ByteReader): LeaseTimeToLiveResponse {
   const revision = reader.varint();
   const lease = readLease(reader);

@@ -1,17 +1,21 @@
 /**
- * Byte form of what clients ask about the upkeep of the store (docs/formats/tcp_protocol.md), each behind the time-out of its frame.
+ * Wire encoding of maintenance requests and responses (docs/formats/tcp_protocol.md). Each request follows
+ * its frame's timeout field.
  *
- *     compact     := revision:varint physical:bool                    answer: revision:varint
- *     hash        := revision:varint compactRevision:varint           answer: keyHash
- *     clusterHash := -                                                answer: revision:varint compactRevision:varint count*memberHash count*member:varint
- *     alarms      := -                                                answer: revision:varint count*alarm
- *     alarm       := clear:bool alarm                                 answer: as of alarms
- *     quota       := prefix:bytes set:bool limits?                    answer: revision:varint
- *     quotas      := -                                                answer: revision:varint count*(prefix:bytes limits counted:bool (bytes:varint keys:varint)?)
+ *     compact     := revision:varint physical:bool             response: revision:varint
+ *     hash        := revision:varint compactRevision:varint    response: keyHash
+ *     clusterHash := -
+ *         response: revision:varint compactRevision:varint count*memberHash count*member:varint
+ *     alarms      := -                                         response: revision:varint count*alarm
+ *     alarm       := clear:bool alarm                          response: same as for alarms
+ *     quota       := prefix:bytes set:bool limits?             response: revision:varint
+ *     quotas      := -
+ *         response: revision:varint count*(prefix:bytes limits counted:bool (bytes:varint keys:varint)?)
  *     keyHash     := revision:varint compactRevision:varint versions:varint hash:bytes(32)
  *     memberHash  := member:varint given:bool (keyHash | problem:string)
  *
- * Alarms as in maintenance_codec.ts, limits as in quota_codec.ts. Invariant: reading throws KvError PROTOCOL for anything but the grammar.
+ * See maintenance_codec.ts for alarms and quota_codec.ts for limits. Decoders throw KvError PROTOCOL on
+ * malformed input.
  */
 
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
@@ -105,7 +109,7 @@ export function writeQuotaRequest(writer: ByteWriter, { prefix, limits }: QuotaR
   if (limits !== undefined) writeQuotaLimits(writer, limits);
 }
 
-/** The prefix is a view. */
+/** The returned prefix is a view into the input. */
 export function readQuotaRequest(reader: ByteReader): QuotaRequest {
   const prefix = reader.byteString();
   return { prefix, limits: reader.bool() ? readQuotaLimits(reader) : undefined };
@@ -121,7 +125,7 @@ export function writeQuotasAnswer(writer: ByteWriter, { revision, quotas }: Quot
   }
 }
 
-/** Prefixes are copies. */
+/** The returned prefixes are copied from the input. */
 export function readQuotasAnswer(reader: ByteReader): QuotasResponse {
   const revision = reader.varint();
   const quotas: QuotaUsage[] = [];

@@ -1,11 +1,11 @@
 /**
- * Byte form of how far a cluster has come from one release to the next (docs/formats/tcp_protocol.md).
+ * Wire encoding of the cluster's rolling upgrade status (docs/formats/tcp_protocol.md).
  *
  *     UPGRADE := timeoutMs:varint finish:bool
  *     RESULT  := level:varint knownLevel:varint count*member count*heldBack:string waitingFor:string
  *     member  := id:varint peerAddress:string release:string level:varint problem:string
  *
- * Invariant: reading throws KvError PROTOCOL for anything but the grammar.
+ * Decoders throw KvError PROTOCOL on malformed input.
  */
 
 import type { ByteReader, ByteWriter } from '../bytes/varint.ts';

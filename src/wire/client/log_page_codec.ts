@@ -1,11 +1,13 @@
 /**
- * Committed log entries for a continuous backup: question and answer (docs/formats/tcp_protocol.md).
+ * Wire encoding of the request and response that fetch committed log entries for continuous backup
+ * (docs/formats/tcp_protocol.md).
  *
  *     request := from:varint archived:varint maxBytes:varint waitMs:varint reader:string
- *     page    := clusterId:u64 node:varint members:varint firstIndex:varint previousTerm:varint appliedIndex:varint revision:varint timeMs:varint count:varint entry*
- *     entry   := term:varint kind:u8 data:byteString                                     indexes count on from `from`
+ *     page    := clusterId:u64 node:varint members:varint firstIndex:varint previousTerm:varint
+ *                appliedIndex:varint revision:varint timeMs:varint count:varint entry*
+ *     entry   := term:varint kind:u8 data:byteString
  *
- * Invariant: reading throws KvError PROTOCOL for anything but the grammar.
+ * Entry indexes are consecutive, starting at `from`. Decoders throw KvError PROTOCOL on malformed input.
  */
 import { ENTRY_CONFIGURATION, type Entry, type EntryKind } from '../../raft/types.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
@@ -13,31 +15,37 @@ import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts'
 const MIN_ENTRY_BYTES = 3;
 
 export interface LogPageRequest {
-  /** The first entry wanted. */
+  /** Index of the first requested entry. */
   readonly from: number;
-  /** Entries up to this one are safe in the archive: nodes keep those after it for a while. */
+  /** Last index that is safely archived. Nodes retain later entries for a limited time. */
   readonly archived: number;
   readonly maxBytes: number;
-  /** How long to wait for an entry where there is none yet. */
+  /** Long-poll timeout, used if no entry is available yet. */
   readonly waitMs: number;
-  /** Tells archives apart: up to MAX_READER_LENGTH characters. */
+  /** Identifies the archive. At most `MAX_READER_LENGTH` characters. */
   readonly reader: string;
 }
 
 export interface LogPage {
   readonly clusterId: string;
-  /** Who answers, and how many members there are. */
+  /** ID of the responding node, and the number of cluster members. */
   readonly node: number;
   readonly members: number;
-  /** The first entry that the node still has. Above `from`: the log was cut, and no entries come. */
+  /** First index in the node's log. If it is above `from`, the log was compacted and the page is empty. */
   readonly firstIndex: number;
-  /** Of the entry before `from`; 0: the node does not know it. */
+  /** Term of the entry before `from`, or 0 if unknown. */
   readonly previousTerm: number;
-  /** What the node has applied. Below `from` - 1: the cluster has fewer entries than the archive, and no entries come. */
+  /**
+   * The node's applied index. If it is below `from` - 1, the archive is ahead of the cluster and the page is
+   * empty.
+   */
   readonly appliedIndex: number;
-  /** The store's revision after the last entry of the page, or after `from` - 1 where there are none; 0: the node does not know it. */
+  /**
+   * The store's revision after the page's last entry, or after entry `from` - 1 for an empty page. 0 if
+   * unknown.
+   */
   readonly revision: number;
-  /** Until this time, by the store's clock, there was no entry from `from` on in the whole cluster; 0: there is one. */
+  /** Store time up to which the cluster had no entry at or after `from`. 0 if such an entry exists. */
   readonly timeMs: number;
   readonly entries: readonly Entry[];
 }
@@ -66,7 +74,10 @@ export function writeLogPage(writer: ByteWriter, page: LogPage): void {
   for (const { term, kind, data } of page.entries) writer.varint(term).u8(kind).byteString(data);
 }
 
-/** Entries are views of the reader's bytes. @param from as in the request */
+/**
+ * Entry data is returned as views into the input.
+ * @param from The `from` index of the request.
+ */
 export function readLogPage(reader: ByteReader, from: number): LogPage {
   const head = {
     clusterId: String(reader.bigU64()),

@@ -1,10 +1,13 @@
 /**
- * The actions of administration that a role can grant, and how they are stored: as a grant to write one key of the store's own space.
+ * Administrative actions that a role can grant. Each is stored as a write grant on one key in the system key
+ * space.
  *
- *     grant of an action := kind write, key 0x00 "action/" name, no end
+ *     action grant := kind write, key 0x00 "action/" name, no end
  *
- * Invariants: clients can name keys of that space in such a grant only (as_user.ts), so that no range of users' keys ever covers an action; every release that knows roles stores, copies
- * and restores these grants like any other.
+ * Invariants:
+ * - Clients can reference system keys only in such grants (as_user.ts), so a grant on user keys never covers
+ *   an action.
+ * - Every release that supports roles stores, replicates and restores these grants like any other.
  */
 import { KvError } from '../../errors.ts';
 import { nearestOf } from '../../foundation/did_you_mean.ts';
@@ -12,7 +15,7 @@ import type { Grant } from '../../kv/model/auth_types.ts';
 import { SPACE_SYSTEM } from '../../kv/model/keyspace.ts';
 import { compareKeys } from '../../record.ts';
 
-/** In the order in which they are shown. */
+/** All actions, in display order. */
 export const ACTIONS = [
   'members',
   'users',
@@ -24,8 +27,14 @@ export const ACTIONS = [
 ] as const;
 
 /**
- * `members`: add, update, promote and remove members, move leadership. `users`: users, roles and what they grant. `backup`: a snapshot of the whole store. `compaction`: drop history.
- * `quotas`: set, remove and list quotas. `alarms`: raise and clear alarms. `maintenance`: compute hashes of the store.
+ * An administrative permission:
+ * - `members`: add, update, promote and remove members, and transfer leadership.
+ * - `users`: manage users, roles and grants.
+ * - `backup`: take a snapshot of the whole store.
+ * - `compaction`: drop history.
+ * - `quotas`: set, remove and list quotas.
+ * - `alarms`: raise and clear alarms.
+ * - `maintenance`: compute hashes of the store.
  */
 export type AdminAction = (typeof ACTIONS)[number];
 
@@ -36,7 +45,7 @@ const KEYS: ReadonlyMap<AdminAction, Uint8Array> = new Map(
   ]),
 );
 
-/** The stored key that a grant of the action names. */
+/** Returns the system key that represents the action in grants. */
 export function actionKey(action: AdminAction): Uint8Array {
   return KEYS.get(action) as Uint8Array;
 }
@@ -45,13 +54,13 @@ export function actionGrant(action: AdminAction): Grant {
   return { kind: 'write', key: actionKey(action), end: undefined };
 }
 
-/** The action that a grant is about; undefined: it is about keys of users. */
+/** Returns the action that a grant represents, or undefined for an ordinary key grant. */
 export function actionOf({ key, end }: Pick<Grant, 'key' | 'end'>): AdminAction | undefined {
   if (key[0] !== SPACE_SYSTEM || end !== undefined) return undefined;
   return ACTIONS.find((action) => compareKeys(actionKey(action), key) === 0);
 }
 
-/** @throws KvError INVALID_ARGUMENT for a name that no action has */
+/** @throws KvError INVALID_ARGUMENT for an unknown action name. */
 export function parseAction(name: unknown): AdminAction {
   const found = ACTIONS.find((action) => action === name);
   if (found !== undefined) return found;

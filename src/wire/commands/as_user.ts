@@ -1,7 +1,7 @@
 /**
- * Commands with who asks for them: how a node makes them of a client's command, and what it checks of those that other nodes pass on.
+ * Wraps client commands with the caller's identity, and validates commands forwarded by other nodes.
  *
- * Invariant: clients send neither these nor changes of users and rights; nodes make both.
+ * Invariant: only nodes create `asUser` and `authChange` commands. Clients cannot send them.
  */
 
 import { REQUEST_SLAB_BYTES, Slab } from '../../foundation/slab.ts';
@@ -18,19 +18,19 @@ import {
   KIND_AS_USER,
 } from './command_codec.ts';
 
-/** What wrapping a command with a user adds besides the user's name, at most. */
+/** Maximum overhead of the `asUser` wrapper, excluding the user name. */
 const AS_USER_BYTES = 24;
 
 const slab = new Slab(REQUEST_SLAB_BYTES);
 /** The last header encoded: consecutive commands usually come from one user. */
 let header: { readonly user: string; readonly generation: number; readonly bytes: Uint8Array } | undefined;
 
-/** A command that clients may send, too, as the cluster's own. */
+/** Wraps a command with the cluster's internal identity, to distinguish it from a client's command. */
 export function asCluster(command: PlainCommand): Command {
   return { type: 'asUser', user: '', generation: 0, command };
 }
 
-/** The bytes of a command with who asks for it, around the bytes of the command itself: nothing of it is encoded again. */
+/** Prepends an `asUser` header to an encoded command, without re-encoding it. */
 export function encodeAsUser(user: string, generation: number, command: Uint8Array): Uint8Array {
   if (header?.user !== user || header.generation !== generation) {
     const writer = new ByteWriter().u8(COMMAND_VERSION).u8(KIND_AS_USER).string(user).varint(generation);
@@ -42,7 +42,9 @@ export function encodeAsUser(user: string, generation: number, command: Uint8Arr
   return bytes;
 }
 
-/** As checkClientCommand, of what another node passes on: its client's command, with who asks for it. */
+/**
+ * Like `checkClientCommand`, for a command forwarded by another node. Also accepts `asUser` and `authChange`.
+ */
 export function checkForwardedCommand(command: Command, limits: ClientCommandLimits, sizeBytes = 0): void {
   let inner = command;
   let innerBytes = sizeBytes;
@@ -54,7 +56,10 @@ export function checkForwardedCommand(command: Command, limits: ClientCommandLim
   else checkClientCommand(inner, limits, innerBytes);
 }
 
-/** Grants are about keys of users, or an action: nothing else of the store's own space. @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
+/**
+ * Checks that a grant or revoke targets user keys or an action, and no other system key.
+ * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE
+ */
 export function checkAuthChange(change: AuthChange, limits: Pick<ClientCommandLimits, 'maxKeyBytes'>): void {
   const keys = change.type === 'roleGrant' ? change.grant : change.type === 'roleRevoke' ? change : undefined;
   if (keys === undefined) return;

@@ -1,5 +1,5 @@
 /**
- * The byte form of changes to users and rights, and of their state.
+ * Binary encoding of auth changes and of the auth state: users, roles and permissions.
  *
  *     change    := subKind:u8 body
  *       1 enable              secret:32 bytes
@@ -12,13 +12,17 @@
  *     hash      := byteString                              empty: no password
  *     keys      := 0 key:byteString | 1 key:byteString end:byteString
  *     grant     := kind:u8(0 read, 1 write, 2 readwrite) keys
- *     authState := enabled:u8 revision:varint lastGeneration:varint secret:byteString count*user count*role count*session
+ *     authState := enabled:u8 revision:varint lastGeneration:varint secret:byteString
+ *                  count*user count*role count*session
  *     user      := name:string hash generation:varint count*role:string
  *     role      := name:string count*grant
  *     session   := session:varint user:string
  *
- * Invariants: equal states have equal bytes (everything in order, nothing twice); decoding refuses what no store can have captured and allocates nothing before
- * a count was checked against the bytes left. What decodeAuthState gives are views.
+ * Invariants:
+ * - The state encoding is canonical: lists are sorted and have no duplicates.
+ * - Decoding rejects states that no store can produce, and checks counts against the remaining input before
+ *   allocating.
+ * - `decodeAuthState` returns views into its input.
  */
 import type {
   AuthChange,
@@ -85,7 +89,10 @@ export function writeAuthChange(writer: ByteWriter, change: AuthChange): void {
   }
 }
 
-/** Keys, hashes and the secret are views. @throws KvError PROTOCOL */
+/**
+ * The returned keys, hashes and secret are views into the input.
+ * @throws KvError PROTOCOL
+ */
 export function readAuthChange(reader: ByteReader): AuthChange {
   const number = reader.u8();
   const type = CHANGES[number - 1];
@@ -114,7 +121,7 @@ export function readAuthChange(reader: ByteReader): AuthChange {
   }
 }
 
-/** No bytes for a store in which nothing was ever changed. */
+/** Returns an empty array if the store never had an auth change. */
 export function encodeAuthState(state: AuthState | undefined): Uint8Array {
   if (state === undefined) return NOTHING;
   const writer = new ByteWriter(256);
@@ -211,7 +218,7 @@ function inOrder(a: Grant, b: Grant): boolean {
 function readName(reader: ByteReader): string {
   const from = reader.offset;
   const name = reader.string();
-  // The length of its length is at most two bytes.
+  // Allow two bytes for the varint length prefix.
   if (name === '' || reader.offset - from > MAX_NAME_BYTES + 2) throw malformed('a name of a wrong length');
   return name;
 }
@@ -226,7 +233,7 @@ export function writeGrant(writer: ByteWriter, grant: Grant): void {
   writeKeys(writer, grant.key, grant.end);
 }
 
-/** Keys are views. */
+/** The returned keys are views into the input. */
 export function readGrant(reader: ByteReader): Grant {
   const number = reader.u8();
   const kind = KINDS[number];

@@ -1,23 +1,26 @@
 /**
- * The byte form of commands: written once by the client, and the same bytes lie in the log and reach every node.
+ * Binary encoding of commands. The client encodes a command once, and nodes log and replicate those bytes.
  *
  *     command  := version:u8(1) kind:u8 body
  *     kind 1     write         id operation                      (put, delete or touch)
- *     kind 2     txn           id count*compare count*operation count*operation      (compare_codec.ts; success, failure)
+ *     kind 2     txn           id count*compare count*operation count*operation
+ *                                                                (compare_codec.ts; success, failure)
  *     kind 3     openSession   -
  *     kind 4     closeSession  session:varint
  *     kind 5     expire        count*key
  *     kind 6     compact       revision:varint
  *     kinds 7-10 leases                                          (lease_codec.ts)
  *     kind 12    authChange    change                            (auth_codec.ts)
- *     kind 13    asUser        user:string generation:varint command       (not one of kind 13; user empty: the cluster itself)
+ *     kind 13    asUser        user:string generation:varint command  (no nesting; empty user: cluster)
  *     kinds 14-16 alarms, quotas                                 (maintenance_codec.ts)
  *     id       := 0 | session:varint sequence:varint outstanding:varint     (write_id.ts)
  *     operation := number:u8 flags:u8 key ...                    (operation_codec.ts)
  *
- * Byte strings and varints as in varint.ts; docs/formats/command.md says the same at length, with the numbers that are kept free.
- * Here too: encodePut, the client's short way to a single put, and checkClientCommand, what a client may ask for.
- * Invariants: one command has one encoding; decoding allocates nothing before a count was checked against the bytes left; decoded keys and values are views.
+ * See varint.ts for primitives, and docs/formats/command.md for details and reserved kinds. This file also
+ * has the `encodePut` fast path and the validation of client commands.
+ *
+ * Invariants: the encoding is canonical. Decoders check counts against the remaining input before allocating.
+ * Decoded keys and values are views.
  */
 
 import { KvError } from '../../errors.ts';
@@ -64,14 +67,14 @@ const SHORT_COPY_BYTES = 32;
 const putSlab = new Slab(REQUEST_SLAB_BYTES);
 const { latin1Write, utf8Write } = Buffer.alloc(0);
 
-/** The bytes of a command. The result owns its memory. @throws RangeError on numbers that are no safe integers. */
+/** Encodes a command into a new buffer. Throws RangeError if a number is not a safe integer. */
 export function encodeCommand(command: Command): Uint8Array {
   const writer = new ByteWriter(commandBytesAtMost(command));
   writeCommand(writer, command);
   return writer.finish();
 }
 
-/** The same, after what `writer` holds already. */
+/** Appends the encoded command to `writer`. */
 export function writeCommand(writer: ByteWriter, command: Command): void {
   writer.u8(COMMAND_VERSION);
   switch (command.type) {
@@ -118,8 +121,8 @@ export function writeCommand(writer: ByteWriter, command: Command): void {
 }
 
 /**
- * The command in [offset, end) of `bytes`. Keys and values are views.
- * @throws KvError UNSUPPORTED_VERSION, UNSUPPORTED (unknown kind or operation) or PROTOCOL (anything else that is not a command).
+ * Decodes the command in [offset, end) of `bytes`. Keys and values are views.
+ * @throws KvError UNSUPPORTED_VERSION, UNSUPPORTED (unknown kind or operation) or PROTOCOL (malformed).
  */
 export function decodeCommand(bytes: Uint8Array, offset = 0, end: number = bytes.length): Command {
   const reader = new ByteReader(bytes, offset, end);
@@ -154,7 +157,7 @@ function readAsUser(reader: ByteReader): Command {
   lastUser = user;
   const generation = reader.varint();
   const { bytes, offset, end } = reader;
-  // Looked at before decoding, so that nobody nests them by the million.
+  // Check before recursing, so that deeply nested input cannot overflow the stack.
   if (end - offset >= 2 && bytes[offset + 1] === KIND_AS_USER) throw malformed('a user within a user');
   const command = decodeCommand(bytes, offset, end);
   if (command.type === 'asUser') throw malformed('a user within a user');
@@ -186,14 +189,14 @@ function readBody(reader: ByteReader, kind: number): PlainCommand {
   }
 }
 
-/** The parts of the model have codecs of their own. */
+/** Delegates lease and maintenance commands to their own codecs. */
 function readCommandOfPart(reader: ByteReader, kind: number): PlainCommand {
   const command = readLeaseCommand(reader, kind) ?? readMaintenanceCommand(reader, kind);
   if (command === undefined) throw new KvError('UNSUPPORTED', `unknown command kind ${kind}`);
   return command;
 }
 
-/** Room for the whole command, so that the writer need not grow and copy. */
+/** Sizes the writer's buffer, so that it need not grow and copy. */
 function commandBytesAtMost(command: Command): number {
   let size = 2 + MAX_WRITE_ID_BYTES;
   if (command.type === 'write') size += operationBytesAtMost(command.operation);
@@ -203,9 +206,10 @@ function commandBytesAtMost(command: Command): number {
 }
 
 /**
- * The bytes of encodeCommand for a single put, without a command object or intermediate buffers: key and value go straight into one buffer.
- * A put of a *user* key (the space byte is added here). Strings are UTF-8. Session 0: no protection against a second application, `sequence`
- * and `acknowledgedBelow` do not matter. REQUIRES: numbers are safe integers from 0, acknowledgedBelow <= sequence.
+ * Fast path of `encodeCommand` for one put, without intermediate objects or buffers. Adds the key space
+ * prefix to the user key. Strings are UTF-8. Session 0 disables deduplication and ignores `sequence` and
+ * `acknowledgedBelow`.
+ * REQUIRES: numbers are safe integers >= 0, and acknowledgedBelow <= sequence.
  */
 export function encodePut(
   key: Uint8Array | string,
@@ -230,20 +234,21 @@ export function encodePut(
   return bytes;
 }
 
-/** Bytes of a key or a value as they are encoded. */
+/** Returns the length of a key or value in bytes. */
 export function textBytes(text: Uint8Array | string): number {
   return typeof text === 'string' ? Buffer.byteLength(text) : text.length;
 }
 
-/** Bytes that `putPlainPut` writes, for a stored key (with its space byte) and a value of these sizes. */
+/** Returns the size that `putPlainPut` writes. `keyBytes` includes the key space prefix. */
 export function plainPutBytes(keyBytes: number, valueBytes: number, ttlMs: number): number {
   const size = 5 + varintBytes(keyBytes) + keyBytes + varintBytes(valueBytes) + valueBytes;
   return ttlMs === 0 ? size : size + varintBytes(ttlMs);
 }
 
 /**
- * Writes the bytes of `encodePut` without a session to `at`; gives the offset after them. The stored key ends where the value's length (or the time to
- * live) begins, the value at the end. REQUIRES: sizes from `textBytes`, the key's one more; room for `plainPutBytes`.
+ * Writes a sessionless put at `at` and returns its end offset. The stored key directly precedes the TTL, if
+ * any, and the value length. The value comes last.
+ * REQUIRES: sizes from `textBytes`, plus one for the key, and space for `plainPutBytes`.
  */
 export function putPlainPut(
   bytes: Uint8Array,
@@ -282,11 +287,11 @@ function putPutOperation(
 
 function putText(bytes: Uint8Array, at: number, text: Uint8Array | string, size: number): number {
   if (typeof text !== 'string') {
-    // A short copy costs less than the call of a built-in.
+    // For short input, a loop is faster than a built-in copy.
     if (size > SHORT_COPY_BYTES) bytes.set(text, at);
     else for (let i = 0; i < size; i++) bytes[at + i] = text[i] as number;
   }
-  // As many bytes as characters: ASCII, for which the Latin-1 writer is the fastest.
+  // One byte per character means ASCII, for which the Latin-1 writer is fastest.
   else if (text.length === size) latin1Write.call(bytes, text, at, size);
   else utf8Write.call(bytes, text, at, size);
   return at + size;
@@ -302,9 +307,10 @@ export interface ClientCommandLimits {
 }
 
 /**
- * Refuses a client's command that is not a client's to send, leaves the user space, or is too large. `sizeBytes` is the
- * length of its encoding.
- * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE, VALUE_TOO_LARGE, REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS, TXN_TOO_DEEP or OVERLOADED.
+ * Rejects a client command that is internal, uses non-user keys or exceeds a limit. `sizeBytes` is its
+ * encoded length.
+ * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE, VALUE_TOO_LARGE, REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS,
+ * TXN_TOO_DEEP or OVERLOADED.
  */
 export function checkClientCommand(command: Command, limits: ClientCommandLimits, sizeBytes = 0): void {
   if (sizeBytes > limits.maxCommandBytes) {
@@ -340,7 +346,7 @@ export function checkClientCommand(command: Command, limits: ClientCommandLimits
   }
 }
 
-/** Nodes keep the results of a session's unacknowledged writes. @throws KvError OVERLOADED */
+/** Limits a session's unacknowledged writes, whose results nodes must retain. Throws OVERLOADED. */
 function checkWindow(
   { sequence, acknowledgedBelow }: WriteId,
   { maxSessionResults }: ClientCommandLimits,
@@ -350,13 +356,13 @@ function checkWindow(
   throw new KvError('OVERLOADED', `more than ${maxSessionResults} unacknowledged writes`, { details });
 }
 
-/** A stored key of the user space that is not empty. @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE. */
+/** Validates a non-empty stored user key. Throws INVALID_ARGUMENT or KEY_TOO_LARGE. */
 export function checkKey(key: Uint8Array, limits: Pick<ClientCommandLimits, 'maxKeyBytes'>): void {
   if (key.length < 2) throw new KvError('INVALID_ARGUMENT', 'the key is empty');
   checkBound(key, limits);
 }
 
-/** [start, end) within the user space; the start may be the space's own. @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE. */
+/** Validates a user key range, whose start may be empty. Throws INVALID_ARGUMENT or KEY_TOO_LARGE. */
 export function checkRange(
   start: Uint8Array,
   end: Uint8Array,
@@ -366,7 +372,7 @@ export function checkRange(
   checkEnd(end, limits);
 }
 
-/** The end of a range. @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE. */
+/** Validates a range end. Throws INVALID_ARGUMENT or KEY_TOO_LARGE. */
 export function checkEnd(end: Uint8Array, limits: Pick<ClientCommandLimits, 'maxKeyBytes'>): void {
   if (end.length > limits.maxKeyBytes + 2) throw keyTooLarge(end, limits);
   if (end.length === 0 || compareKeys(end, USER_SPACE_END) > 0) {
@@ -374,7 +380,7 @@ export function checkEnd(end: Uint8Array, limits: Pick<ClientCommandLimits, 'max
   }
 }
 
-/** `left`: operations that it and all transactions in it may have. */
+/** `left` is the operation budget that this transaction shares with all nested ones. */
 function checkTxn(
   { compares, success, failure }: TxnBody,
   limits: ClientCommandLimits,
@@ -424,7 +430,7 @@ function checkOperation(
   }
 }
 
-/** The beginning of a range, or a key that may be empty. @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE. */
+/** Validates a range start or a possibly empty key. Throws INVALID_ARGUMENT or KEY_TOO_LARGE. */
 export function checkBound(key: Uint8Array, limits: Pick<ClientCommandLimits, 'maxKeyBytes'>): void {
   if (key[0] !== SPACE_USER) throw new KvError('INVALID_ARGUMENT', 'the key is none of a user');
   if (key.length > limits.maxKeyBytes + 1) throw keyTooLarge(key, limits);

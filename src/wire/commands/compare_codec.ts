@@ -1,5 +1,5 @@
 /**
- * The byte form of the comparisons of a transaction.
+ * Binary encoding of transaction comparisons.
  *
  *     compare := head:u8 key [end] operand        head: target + 8 (end present) + 16 * relation
  *     target  := 0 value | 1 version | 2 createRevision | 3 modRevision | 4 lease
@@ -15,7 +15,7 @@ const TARGET_BITS = 7;
 const END = 8;
 const NO_VALUE = new Uint8Array(0);
 
-/** Head, length of the key, operand. */
+/** One byte each for the head, the key length and the operand. */
 export const MIN_COMPARE_BYTES = 3;
 
 export function writeCompare(writer: ByteWriter, compare: Compare): void {
@@ -28,7 +28,10 @@ export function writeCompare(writer: ByteWriter, compare: Compare): void {
   else writer.varint(compare.number);
 }
 
-/** Keys and values are views. @throws KvError PROTOCOL */
+/**
+ * The returned keys and values are views into the input.
+ * @throws KvError PROTOCOL
+ */
 export function readCompare(reader: ByteReader): Compare {
   const head = reader.u8();
   const target = TARGETS[head & TARGET_BITS];
@@ -42,7 +45,7 @@ export function readCompare(reader: ByteReader): Compare {
   return { target, result, key, end, value, lease, number };
 }
 
-/** An upper bound of the bytes that a comparison takes. */
+/** Returns an upper bound on the comparison's encoded size. */
 export function compareBytesAtMost({ key, end, value }: Compare): number {
   return key.length + (end === undefined ? 0 : end.length) + value.length + 32;
 }

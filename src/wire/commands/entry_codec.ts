@@ -1,11 +1,15 @@
 /**
- * The data of a command entry of the log: commands batched under one index.
+ * Binary encoding of a Raft log entry's data: a batch of commands under one index.
  *
  *     entry := version:u8(1) timeMs:u64 count:u32 count*(length:varint command)
  *
- * One of them may name the limits of those after it (entry_limits.ts); readers pass over it.
+ * A limits record may take the place of a command and applies to the commands after it (entry_limits.ts).
+ * `EntryReader` does not return it as a command.
  *
- * Invariants: the header has a fixed size; commands are carried untouched (command_codec.ts is their grammar); an entry has at least one.
+ * Invariants:
+ * - The header has a fixed size.
+ * - Commands (command_codec.ts) are embedded unchanged.
+ * - An entry has at least one command.
  */
 import { KvError } from '../../errors.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
@@ -14,14 +18,14 @@ import { decodeLimits, namesLimits } from './entry_limits.ts';
 
 export const ENTRY_VERSION = 1;
 const HEADER_BYTES = 13;
-/** Entries are kept, and let go, in the order of their making: a slab does not outlive its entries by much. */
+/** Entries are released in creation order, so a slab does not outlive its entries for long. */
 const SLAB_BYTES = 256 * 1024;
 const MAX_SHARED_BYTES = 8 * 1024;
 const TWO_32 = 0x1_0000_0000;
 
 /**
- * Gathers commands into the data of one entry; may be used again after `finish`. The commands are copied by `finish`, once and into memory of its own:
- * until then they must not change.
+ * Batches commands into one entry's data. The builder is reusable after `finish`. Commands are copied only by
+ * `finish`, so callers must not modify them until then.
  */
 export class EntryBuilder {
   private commands: Uint8Array[] = [];
@@ -33,7 +37,7 @@ export class EntryBuilder {
     return this.commands.length;
   }
 
-  /** Length of what `finish` would give now. */
+  /** Encoded size of the entry with the commands added so far. */
   get sizeBytes(): number {
     return this.size;
   }
@@ -43,7 +47,10 @@ export class EntryBuilder {
     this.size += varintBytes(command.length) + command.length;
   }
 
-  /** The entry's data, in memory of its own. REQUIRES: at least one command; `timeMs` a safe integer >= 0. */
+  /**
+   * Encodes the entry into newly allocated memory and resets the builder.
+   * REQUIRES: at least one command, and `timeMs` is a safe integer >= 0.
+   */
   finish(timeMs: number): Uint8Array {
     const bytes = this.take(this.size);
     bytes[0] = ENTRY_VERSION;
@@ -61,7 +68,7 @@ export class EntryBuilder {
     return bytes;
   }
 
-  /** Small entries share a slab: an ArrayBuffer of its own costs more than filling it. */
+  /** Small entries share a slab, because allocating an ArrayBuffer costs more than filling it. */
   private take(size: number): Buffer {
     if (size > MAX_SHARED_BYTES) return Buffer.allocUnsafeSlow(size);
     if (size > this.slab.length - this.slabUsed) {
@@ -75,24 +82,25 @@ export class EntryBuilder {
 }
 
 /**
- * The data of an entry of one command, always in the same memory: for who is done with an entry before the next one is made. A command is either copied in,
- * or written in place between `begin` and `end`.
+ * Encodes single-command entries into one reused buffer. The caller must finish with an entry before starting
+ * the next. It copies or encodes the command into `bytes` between `begin` and `end`.
  */
 export class SingleEntry {
-  /** Where a command that is written in place goes. */
+  /** The reused buffer into which the caller writes the command. */
   readonly bytes: Buffer;
-  /** Views that were given last: entries of one size, one after the other, are the usual case. */
+  /** The last view returned. Cached because consecutive entries usually have the same size. */
   private view: Uint8Array;
 
-  /** Entries have at most `capacityBytes`. */
+  /** @param capacityBytes Maximum entry size. */
   constructor(capacityBytes: number) {
     this.bytes = Buffer.allocUnsafeSlow(capacityBytes);
     this.view = this.bytes.subarray(0, 0);
   }
 
   /**
-   * Begins an entry whose command will have `commandBytes`; gives the offset in `bytes` that it goes to, 0 when it is too large. `limits`: encoded, where the entry is to
-   * name them.
+   * Starts an entry for a command of `commandBytes`. Returns the command's offset in `bytes`, or 0 if it does
+   * not fit.
+   * @param limits An encoded limits record to place before the command.
    */
   begin(commandBytes: number, timeMs: number, limits?: Uint8Array): number {
     const { bytes } = this;
@@ -111,13 +119,12 @@ export class SingleEntry {
     return putVarint(bytes, at, commandBytes);
   }
 
-  /** The entry's data, up to the offset where its command ends: a view, valid until the next `begin`. */
+  /** Returns the entry's data, given the command's end offset. The view is valid until the next `begin`. */
   end(offset: number): Uint8Array {
     if (this.view.length !== offset) this.view = new Uint8Array(this.bytes.buffer, 0, offset);
     return this.view;
   }
 
-  /** A view of some of the bytes. */
   viewOf(offset: number, length: number): Uint8Array {
     return new Uint8Array(this.bytes.buffer, offset, length);
   }
@@ -130,14 +137,14 @@ function putU32(bytes: Uint8Array, at: number, value: number): void {
   bytes[at + 3] = value >>> 24;
 }
 
-/** Steps through the commands of an entry without building views of them. */
+/** Iterates over an entry's commands without allocating views. */
 export class EntryReader {
   readonly bytes: Uint8Array;
-  /** The proposing leader's clock. */
+  /** The leader's clock when it proposed the entry. */
   readonly timeMs: number;
-  /** Those of the present command; undefined: the entry names none. */
+  /** Limits that apply to the current command, or undefined if the entry specifies none. */
   limits: StateMachineLimits | undefined = undefined;
-  /** [start, end) of the present command: hand them to decodeCommand(bytes, start, end). */
+  /** Byte range [start, end) of the current command, for `decodeCommand(bytes, start, end)`. */
   start = 0;
   end = 0;
   private readonly reader: ByteReader;
@@ -156,7 +163,7 @@ export class EntryReader {
     this.bytes = data;
     this.timeMs = reader.u64();
     const count = reader.u32();
-    // A command has at least its length, its version and its kind.
+    // A command takes at least three bytes: length, version and kind.
     if (count === 0 || count * 3 > reader.remaining) throw malformed(`entry of ${count} commands`);
     this.reader = reader;
     this.left = count;
@@ -178,13 +185,16 @@ export class EntryReader {
     return false;
   }
 
-  /** A view of the present command. */
+  /** Returns a view of the current command. */
   command(): Uint8Array {
     return this.bytes.subarray(this.start, this.end);
   }
 }
 
-/** Calls `visit` with a view of each command in turn; gives the entry's time. @throws KvError UNSUPPORTED_VERSION, PROTOCOL. */
+/**
+ * Calls `visit` with a view of each command in order. Returns the entry's timestamp.
+ * @throws KvError UNSUPPORTED_VERSION, PROTOCOL.
+ */
 export function decodeEntry(data: Uint8Array, visit: (command: Uint8Array, timeMs: number) => void): number {
   const reader = new EntryReader(data);
   while (reader.next()) visit(reader.command(), reader.timeMs);

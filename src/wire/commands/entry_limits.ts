@@ -1,13 +1,16 @@
 /**
- * The limits that a log entry names: by them every node applies the commands that follow in the entry (kv/model/limits.ts).
+ * Encodes state machine limits inside a log entry, so that every node applies the entry's later commands
+ * under the same limits (kv/model/limits.ts).
  *
  *     limits := an expire command (kind 5) of one key
- *     key    := 0x00 'b' maxCommandBytes maxDeleteRangeKeys maxSessions sessionIdleMs maxLeases maxLeaseKeys minLeaseTtlMs
- *               maxUsers maxRoles maxRolesPerUser maxGrantsPerRole maxAuthBytes                                              (varints)
+ *     key    := 0x00 'b' maxCommandBytes maxDeleteRangeKeys maxSessions sessionIdleMs maxLeases
+ *               maxLeaseKeys minLeaseTtlMs maxUsers maxRoles maxRolesPerUser maxGrantsPerRole
+ *               maxAuthBytes                                                             (varints)
  *
- * No store holds such a key, so nodes of earlier builds find nothing to expire and go on. A command that depends on none of the limits needs no such command before it.
+ * No store contains such a key, so older nodes treat the record as a no-op expiry. Only commands that depend
+ * on a limit need the record before them.
  *
- * Invariants: it has no result; clients cannot send it.
+ * Invariants: a limits record produces no result, and clients cannot send one.
  */
 import { KvError } from '../../errors.ts';
 import { SPACE_SYSTEM } from '../../kv/model/keyspace.ts';
@@ -26,7 +29,7 @@ import { KIND_LEASE_GRANT } from './lease_codec.ts';
 import { OP_PUT, OP_TOUCH, PUT_PREV_KV, PUT_TTL } from './operation_codec.ts';
 
 const KEY_TAG = 0x62;
-/** Version, kind, one key; then the key's length, which takes one byte, and the key. */
+/** Version, kind and a key count of 1. A one-byte key length and the key follow. */
 const HEADER: readonly number[] = [COMMAND_VERSION, KIND_EXPIRE, 1];
 const KEY_AT = HEADER.length + 1;
 
@@ -42,7 +45,7 @@ export function encodeLimits(limits: StateMachineLimits): Uint8Array {
   return writer.byteString(key.finish()).finish();
 }
 
-/** Whether the command in [start, end) names limits. */
+/** Returns whether the command in [start, end) is a limits record. */
 export function namesLimits(bytes: Uint8Array, start: number, end: number): boolean {
   return (
     bytes[start + 1] === KIND_EXPIRE &&
@@ -53,7 +56,10 @@ export function namesLimits(bytes: Uint8Array, start: number, end: number): bool
   );
 }
 
-/** REQUIRES: `namesLimits`. @throws KvError PROTOCOL; UNSUPPORTED for limits that this build does not know */
+/**
+ * REQUIRES: `namesLimits` is true for the range.
+ * @throws KvError PROTOCOL, or UNSUPPORTED if the record has limits unknown to this build.
+ */
 export function decodeLimits(bytes: Uint8Array, start: number, end: number): StateMachineLimits {
   const reader = new ByteReader(bytes, start + KEY_AT + 2, end);
   const limits: StateMachineLimits = {
@@ -75,7 +81,7 @@ export function decodeLimits(bytes: Uint8Array, start: number, end: number): Sta
   return limits;
 }
 
-/** Whether limits decide what becomes of an encoded command. */
+/** Returns whether the outcome of an encoded command depends on the limits. */
 export function dependsOnLimits(command: Uint8Array): boolean {
   let at = 1;
   if (command[at] === KIND_AS_USER) {
@@ -97,7 +103,10 @@ export function dependsOnLimits(command: Uint8Array): boolean {
   }
 }
 
-/** `at`: of the write's id. A put without a lease, a touch, or a delete of one key whose record is not asked for. */
+/**
+ * Returns true for a put without a lease, a touch, or a single-key delete without `prevKv`. `at` is the
+ * offset of the write ID.
+ */
 function isPlainWrite(command: Uint8Array, at: number): boolean {
   let operation = afterVarint(command, at);
   if (command[at] !== 0) operation = afterVarint(command, afterVarint(command, operation));

@@ -1,17 +1,19 @@
 /**
- * The byte form of the commands about leases, and of the leases in the state.
+ * Binary encoding of lease commands and of the lease section of the state.
  *
- *     kind 7   leaseGrant   id lease:u64 ttlMs:varint       lease 0: the store chooses
+ *     kind 7   leaseGrant   id lease:u64 ttlMs:varint       lease 0: the store assigns an ID
  *     kind 8   leaseRevoke  id lease:u64
  *     kind 9   leaseRenew   count*lease:u64
  *     kind 10  leaseExpire  count*lease:u64
  *
- *     leases := given:varint count*(lease:u64 ttlMs:u64 expiresAtMs:u64 keys:u32)      section 1 of the state, in the order of granting (kv/model/lease_state.ts)
+ *     leases := given:varint count*(lease:u64 ttlMs:u64 expiresAtMs:u64 keys:u32)
  *
- * A lease is a signed number of 64 bits and stands as its two's complement. The state's rows have fixed widths: the table of leases keeps
- * them as they stand here, since the state is written while the node applies nothing, with as many as a million leases.
+ * `leases` is section 1 of the state, in grant order (kv/model/lease_state.ts). Lease IDs are signed 64-bit
+ * integers in two's complement. Rows have a fixed width, and the lease table keeps them in this form in
+ * memory, because writing the state pauses applying and there may be a million leases.
  *
- * Invariants: the state names no lease twice and none that is 0; times are safe integers; a time to live is not above its bound.
+ * Invariants: lease IDs in the state are unique and nonzero. Times are safe integers. A TTL never exceeds its
+ * limit.
  */
 import { KvError } from '../../errors.ts';
 import type { LeaseCommand } from '../../kv/model/command.ts';
@@ -27,7 +29,7 @@ export const KIND_LEASE_EXPIRE = 10;
 const ID_BYTES = 8;
 const NO_BYTES = new Uint8Array(0);
 
-/** Kind and body. */
+/** Writes the command's kind byte and body. */
 export function writeLeaseCommand(writer: ByteWriter, command: LeaseCommand): void {
   switch (command.type) {
     case 'leaseGrant':
@@ -48,7 +50,10 @@ export function writeLeaseCommand(writer: ByteWriter, command: LeaseCommand): vo
   }
 }
 
-/** The body of a command of such a kind; undefined for another kind. @throws KvError PROTOCOL */
+/**
+ * Reads a command body. Returns undefined if `kind` is not a lease command.
+ * @throws KvError PROTOCOL
+ */
 export function readLeaseCommand(reader: ByteReader, kind: number): LeaseCommand | undefined {
   switch (kind) {
     case KIND_LEASE_GRANT:
@@ -85,7 +90,7 @@ export function readLease(reader: ByteReader): bigint {
   return BigInt.asIntN(64, reader.bigU64());
 }
 
-/** No bytes when there is nothing to say. */
+/** Encodes the lease section. Returns an empty array for the initial lease state. */
 export function encodeLeases(state: LeasesState = NO_LEASES): Uint8Array {
   const { given, rows } = state;
   const count = rows.length / LEASE_ROW_BYTES;
@@ -95,7 +100,10 @@ export function encodeLeases(state: LeasesState = NO_LEASES): Uint8Array {
   return bytes;
 }
 
-/** The section's body; undefined: the state has none. @throws KvError PROTOCOL */
+/**
+ * Decodes the body of the lease section. Returns undefined if the section is absent.
+ * @throws KvError PROTOCOL
+ */
 export function decodeLeases(bytes: Uint8Array | undefined): LeasesState | undefined {
   if (bytes === undefined) return undefined;
   const reader = new ByteReader(bytes);
@@ -117,16 +125,19 @@ export function decodeLeases(bytes: Uint8Array | undefined): LeasesState | undef
   return { given, rows };
 }
 
-/** A lease as a client names it: any signed number of 64 bits but 0. @throws KvError INVALID_ARGUMENT */
+/**
+ * Checks that a client-supplied lease ID is a nonzero signed 64-bit integer.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function checkLeaseId(lease: bigint): void {
   if (lease === 0n || BigInt.asIntN(64, lease) !== lease) {
     throw new KvError('INVALID_ARGUMENT', `${lease} is no id of a lease`);
   }
 }
 
-/** As people and JSON have it, and `etcdctl` writes it: hexadecimal. */
+/** Formats a lease ID for display and JSON, in hexadecimal like `etcdctl`. */
 export const leaseText = (lease: bigint): string => BigInt.asUintN(64, lease).toString(16);
 
-/** undefined: the text is no number of up to 16 hexadecimal digits. */
+/** Parses a lease ID. Returns undefined unless the text is 1 to 16 hexadecimal digits. */
 export const leaseFromText = (text: string): bigint | undefined =>
   /^[0-9a-f]{1,16}$/i.test(text) ? BigInt.asIntN(64, BigInt(`0x${text}`)) : undefined;

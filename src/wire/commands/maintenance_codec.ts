@@ -1,15 +1,15 @@
 /**
- * The byte form of what looks after the store: its commands and results, and its sections of the state (state_codec.ts).
+ * Binary encoding of maintenance commands, their results and their sections of the state (state_codec.ts).
  *
  *     kind 14     alarm   action:u8 alarm             action: 0 raise, 1 clear
  *     kinds 15, 16                                    (quota_codec.ts)
  *     alarm    := type:u8 flags:u8 member:varint      type: 0 nospace, 1 corrupt; flags: 1 byNode
  *     result kind 20  alarms  count*alarm
  *
- *     section 3   alarms  count*alarm                 by type and member
- *     section 5   times   count*(ms:varint revision:varint)      each the difference to the row before
+ *     section 3   alarms  count*alarm                 sorted by type and member
+ *     section 5   times   count*(ms:varint revision:varint)      deltas from the previous row
  *
- * Invariants: one value has one encoding; reading refuses what no state machine can have captured.
+ * Invariants: the encoding is canonical. Decoding rejects states that the state machine cannot produce.
  */
 import { compareAlarms, MAX_ALARMS } from '../../kv/alarms.ts';
 import type { Alarm, AlarmType, MaintenanceCommand } from '../../kv/model/maintenance_command.ts';
@@ -25,14 +25,17 @@ const BY_NODE = 1;
 const MIN_ALARM_BYTES = 3;
 const MIN_TIME_BYTES = 2;
 
-/** Kind and body. */
+/** Writes the command's kind byte and body. */
 export function writeMaintenanceCommand(writer: ByteWriter, command: MaintenanceCommand): void {
   if (command.type !== 'alarm') return writeQuotaCommand(writer, command);
   writer.u8(KIND_ALARM).bool(command.action === 'clear');
   writeAlarm(writer, command.alarm);
 }
 
-/** The body of a command of that kind; undefined: the kind is none of these. @throws KvError PROTOCOL */
+/**
+ * Reads a command body. Returns undefined if `kind` is not a maintenance command.
+ * @throws KvError PROTOCOL
+ */
 export function readMaintenanceCommand(reader: ByteReader, kind: number): MaintenanceCommand | undefined {
   if (kind !== KIND_ALARM) return readQuotaCommand(reader, kind);
   const action = reader.bool() ? 'clear' : 'raise';
@@ -44,7 +47,10 @@ export function writeAlarms(writer: ByteWriter, alarms: readonly Alarm[]): void 
   for (const alarm of alarms) writeAlarm(writer, alarm);
 }
 
-/** Alarms in their order. @throws KvError PROTOCOL */
+/**
+ * Reads a list of alarms, which must be sorted.
+ * @throws KvError PROTOCOL
+ */
 export function readAlarms(reader: ByteReader): Alarm[] {
   const alarms: Alarm[] = [];
   for (let left = reader.count(MIN_ALARM_BYTES); left > 0; left--) {
@@ -103,7 +109,10 @@ export function encodeTimesSection(times: TimeRows | undefined): Uint8Array {
   return writer.finish();
 }
 
-/** `newest`, `timeMs`: of the state. @throws KvError PROTOCOL */
+/**
+ * Decodes the revision timestamps and validates them against the state's latest revision and time.
+ * @throws KvError PROTOCOL
+ */
 export function decodeTimesSection(body: Uint8Array, newest: number, timeMs: number): TimeRows {
   const reader = new ByteReader(body);
   const ms: number[] = [];

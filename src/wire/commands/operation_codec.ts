@@ -1,20 +1,24 @@
 /**
- * The byte form of the operations within a command.
+ * Binary encoding of the operations within a command.
  *
- *     put     1  flags key [ttlMs:varint] [lease:u64] [value]       flags: 1 prevKv, 2 ttlMs present, 4 lease present, 8 ignoreValue (no value
- *                                                                   follows), 16 ignoreLease (then there is no lease)
- *     delete  2  flags key [end]                                    flags: 1 prevKv, 2 end present
- *     range   3  flags key [end] [revision:varint] [limit:varint]   flags: 1 keysOnly, 2 end, 4 revision, 8 limit present, 16 downwards by key
+ *     put     1  flags key [ttlMs:varint] [lease:u64] [value]
+ *                flags: 1 prevKv, 2 ttlMs present, 4 lease present, 8 ignoreValue (no value follows),
+ *                       16 ignoreLease (no lease follows)
+ *     delete  2  flags key [end]
+ *                flags: 1 prevKv, 2 end present
+ *     range   3  flags key [end] [revision:varint] [limit:varint]
+ *                flags: 1 keysOnly, 2 end, 4 revision, 8 limit present, 16 descending by key
  *     touch   4  0     key ttlMs:varint
- *     txn     5  0     count*compare count*operation count*operation          (compare_codec.ts; success, failure)
- *     select  6  flags selection key [end] [revision:varint]        flags: 2 end, 4 revision present
+ *     txn     5  0     count*compare count*operation count*operation  (compare_codec.ts; success, failure)
+ *     select  6  flags selection key [end] [revision:varint]          (selection_codec.ts)
+ *                flags: 2 end, 4 revision present
  *
- *     selection := what:u8 sort:u8 [limit] [minModRevision] [maxModRevision] [minCreateRevision] [maxCreateRevision]     (varints)
- *                  what: 1 keysOnly, 2 countOnly, 4 counted, and 8, 16, 32, 64, 128 for the numbers that are present, in order
- *                  sort: target (0 key, 1 version, 2 createRevision, 3 modRevision, 4 value) + 16 * order (0 none, 1 ascend, 2 descend)
+ * Operation numbers 7 and above are unassigned.
  *
- * Invariants: a number that is present is not 0, and a range that number 3 can say is not written as 6 (one operation has one encoding); reading goes at most
- * MAX_TXN_DEPTH transactions deep. Operation numbers from 7 are free.
+ * Invariants:
+ * - The encoding is canonical: optional numbers are omitted when 0, and `select` is used only if `range`
+ *   cannot express the request.
+ * - Decoding allows at most `MAX_TXN_DEPTH` nested transactions.
  */
 import { KvError } from '../../errors.ts';
 import type { Compare, DeleteOp, Operation, PutOp, RangeOp, TxnBody } from '../../kv/model/command.ts';
@@ -47,7 +51,7 @@ const RANGE_REVERSE = 16;
 const RANGE_FLAGS = 31;
 const SELECT_FLAGS = RANGE_END | RANGE_REVISION;
 
-/** number, flags, length of the key. */
+/** One byte each for the operation number, the flags and the key length. */
 export const MIN_OPERATION_BYTES = 3;
 
 export function writeOperation(writer: ByteWriter, operation: Operation, depth = 0): void {
@@ -70,7 +74,10 @@ export function writeOperation(writer: ByteWriter, operation: Operation, depth =
   }
 }
 
-/** `depth`: how many transactions are around it. @throws KvError PROTOCOL, UNSUPPORTED, TXN_TOO_DEEP */
+/**
+ * @param depth Nesting depth of the enclosing transaction.
+ * @throws KvError PROTOCOL, UNSUPPORTED, TXN_TOO_DEEP
+ */
 export function readOperation(reader: ByteReader, depth = 0): Operation {
   const number = reader.u8();
   const flags = reader.u8();
@@ -96,7 +103,10 @@ export function readOperation(reader: ByteReader, depth = 0): Operation {
   }
 }
 
-/** `depth`: 0 for one that is not nested. @throws KvError TXN_TOO_DEEP */
+/**
+ * @param depth 0 for a top-level transaction.
+ * @throws KvError TXN_TOO_DEEP
+ */
 export function writeTxnBody(writer: ByteWriter, txn: TxnBody, depth = 0): void {
   checkDepth(depth);
   writer.varint(txn.compares.length);
@@ -105,7 +115,11 @@ export function writeTxnBody(writer: ByteWriter, txn: TxnBody, depth = 0): void 
   writeOperations(writer, txn.failure, depth);
 }
 
-/** `depth`: 0 for one that is not nested. Keys and values are views. @throws KvError PROTOCOL, UNSUPPORTED, TXN_TOO_DEEP */
+/**
+ * The returned keys and values are views into the input.
+ * @param depth 0 for a top-level transaction.
+ * @throws KvError PROTOCOL, UNSUPPORTED, TXN_TOO_DEEP
+ */
 export function readTxnBody(reader: ByteReader, depth = 0): TxnBody {
   checkDepth(depth);
   const compares: Compare[] = [];
@@ -126,14 +140,17 @@ function readOperations(reader: ByteReader, depth: number): Operation[] {
   return operations;
 }
 
-/** `depth`: 0 for a transaction that is not nested. @throws KvError TXN_TOO_DEEP */
+/**
+ * @param depth 0 for a top-level transaction.
+ * @throws KvError TXN_TOO_DEEP
+ */
 export function checkDepth(depth: number): void {
   if (depth > MAX_TXN_DEPTH) {
     throw new KvError('TXN_TOO_DEEP', `transactions may nest ${MAX_TXN_DEPTH} deep`);
   }
 }
 
-/** An upper bound of the bytes that an operation takes. */
+/** Returns an upper bound on the operation's encoded size. */
 export function operationBytesAtMost(operation: Operation): number {
   if (operation.type === 'txn') return 2 + txnBytesAtMost(operation);
   const size = operation.key.length + 48;
@@ -143,7 +160,7 @@ export function operationBytesAtMost(operation: Operation): number {
   return size + end + (operation.type === 'range' ? 48 : 0);
 }
 
-/** The same of a transaction, without what stands before its comparisons. */
+/** Returns an upper bound on the encoded size of a transaction body, excluding its header. */
 export function txnBytesAtMost({ compares, success, failure }: TxnBody): number {
   let size = 24;
   for (const compare of compares) size += compareBytesAtMost(compare);
@@ -164,7 +181,7 @@ function writePut(writer: ByteWriter, operation: PutOp): void {
   );
   writer.byteString(key);
   if (ttlMs !== 0) writer.varint(ttlMs);
-  // Leases are signed numbers of 64 bits.
+  // Lease IDs are signed 64-bit integers.
   if (lease !== 0n) writer.bigU64(BigInt.asUintN(64, lease));
   if (!ignoreValue) writer.byteString(value);
 }

@@ -1,17 +1,20 @@
 /**
- * The byte form of quotas: their commands, and their section of the state (state_codec.ts).
+ * Binary encoding of quota commands and of the quota section of the state (state_codec.ts).
  *
- *     kind 15    quota         prefix:byteString set:bool limits?      (limits where it is set)
+ *     kind 15    quota         prefix:byteString set:bool limits?      (limits only if set)
  *     kind 16    quotaCounted  prefix:byteString revision:varint bytes:varint keys:varint
  *     limits    := maxBytes:varint maxKeys:varint maxRequestsPerSecond:varint
  *
- *     section 4  quotas        count*quota                             by prefix
+ *     section 4  quotas        count*quota                             sorted by prefix
  *     quota     := prefix:byteString limits countingFrom:varint usage
- *     usage     := bytes:varint keys:varint                            countingFrom 0: counted
+ *     usage     := bytes:varint keys:varint                            countingFrom 0: count complete
  *                | bytes:difference keys:difference                    otherwise
- *     difference := number:varint      from 0 on twice the number, below twice what it lacks to 0, less 1
+ *     difference := number:varint      zigzag encoding: 2n for n >= 0, -2n - 1 for n < 0
  *
- * Invariants: one value has one encoding; reading refuses what no state machine can have captured; prefixes of a section are copies, those of commands views.
+ * Invariants:
+ * - The encoding is canonical.
+ * - Decoding rejects states that the state machine cannot produce.
+ * - Prefixes decoded from the section are copies. Those decoded from commands are views.
  */
 import { SPACE_USER } from '../../kv/model/keyspace.ts';
 import type { QuotaCommand, QuotaCountedCommand, QuotaLimits } from '../../kv/model/quota_command.ts';
@@ -23,10 +26,10 @@ export const KIND_QUOTA = 15;
 export const KIND_QUOTA_COUNTED = 16;
 
 const MIN_QUOTA_BYTES = 8;
-/** Differences are doubled on the wire. */
+/** Zigzag encoding doubles a value, and the result must stay a safe integer. */
 const MAX_DIFFERENCE = 2 ** 51;
 
-/** Kind and body. */
+/** Writes the command's kind byte and body. */
 export function writeQuotaCommand(writer: ByteWriter, command: QuotaCommand | QuotaCountedCommand): void {
   if (command.type === 'quota') {
     writer
@@ -40,7 +43,10 @@ export function writeQuotaCommand(writer: ByteWriter, command: QuotaCommand | Qu
   writer.varint(command.revision).varint(command.bytes).varint(command.keys);
 }
 
-/** The body of a command of that kind; undefined: the kind is none of these. @throws KvError PROTOCOL */
+/**
+ * Reads a command body. Returns undefined if `kind` is not a quota command.
+ * @throws KvError PROTOCOL
+ */
 export function readQuotaCommand(
   reader: ByteReader,
   kind: number,
@@ -78,7 +84,10 @@ export function encodeQuotasSection(quotas: readonly QuotaState[] | undefined): 
   return writer.finish();
 }
 
-/** `compactRevision`, `revision`: of the state. @throws KvError PROTOCOL */
+/**
+ * Decodes the quotas and validates them against the state's `compactRevision` and `revision`.
+ * @throws KvError PROTOCOL
+ */
 export function decodeQuotasSection(
   body: Uint8Array,
   compactRevision: number,

@@ -1,12 +1,12 @@
 /**
- * The byte form of command results, and of the records and events that answers and watches carry.
+ * Binary encoding of command results, and of the records and events in responses and watch streams.
  *
  *     result := kind:u8 revision:varint body
  *     kind 1  put        -
  *     kind 2  put        previous:record
  *     kind 3  delete     deleted:varint count*record
  *     kind 4  touch      found:u8
- *     kind 5  range      more:u8 count*record           (its count is the number of records)
+ *     kind 5  range      more:u8 count*record           (key count equals record count)
  *     kind 6  txn        succeeded:u8 count*result      (results of kinds 1 to 6 and 11)
  *     kind 7  session    session:varint
  *     kind 8  failed     code:u8 message:string         (code numbers: errors.ts)
@@ -15,11 +15,12 @@
  *     kind 11 range      count:varint more:u8 count*record
  *     kind 20 alarms     count*alarm                    (maintenance_codec.ts)
  *
- *     record := present:u8 flags:u8 key value mod:varint create:varint version:varint sub:varint [lease:u64] [expiresAtMs:varint]
- *               present: 1 lease, 2 expiresAtMs (then neither is 0)
+ *     record := present:u8 flags:u8 key value mod:varint create:varint version:varint sub:varint
+ *               [lease:u64] [expiresAtMs:varint]
+ *               present: 1 lease, 2 expiresAtMs (each is omitted when 0)
  *     event  := kind:u8 record [previous:record]       kind: 1 delete, 2 previous present
  *
- * Invariant: decoding goes at most MAX_TXN_DEPTH transactions deep.
+ * Invariant: decoding allows at most `MAX_TXN_DEPTH` nested transactions.
  */
 import { errorCodeOf, errorNumber, KvError } from '../../errors.ts';
 import type {
@@ -47,7 +48,7 @@ const KIND_DONE = 9;
 const KIND_LEASE = 10;
 const KIND_RANGE_COUNTED = 11;
 
-/** Least bytes of a result: for counts. */
+/** Minimum encoded size of a result, used to validate list counts. */
 export const MIN_RESULT_BYTES = 2;
 
 export function encodeResult(result: CommandResult, writer: ByteWriter): void {
@@ -93,7 +94,10 @@ export function encodeResult(result: CommandResult, writer: ByteWriter): void {
   }
 }
 
-/** Records hold views of the reader's bytes. @throws KvError PROTOCOL, UNSUPPORTED (unknown kind). */
+/**
+ * The returned records hold views into the input.
+ * @throws KvError PROTOCOL, UNSUPPORTED (unknown kind).
+ */
 export function decodeResult(reader: ByteReader): CommandResult {
   const kind = reader.u8();
   const revision = reader.varint();
@@ -115,7 +119,7 @@ export function decodeResult(reader: ByteReader): CommandResult {
   }
 }
 
-/** `depth`: how many transactions are around it. */
+/** @param depth Number of enclosing transactions. */
 function decodeOperationResult(
   reader: ByteReader,
   kind: number,
@@ -185,7 +189,7 @@ const HAS_EXPIRY = 2;
 const EVENT_DELETE = 1;
 const EVENT_PREVIOUS = 2;
 
-/** Least bytes of a record: for counts. */
+/** Minimum encoded size of a record, used to validate list counts. */
 export const MIN_RECORD_BYTES = 8;
 export const MIN_EVENT_BYTES = 1 + MIN_RECORD_BYTES;
 
@@ -195,12 +199,15 @@ export function encodeRecord(record: StoredRecord, writer: ByteWriter): void {
   writer.u8(record.flags).byteString(record.key).sharedByteString(record.value);
   writer.varint(record.modRevision).varint(record.createRevision);
   writer.varint(record.version).varint(record.subRevision);
-  // Leases are signed numbers of 64 bits.
+  // Lease IDs are signed 64-bit integers.
   if (lease !== 0n) writer.bigU64(BigInt.asUintN(64, lease));
   if (expiresAtMs !== 0) writer.varint(expiresAtMs);
 }
 
-/** Key and value are views. @throws KvError PROTOCOL. */
+/**
+ * The returned key and value are views into the input.
+ * @throws KvError PROTOCOL
+ */
 export function decodeRecord(reader: ByteReader): StoredRecord {
   const present = reader.u8();
   if (present > 3) throw malformed(`record with fields ${present}`);
@@ -226,7 +233,10 @@ export function encodeEvent(event: KvEvent, writer: ByteWriter): void {
   if (previous !== undefined) encodeRecord(previous, writer);
 }
 
-/** Records hold views. @throws KvError PROTOCOL. */
+/**
+ * The returned records hold views into the input.
+ * @throws KvError PROTOCOL
+ */
 export function decodeEvent(reader: ByteReader): KvEvent {
   const kind = reader.u8();
   if (kind > 3) throw malformed(`event kind ${kind}`);

@@ -1,11 +1,16 @@
 /**
- * The byte form of what a range shows of its keys: in commands (operation_codec.ts) and in requests (client_codec.ts).
+ * Binary encoding of a range's filter, sort and output options. Used in commands (operation_codec.ts) and
+ * requests (client_codec.ts).
  *
- *     selection := what:u8 sort:u8 [limit] [minModRevision] [maxModRevision] [minCreateRevision] [maxCreateRevision]     (varints)
- *     what      := 1 keysOnly, 2 countOnly, 4 counted; 8, 16, 32, 64, 128 for the numbers that are present, in order
- *     sort      := target + 16 * order        target: 0 key, 1 version, 2 createRevision, 3 modRevision, 4 value; order: 0 none, 1 ascend, 2 descend
+ *     selection := what:u8 sort:u8 [limit] [minModRevision] [maxModRevision] [minCreateRevision]
+ *                  [maxCreateRevision]     (varints)
+ *     what      := 1 keysOnly, 2 countOnly, 4 counted
+ *                  8, 16, 32, 64, 128: presence of each optional number, in order
+ *     sort      := target + 16 * order
+ *                  target: 0 key, 1 version, 2 createRevision, 3 modRevision, 4 value
+ *                  order: 0 none, 1 ascend, 2 descend
  *
- * Invariant: a number that is present is not 0.
+ * Invariant: optional numbers are omitted when 0.
  */
 import type { RangeSelection, SortOrder, SortTarget } from '../../kv/model/command.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
@@ -15,10 +20,10 @@ const ORDERS: readonly SortOrder[] = ['none', 'ascend', 'descend'];
 const KEYS_ONLY = 1;
 const COUNT_ONLY = 2;
 const COUNTED = 4;
-/** The first number's; each of the others twice the one before. */
+/** Presence bit of the first optional number. The others use the next higher bits. */
 const FIRST_NUMBER = 8;
 
-/** All keys with their values, in order, uncounted. */
+/** The default selection: all keys and values in key order, without a total count. */
 export const PLAIN_SELECTION: RangeSelection = Object.freeze({
   limit: 0,
   sortTarget: 'key',
@@ -32,7 +37,9 @@ export const PLAIN_SELECTION: RangeSelection = Object.freeze({
   maxCreateRevision: 0,
 });
 
-/** Nothing but a limit, keysOnly and the order of the keys, upwards by 'none'. */
+/**
+ * Returns whether the selection differs from the default only in `limit`, `keysOnly` or descending key order.
+ */
 export function isPlainSelection(selection: RangeSelection): boolean {
   return (
     selection.sortTarget === 'key' &&

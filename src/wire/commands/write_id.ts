@@ -1,17 +1,18 @@
 /**
- * The byte form of the id of a write, which protects it from being applied twice.
+ * Binary encoding of a write ID, which prevents a retried write from being applied twice.
  *
- *     id := 0 | session:varint sequence:varint outstanding:varint     (outstanding = sequence - acknowledgedBelow)
+ *     id := 0 | session:varint sequence:varint outstanding:varint
+ *     outstanding = sequence - acknowledgedBelow
  */
 import type { WriteId } from '../../kv/model/command.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
 
-/** The id of writes that ask for no protection against a second application. */
+/** The ID of writes that need no deduplication. */
 export const NO_WRITE_ID: WriteId = Object.freeze({ session: 0, sequence: 0, acknowledgedBelow: 0 });
 
 export const MAX_WRITE_ID_BYTES = 24;
 
-/** @throws RangeError on an id that no session gives. */
+/** @throws RangeError if `sequence` is below 1 or below `acknowledgedBelow`. */
 export function writeWriteId(writer: ByteWriter, id: WriteId): void {
   writer.varint(id.session);
   if (id.session === 0) return;

@@ -1,14 +1,19 @@
-/** What administrators ask about users and rights, and what they are told. Keys are stored keys (kv/model/keyspace.ts). */
+/**
+ * Request and response types for managing users and permissions. Keys use the stored encoding
+ * (kv/model/keyspace.ts).
+ */
 import type { AuthChange, Grant } from '../../kv/model/auth_types.ts';
 
 type WithPassword<Type extends 'userAdd' | 'userChangePassword'> = {
   readonly type: Type;
   readonly user: string;
-  /** undefined: the user cannot authenticate with a password. */
+  /** If undefined, the user cannot authenticate with a password. */
   readonly password: string | undefined;
 };
 
-/** A change as it is asked for: the node that takes it makes a hash of the password before anything else sees it. */
+/**
+ * An auth change as the client sends it. The receiving node hashes any password before passing the change on.
+ */
 export type AuthRequest =
   | { readonly type: 'enable' }
   | WithPassword<'userAdd'>
@@ -17,7 +22,7 @@ export type AuthRequest =
 
 export interface AuthStatus {
   readonly enabled: boolean;
-  /** One more with every change of users or rights. */
+  /** Incremented by every change to users or permissions. */
   readonly authRevision: number;
 }
 export interface UserInfo {

@@ -1,23 +1,23 @@
-/** What is asked about leases, and answered. Ids are signed numbers of 64 bits; keys are stored keys. */
+/** Response types of the lease API. Lease IDs are signed 64-bit integers. Keys use the stored encoding. */
 export interface LeaseKeepAliveResponse {
   readonly revision: number;
-  /** The whole time to live, which begins anew; 0: there is no such lease (any more). */
+  /** The full TTL, restarted by this keep-alive. 0 if the lease does not exist. */
   readonly ttlMs: number;
 }
 
 export interface LeaseTimeToLiveResponse {
   readonly revision: number;
   readonly lease: bigint;
-  /** Granted; 0: there is no such lease. */
+  /** The granted TTL, or 0 if the lease does not exist. */
   readonly ttlMs: number;
-  /** Left; 0: it ends any moment; -1: there is no such lease. */
+  /** Time until expiry. 0 if expiry is imminent, -1 if the lease does not exist. */
   readonly remainingMs: number;
-  /** Of the keys that are attached, where they were asked for: in order. */
+  /** The attached keys in order, if requested. */
   readonly keys: readonly Uint8Array[];
 }
 
 export interface LeasesResponse {
   readonly revision: number;
-  /** In the order of granting. */
+  /** Lease IDs in grant order. */
   readonly leases: readonly bigint[];
 }

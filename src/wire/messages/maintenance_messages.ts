@@ -1,42 +1,54 @@
-/** Requests and answers of what looks after the store (docs/operations.md). Byte forms: maintenance_codec.ts, client_maintenance_codec.ts. */
+/**
+ * Request and response types of the maintenance API (docs/operations.md). Encoded by maintenance_codec.ts and
+ * client_maintenance_codec.ts.
+ */
 
 import type { Alarm } from '../../kv/model/maintenance_command.ts';
 import type { QuotaLimits } from '../../kv/model/quota_command.ts';
 
 export interface CompactRequest {
   readonly revision: number;
-  /** Answer only when the node asked has flushed what there was, so that its tree drops what may go. */
+  /**
+   * If true, the node responds only after flushing its memtables, so that its tree can drop the compacted
+   * versions.
+   */
   readonly physical: boolean;
 }
 
 export interface HashRequest {
-  /** 0: the newest. */
+  /** Revision to hash, or 0 for the latest. */
   readonly revision: number;
-  /** History below it does not count; 0: as far as the node has compacted. */
+  /** History below this revision is excluded. 0 uses the node's compact revision. */
   readonly compactRevision: number;
 }
-/** What is to be read between two revisions, as one number: equal wherever the two and the history are, however much of what may go has gone. */
+/**
+ * A hash of all versions readable between two revisions. Nodes with the same history produce the same hash,
+ * regardless of how far physical compaction has progressed.
+ */
 export interface KeyHash {
   readonly revision: number;
   readonly compactRevision: number;
   /** SHA-256 in hexadecimal. */
   readonly hash: string;
-  /** What went into it. */
+  /** Number of key versions hashed. */
   readonly versions: number;
 }
 export interface MemberHash {
   readonly id: number;
-  /** undefined: the member gave none. */
+  /** Undefined if the member returned no hash. */
   readonly hash: KeyHash | undefined;
-  /** Why it gave none. */
+  /** Why the member returned no hash. */
   readonly problem: string;
 }
-/** All at one revision. */
+/** The hashes of all members at the same revision. */
 export interface ClusterHash {
   readonly revision: number;
   readonly compactRevision: number;
   readonly members: readonly MemberHash[];
-  /** Those whose hash is not that of most; where none is, all of them. The alarm CORRUPT is raised for each. */
+  /**
+   * Members whose hash differs from the majority's, or all of them if there is no majority. A CORRUPT alarm
+   * is raised for each.
+   */
   readonly differing: readonly number[];
 }
 
@@ -45,54 +57,59 @@ export interface AlarmsResponse {
   readonly alarms: readonly Alarm[];
 }
 
-/** A quota and what lies under its prefix. */
+/** A quota and the current usage under its prefix. */
 export interface QuotaUsage extends QuotaLimits {
-  /** A stored key. */
+  /** The prefix in stored key encoding. */
   readonly prefix: Uint8Array;
-  /** False: what lies there is still being counted; the quota is not enforced yet, and the numbers are 0. */
+  /**
+   * False while the initial count is running. Until it ends, the quota is not enforced, and `bytes` and
+   * `keys` are 0.
+   */
   readonly counted: boolean;
   readonly bytes: number;
   readonly keys: number;
 }
-/** By prefix. */
+/** All quotas, sorted by prefix. */
 export interface QuotasResponse {
   readonly revision: number;
   readonly quotas: readonly QuotaUsage[];
 }
-/** Sets a quota; without limits it is removed. */
+/** Sets a quota, or removes it if `limits` is undefined. */
 export interface QuotaRequest {
   readonly prefix: Uint8Array;
   readonly limits: QuotaLimits | undefined;
 }
 
-/** What comes before the bytes of a snapshot. */
+/** Header that precedes a snapshot's data. */
 export interface SnapshotHead {
-  /** What it shows. */
+  /** Revision at which the snapshot was taken. */
   readonly revision: number;
-  /** Of all that follows. */
+  /** Size of the data after this header. */
   readonly sizeBytes: number;
 }
 
-/** What a member runs. */
+/** A member's release and feature level. */
 export interface MemberUpgrade {
   readonly id: number;
   readonly peerAddress: string;
-  /** Empty: it has not answered since the start of the node that was asked. */
+  /** Empty if the member has not responded since the queried node started. */
   readonly release: string;
-  /** What that release knows (node/upgrade/features.ts); 0 is 0.1.0. */
+  /** Highest feature level that the release supports (node/upgrade/features.ts). Level 0 is release 0.1.0. */
   readonly level: number;
-  /** Why it did not answer this time, so that the rest is what it said last; empty: it did. */
+  /**
+   * Why the member did not respond, or empty if it did. If set, the other fields hold its last known values.
+   */
   readonly problem: string;
 }
-/** How far a cluster has come from one release to the next (docs/upgrading.md). */
+/** Progress of a cluster's rolling upgrade (docs/upgrading.md). */
 export interface UpgradeStatus {
-  /** In force: what is newer is not used yet, so that nodes of that level can take part. */
+  /** The active feature level. Newer features stay disabled, so that nodes at this level can participate. */
   readonly level: number;
-  /** What the node that was asked knows, and the level that finishing raises to. */
+  /** Highest level that the queried node supports. Finishing the upgrade raises `level` to it. */
   readonly knownLevel: number;
   readonly members: readonly MemberUpgrade[];
-  /** What is not used yet. */
+  /** Features that are not enabled yet. */
   readonly heldBack: readonly string[];
-  /** What is to be done or waited for; empty: nothing. */
+  /** The action or condition that the upgrade is waiting for. Empty if there is none. */
   readonly waitingFor: string;
 }

@@ -1,8 +1,8 @@
 /**
- * Requests and answers as clients and doors exchange them, apart from their byte form (client_codec.ts). Writes are not here: a write is an encoded
- * command (kv/model/command.ts, command_codec.ts) that travels as it is.
+ * Request and response types exchanged between clients and doors. client_codec.ts encodes them. Writes are
+ * not listed here, because they are passed along as encoded commands (kv/model/command.ts, command_codec.ts).
  *
- * Keys are stored keys (kv/model/keyspace.ts) everywhere.
+ * All keys use the stored encoding (kv/model/keyspace.ts).
  */
 import type { KvEvent, RangeSelection } from '../../kv/model/command.ts';
 import type { Alarm } from '../../kv/model/maintenance_command.ts';
@@ -11,8 +11,11 @@ import type { Role } from '../../raft/types.ts';
 import type { StoredRecord } from '../../record.ts';
 
 /**
- * linearizable: sees every write that was acknowledged before the read began. sequential: local; never behind `minRevision`; refused by a node that has heard of no
- * quorum for longer than an election timeout. eventual: local, at once.
+ * Consistency level of a read:
+ * - `linearizable`: sees every write acknowledged before the read began.
+ * - `sequential`: served locally, never older than `minRevision`. A node rejects it after more than an
+ *   election timeout without quorum contact.
+ * - `eventual`: served locally without waiting.
  */
 export type ReadLevel = 'linearizable' | 'sequential' | 'eventual';
 
@@ -22,14 +25,17 @@ export interface ReadOptions {
   readonly minRevision: number;
   /** Read as of this revision; 0 for the newest. */
   readonly revision: number;
-  /** Read as of this wall-clock time in milliseconds instead: the newest revision known to be no newer. REQUIRES: revision is 0. */
+  /**
+   * Reads at the latest revision known to be no newer than this wall-clock time.
+   * REQUIRES: `revision` is 0.
+   */
   readonly atTimeMs?: number | undefined;
 }
 export interface GetRequest extends ReadOptions {
   readonly key: Uint8Array;
 }
 export interface GetResponse {
-  /** The store's revision at the node that answered. */
+  /** The responding node's current revision. */
   readonly revision: number;
   readonly record: StoredRecord | undefined;
 }
@@ -42,54 +48,66 @@ export interface ScanPageRequest extends ReadOptions {
   readonly keysOnly: boolean;
 }
 export interface ScanPageResponse {
-  /** The revision that the page shows: ask for the next page at this one. */
+  /** Revision at which the page was read. Request the next page at the same revision. */
   readonly revision: number;
   readonly records: readonly StoredRecord[];
   readonly more: boolean;
 }
-/** All that etcd's ranges can. */
+/** A range read with all the options of etcd's Range request. */
 export interface RangeRequest extends ReadOptions, RangeSelection {
   readonly key: Uint8Array;
-  /** Of [key, end); undefined: the one key. */
+  /** Exclusive end of the range. If undefined, only `key` is read. */
   readonly end: Uint8Array | undefined;
-  /** What the records may weigh (key, value and 64 each); 0: as much as the node allows. With a limit the answer is cut off there, else refused. */
+  /**
+   * Response size limit, counting key, value and 64 bytes per record. 0 uses the node's maximum. A larger
+   * result is truncated if `limit` is set, and rejected otherwise.
+   */
   readonly maxBytes: number;
 }
-/** A page of a range, whose selection goes by keys. `limit`: keys that are looked at for it, at most; counting is left to who asks. */
+/**
+ * Requests one page of a range in key order. `limit` caps the number of keys examined. The caller computes
+ * any total count.
+ */
 export interface RangePageRequest extends ReadOptions, RangeSelection {
   readonly key: Uint8Array;
   readonly end: Uint8Array;
 }
 export interface RangePageResponse {
-  /** The revision that the page shows: ask for the next page at this one. */
+  /** Revision at which the page was read. Request the next page at the same revision. */
   readonly revision: number;
-  /** Keys that were looked at. */
+  /** Number of keys examined. */
   readonly seen: number;
-  /** Those that the selection lets through. */
+  /** The examined records that match the selection. */
   readonly records: readonly StoredRecord[];
-  /** What is left of the range. */
+  /** The unread remainder of the range, if any. */
   readonly rest: { readonly key: Uint8Array; readonly end: Uint8Array } | undefined;
 }
 export interface RangeResponse {
-  /** The store's revision at the node that answered; of a read of the newest revision it is the one that is shown. */
+  /** The responding node's current revision. A read of the latest state was served at this revision. */
   readonly revision: number;
   readonly records: readonly StoredRecord[];
-  /** Records beyond the limit, or beyond what the answer may hold. */
+  /** Whether records were omitted because of `limit` or the response size limit. */
   readonly more: boolean;
-  /** Every key of the range where that was asked for (counted, countOnly); else the number of records. */
+  /**
+   * Total number of keys in the range if `counted` or `countOnly` was set. Otherwise the number of returned
+   * records.
+   */
   readonly count: number;
 }
 export interface WatchRequest {
   readonly start: Uint8Array;
-  /** The first key not watched; undefined: only the key `start`. */
+  /** Exclusive end of the watched range. If undefined, only `start` is watched. */
   readonly end: Uint8Array | undefined;
-  /** The first revision wanted; 0: from now on. Below the compacted revision: COMPACTED. */
+  /** First revision to deliver, or 0 for new events only. A compacted revision fails with COMPACTED. */
   readonly fromRevision: number;
   readonly prevKv: boolean;
-  /** Events that are left out. */
+  /** Event types to omit. */
   readonly filters?: WatchFilters | undefined;
 }
-/** Events of whole revisions, in order. No events: progress, everything up to `revision` has been delivered. */
+/**
+ * Events of complete revisions, in order. An empty batch is a progress notification: everything up to
+ * `revision` has been delivered.
+ */
 export interface WatchBatch {
   readonly revision: number;
   readonly events: readonly KvEvent[];
@@ -97,12 +115,12 @@ export interface WatchBatch {
 
 export interface NodeStatus {
   readonly id: number;
-  /** Decimal, 64 bits. */
+  /** A 64-bit ID as a decimal string. */
   readonly clusterId: string;
   readonly role: Role | 'learner';
   readonly pid: number;
   readonly term: number;
-  /** 0 when unknown. */
+  /** The leader's node ID, or 0 if unknown. */
   readonly leader: number;
   readonly commitIndex: number;
   readonly appliedIndex: number;
@@ -112,12 +130,15 @@ export interface NodeStatus {
   readonly uptimeMs: number;
   readonly rssBytes: number;
   readonly dataBytes: number;
-  /** 'ok' or why the node takes no writes, e.g. 'NO_SPACE'. */
+  /** 'ok', or the reason why the node rejects writes, such as 'NO_SPACE'. */
   readonly health: string;
-  /** Those of the cluster, as far as this node has heard. */
+  /** The cluster's alarms, as known to this node. */
   readonly alarms: readonly Alarm[];
   readonly endpoints: readonly string[];
-  /** What the node's storage counts, by name: `storage_write_amplification`, `storage_space_amplification`, `storage_level0_runs`, ... */
+  /**
+   * Storage metrics by name, such as `storage_write_amplification`, `storage_space_amplification` and
+   * `storage_level0_runs`.
+   */
   readonly metrics: Readonly<Record<string, number>>;
 }
 export interface MemberInfo {
@@ -126,7 +147,10 @@ export interface MemberInfo {
   readonly clientAddress: string;
   readonly role: 'voter' | 'learner';
   readonly leader: boolean;
-  /** The leader's knowledge of the member's log; undefined where the answering node is not the leader. */
+  /**
+   * Highest log index known to be replicated on the member. Undefined unless the responding node is the
+   * leader.
+   */
   readonly matchIndex: number | undefined;
 }
 export interface MembersResponse {

@@ -1,8 +1,9 @@
 /**
- * JSON whose large whole numbers keep every digit: they come as strings, which protobuf's JSON takes for numbers too. A double holds 53 bits, lease ids and member ids have 64.
+ * Parses JSON without losing integer precision: lease and member ids have 64 bits, but a double holds 53.
+ * Large integers become strings, which protobuf JSON also accepts as numbers.
  */
 
-/** Below so many digits a double is exact. */
+/** An integer with fewer than 16 digits is exact as a double. */
 const LARGE = /\d{16}/;
 const LARGE_NUMBER = /(?<=[\s[:,]|^)-?\d{16,}(?=[\s,}\]]|$)/g;
 
@@ -25,7 +26,9 @@ function quoteLargeNumbers(text: string): string {
   return parts.join('');
 }
 
-/** The place behind the string that begins at `opening`; the text's end where it never closes. */
+/**
+ * Returns the index after the string that starts at `opening`, or the text's length if it is unterminated.
+ */
 function endOfString(text: string, opening: number): number {
   for (let quote = text.indexOf('"', opening + 1); quote >= 0; quote = text.indexOf('"', quote + 1)) {
     let backslashes = 0;

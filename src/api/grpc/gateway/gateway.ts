@@ -1,7 +1,8 @@
 /**
- * etcd's JSON gateway: `POST /v3/...` with a message as JSON, answered with one, or, for streams, with one `{"result": ...}` a line; and pages beside it: `/version`, `/metrics`, and those on its health.
+ * etcd's JSON gateway. `POST /v3/...` takes a JSON message and returns one, or one `{"result": ...}` per line
+ * for streams. It calls the same methods as gRPC (method.ts).
  *
- * The methods are those of gRPC (method.ts): only the form differs.
+ * The gateway also serves `/version`, `/metrics` and the health endpoints.
  */
 import { KvError } from '../../../errors.ts';
 import { PROMETHEUS_TYPE } from '../../../observability/metrics/text_format.ts';
@@ -28,10 +29,10 @@ import { GATEWAY_PATHS } from './paths.ts';
 
 const JSON_TYPE = 'application/json';
 const TEXT_TYPE = 'text/plain; charset=utf-8';
-/** JSON values in the body of one streaming request. */
+/** Maximum number of messages in the body of a streaming request. */
 const MAX_REQUESTS = 10_000;
 const LARGE_ANSWER_BYTES = 64 * 1024;
-/** Base64, and the names of fields. */
+/** Estimated size ratio of JSON to binary, due to base64 and field names. */
 const JSON_GROWTH = 1.4;
 const PREFIX = /^\/v3(?:alpha|beta)?\//;
 
@@ -53,13 +54,13 @@ const HTTP_STATUS: Partial<Record<Code, number>> = {
 
 export interface GatewayOptions {
   readonly service: Service;
-  /** Gives `/metrics`, in the text format of Prometheus; without it there is no such page. */
+  /** Returns the body of `/metrics` in the Prometheus text format. If absent, that path is not served. */
   readonly metrics?: (() => string) | undefined;
-  /** For probes. Default: the node has started. */
+  /** The node's lifecycle state for health probes. Default: started. */
   readonly life?: NodeLife | undefined;
-  /** By path, as gRPC has them. */
+  /** Methods by gRPC path. */
   readonly methods: ReadonlyMap<string, Method>;
-  /** A mistake of ours, for the log. */
+  /** Logs an internal error. */
   failed(error: unknown, requestId?: string): void;
 }
 
@@ -157,7 +158,10 @@ function sendLong(
   );
 }
 
-/** A large answer is written piece by piece: as one object it would take its memory three times. */
+/**
+ * Serializes a response. A large one goes straight into a buffer, because an intermediate object would triple
+ * its memory.
+ */
 function bodyOf(method: UnaryMethod, response: object): string | Buffer {
   const sizeBytes = method.weigh?.(response) ?? 0;
   if (sizeBytes < LARGE_ANSWER_BYTES) return JSON.stringify(toJson(method.response, response));
@@ -245,7 +249,10 @@ class JsonStreamCall implements StreamCall<object> {
   }
 }
 
-/** The JSON values of a body: one, or one a line. @throws KvError INVALID_ARGUMENT */
+/**
+ * Parses a body that holds one JSON message, or one per line.
+ * @throws KvError INVALID_ARGUMENT
+ */
 function messagesOf(method: Method, body: Buffer): GenericMessage[] {
   const text = body.toString('utf8').trim();
   if (text === '') return [];
@@ -258,14 +265,14 @@ function messagesOf(method: Method, body: Buffer): GenericMessage[] {
   });
 }
 
-/** undefined: not JSON. */
+/** Returns undefined if the text is not valid JSON. */
 function parseJson(text: string): unknown {
   try {
     const value = parseExactJson(text);
-    // A list is no message; as one it will be refused.
+    // Wrap an array, so that it is treated as a single message and rejected.
     return Array.isArray(value) ? [value] : value;
   } catch {
-    // The caller says what is wrong.
+    // The caller reports the invalid JSON.
     return undefined;
   }
 }

@@ -1,4 +1,7 @@
-/** etcd's page `/health`: whether the node has an alarm, and answers reads. Kubernetes asks other pages (api/probes/). */
+/**
+ * etcd's `/health` endpoint: checks that the node has no alarm and can serve reads. The Kubernetes probes are
+ * in api/probes/.
+ */
 import type { Alarm } from '../../../kv/model/maintenance_command.ts';
 import type { Service } from '../../../service/service.ts';
 import type { Page } from '../../probes/probe_pages.ts';

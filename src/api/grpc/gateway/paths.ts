@@ -1,4 +1,4 @@
-/** Where etcd's gateway has its methods: the path behind `/v3/` -> the path of gRPC. */
+/** Maps the paths of etcd's JSON gateway (after `/v3/`) to gRPC method paths. */
 
 function all(service: string, prefix: string, methods: Readonly<Record<string, string>>): [string, string][] {
   return Object.entries(methods).map(([path, method]) => [`${prefix}${path}`, `/${service}/${method}`]);
@@ -20,7 +20,7 @@ export const GATEWAY_PATHS: Readonly<Record<string, string>> = Object.fromEntrie
     timetolive: 'LeaseTimeToLive',
     leases: 'LeaseLeases',
   }),
-  // The paths of etcd 3.2, which are served still.
+  // Legacy paths from etcd 3.2.
   ...all('etcdserverpb.Lease', 'kv/lease/', {
     revoke: 'LeaseRevoke',
     timetolive: 'LeaseTimeToLive',

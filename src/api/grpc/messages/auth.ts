@@ -1,4 +1,4 @@
-/** Messages of etcdserverpb, part 5, and of authpb: users, roles and permissions. */
+/** The etcdserverpb and authpb messages for users, roles and permissions. */
 import {
   bool,
   bytes,

@@ -1,4 +1,4 @@
-/** Messages of etcdserverpb, part 4: members and maintenance. */
+/** The etcdserverpb messages for membership and maintenance. */
 import {
   bigUint64,
   bool,

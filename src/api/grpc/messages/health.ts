@@ -1,4 +1,7 @@
-/** Messages of grpc.health.v1 and of gRPC's server reflection (v1 and v1alpha, which differ in their package only). */
+/**
+ * Messages of grpc.health.v1 and of gRPC's server reflection (v1 and v1alpha, which differ in their package
+ * only).
+ */
 import {
   bytes,
   type EnumType,
@@ -20,7 +23,7 @@ export const HealthCheckResponse = messageType('grpc.health.v1.HealthCheckRespon
   status: enumeration(1, ServingStatus),
 });
 
-/** The types of one version of server reflection. */
+/** Builds the message types for one version of server reflection. */
 export function reflectionMessages(packageName: string) {
   const named = (name: string): string => `${packageName}.${name}`;
   const ExtensionRequest = messageType(named('ExtensionRequest'), {

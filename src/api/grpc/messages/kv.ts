@@ -1,4 +1,7 @@
-/** Messages of etcd's packages mvccpb and etcdserverpb, part 1: keys and values, ranges, transactions, compaction. Names and numbers are etcd's (3.5). */
+/**
+ * The mvccpb and etcdserverpb messages for keys, ranges, transactions and compaction. Field names and numbers
+ * match etcd 3.5.
+ */
 import {
   bigInt64,
   bigUint64,
@@ -123,7 +126,7 @@ export const Compare = messageType('etcdserverpb.Compare', {
 });
 export type Compare = ReturnType<typeof Compare.create>;
 
-// Transactions contain themselves: their types are written out.
+// Transactions are recursive, so their types are declared explicitly instead of inferred.
 export interface TxnRequest {
   compare: Compare[];
   success: RequestOp[];

@@ -1,4 +1,4 @@
-/** Messages of etcdserverpb, part 3: leases; and of v3lockpb and v3electionpb, which stand on them. */
+/** The etcdserverpb messages for leases, and the v3lockpb and v3electionpb messages that build on leases. */
 import {
   bigInt64,
   bool,

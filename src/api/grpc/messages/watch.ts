@@ -1,4 +1,4 @@
-/** Messages of etcdserverpb, part 2: watches. */
+/** The etcdserverpb messages for watches. */
 import {
   bool,
   bytes,

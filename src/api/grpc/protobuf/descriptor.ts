@@ -1,12 +1,14 @@
 /**
- * Descriptors of the message tables, as server reflection gives them to clients: google.protobuf.FileDescriptorProto, one for each package.
+ * Builds descriptors for server reflection from the message tables: one google.protobuf.FileDescriptorProto
+ * per package.
  *
- * Numbers as in google/protobuf/descriptor.proto:
+ * Field numbers, as in google/protobuf/descriptor.proto:
  *     file    { name 1, package 2, dependency 3*, message_type 4*, enum_type 5*, service 6*, syntax 12 }
  *     message { name 1, field 2*, nested_type 3*, enum_type 4*, oneof_decl 8* }     oneof { name 1 }
  *     field   { name 1, number 3, label 4, type 5, type_name 6, oneof_index 9, json_name 10 }
  *     enum    { name 1, value 2* }       value   { name 1, number 2 }
- *     service { name 1, method 2* }      method  { name 1, input 2, output 3, client_streaming 5, server_streaming 6 }
+ *     service { name 1, method 2* }
+ *     method  { name 1, input 2, output 3, client_streaming 5, server_streaming 6 }
  */
 import { ByteOutput } from '../../http2/byte_output.ts';
 import type { ServiceTable } from '../method.ts';
@@ -88,7 +90,7 @@ export interface DescriptorFile {
   readonly symbols: ReadonlySet<string>;
 }
 
-/** The files of all packages that services and their messages belong to, by name. */
+/** Returns a descriptor for each package that the services and their messages use, by file name. */
 export function descriptorFiles(services: readonly ServiceTable[]): ReadonlyMap<string, DescriptorFile> {
   const types = new Map<string, AnyMessageType>();
   const visit = (type: AnyMessageType): void => {
@@ -114,7 +116,7 @@ export function descriptorFiles(services: readonly ServiceTable[]): ReadonlyMap<
   return new Map(files.map((file) => [file.name, file]));
 }
 
-/** Packages are written small, what is in them begins with a capital. */
+/** Returns the package of a qualified name. Package parts are lower case, and type names are capitalized. */
 function packageOf(name: string): string {
   const parts = name.split('.');
   const first = parts.findIndex((part) => /^[A-Z]/.test(part));

@@ -1,10 +1,13 @@
 /**
- * Protobuf messages as JSON, the way etcd's gateway writes and reads them.
+ * Converts protobuf messages to and from JSON, as etcd's gateway does.
  *
- * Written: fields under their own names (snake_case where etcd has it), defaults left out, 64-bit numbers as strings, bytes as base64, enumerations by name. Read: the same, and camelCase names,
- * numbers as numbers, enumerations as numbers, base64 with or without padding and in its URL form; null is absent. Names that nobody knows are passed over.
+ * Output uses the original field names and omits defaults. It writes 64-bit integers as strings, bytes as
+ * base64 and enums by name.
  *
- * Invariants: nesting is bounded; what is not of its field's kind is refused with a KvError that names the field.
+ * Input also accepts camelCase names, numeric integers and enums, and unpadded or URL-safe base64. null means
+ * absent, and unknown fields are ignored.
+ *
+ * Invariants: nesting is bounded. A value of the wrong type is rejected with a KvError that names the field.
  */
 import { KvError } from '../../../errors.ts';
 import { bytesOfBase64 } from '../../base64.ts';
@@ -30,7 +33,7 @@ const LIMITS: Partial<Record<FieldKind, readonly [bigint, bigint]>> = {
   bigUint64: [0n, 2n ** 64n - 1n],
 };
 
-/** A value for JSON.stringify. */
+/** Converts a message to an object for JSON.stringify. */
 export function toJson(type: AnyMessageType, message: object): Record<string, unknown> {
   const generic = genericOf(message);
   const json: Record<string, unknown> = {};
@@ -41,7 +44,7 @@ export function toJson(type: AnyMessageType, message: object): Record<string, un
   return json;
 }
 
-/** The same as text, without an object of all of it in between. */
+/** Writes a message as JSON text without building the whole intermediate object. */
 export function writeJson(out: ByteOutput, type: AnyMessageType, message: object): void {
   const generic = genericOf(message);
   let before = '{';
@@ -63,7 +66,7 @@ export function writeJson(out: ByteOutput, type: AnyMessageType, message: object
   out.utf8(before === '{' ? '{}' : '}');
 }
 
-/** undefined: left out. */
+/** Returns undefined if the field is omitted from the JSON. */
 function fieldToJson(field: NamedField, value: unknown): unknown {
   if (value === undefined) return undefined;
   if (field.repeated) {
@@ -91,7 +94,10 @@ function valueToJson(field: NamedField, value: unknown): unknown {
   return value;
 }
 
-/** A message from a parsed JSON value. @throws KvError INVALID_ARGUMENT */
+/**
+ * Converts a parsed JSON value to a message.
+ * @throws KvError INVALID_ARGUMENT
+ */
 export function fromJson(type: AnyMessageType, json: unknown, depth = 0): GenericMessage {
   if (depth > MAX_NESTING) throw invalid(type.name, `nested more than ${MAX_NESTING} deep`);
   if (typeof json !== 'object' || json === null || Array.isArray(json))
@@ -100,7 +106,7 @@ export function fromJson(type: AnyMessageType, json: unknown, depth = 0): Generi
   for (const { name, repeated } of type.fields) if (repeated) message[name] = [];
   for (const [name, value] of Object.entries(json)) {
     const field = type.fields.find((one) => one.name === name || camelCase(one.name) === name);
-    // A name that nobody knows is passed over, as a field of a later version is in protobuf's own form.
+    // Ignore unknown fields for forward compatibility, as the binary format does.
     if (field === undefined || value === null) continue;
     for (const rival of field.rivals) message[rival] = undefined;
     message[field.name] = fieldFromJson(field, value, depth);
@@ -153,7 +159,7 @@ function integerFromJson(field: NamedField, value: unknown): number | bigint {
   const [least, most] = LIMITS[field.kind] ?? [0n, 0n];
   if (big < least || big > most) throw invalid(field.name, 'out of its range');
   if (field.kind === 'bigInt64' || field.kind === 'bigUint64') return big;
-  // As decoding does: a revision that nothing ever reaches.
+  // Clamp to a safe integer, as the binary decoder does. No real revision gets that large.
   return Math.max(Number.MIN_SAFE_INTEGER, Math.min(Number.MAX_SAFE_INTEGER, Number(big)));
 }
 

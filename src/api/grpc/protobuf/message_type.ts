@@ -1,11 +1,17 @@
 /**
- * Protobuf messages (proto3) described by tables: one table a message, from which come its TypeScript type, its bytes, its JSON (json.ts) and its descriptor (descriptor.ts).
+ * Table-driven proto3 messages. A message's field table defines its TypeScript type, wire format, JSON form
+ * (json.ts) and descriptor (descriptor.ts).
  *
- * 64-bit numbers: identities (of clusters, members, leases) are bigints, because all 64 bits of them count; revisions, counts and sizes are numbers, because Kvorum never gives one above 2^53 - 1. What
- * a client sends beyond that is taken as the nearest safe integer (wire_reader.ts).
+ * Cluster, member and lease ids are bigints, because they use all 64 bits. Revisions, counts and sizes are
+ * numbers, because Kvorum never produces one above 2^53 - 1. Larger values from clients are clamped
+ * (wire_reader.ts).
  *
- * Invariants: decoding gives an object with every field, absent ones with their default; fields of a `oneof` and messages are undefined when absent, and setting one of a oneof clears the
- * others; unknown fields are passed over, unknown values of enumerations kept as numbers; nesting is bounded.
+ * Invariants:
+ * - A decoded message has every field. Absent scalars have their default; absent messages and oneof fields
+ *   are undefined.
+ * - Setting a oneof field clears the others in its group.
+ * - Unknown fields are skipped, and unknown enum values are kept as numbers.
+ * - Nesting is bounded.
  */
 import type { ByteOutput } from '../../http2/byte_output.ts';
 import {
@@ -17,7 +23,7 @@ import {
   WireReader,
 } from './wire_reader.ts';
 
-/** Messages within messages. A transaction within a transaction is two levels. */
+/** Maximum message nesting depth. Each nested transaction uses two levels. */
 export const MAX_NESTING = 64;
 
 export type ScalarKind =
@@ -44,45 +50,45 @@ export interface Field<T> {
   readonly number: number;
   readonly kind: FieldKind;
   readonly repeated: boolean;
-  /** The oneof it belongs to. */
+  /** The name of the field's oneof group, if any. */
   readonly oneof: string | undefined;
   readonly enumType: EnumType | undefined;
-  /** A function, as messages may contain themselves. */
+  /** The field's message type. It is resolved lazily, because messages may be recursive. */
   readonly message: (() => AnyMessageType) | undefined;
-  /** Absent in the bytes. */
+  /** The field's value when it is absent from the encoded message. */
   readonly absent: T;
 }
 
 export type Fields = Readonly<Record<string, Field<unknown>>>;
 export type MessageOf<F extends Fields> = { [K in keyof F]: F[K] extends Field<infer T> ? T : never };
 
-/** The table that describes a T. */
+/** The field table for message type T. */
 export type TableOf<T> = { readonly [K in keyof T]-?: Field<T[K]> };
 
-/** A message of any type, as generic code sees it. */
+/** An untyped message, for code that handles all message types. */
 export type GenericMessage = Record<string, unknown>;
 
 interface NamedField extends Field<unknown> {
   readonly name: string;
   readonly tag: number;
-  /** Names of the other fields of its oneof. */
+  /** Names of the other fields in the same oneof group. */
   readonly rivals: readonly string[];
 }
 
-/** What generic code (JSON, descriptors, nesting) needs of a message type. */
+/** The untyped view of a message type, used for JSON, descriptors and nested messages. */
 export interface AnyMessageType {
   readonly name: string;
   readonly fields: readonly NamedField[];
   readonly defaults: GenericMessage;
   decodeFrom(reader: WireReader, depth: number): GenericMessage;
-  /** @throws TypeError for what is no message of this type */
+  /** @throws TypeError if `message` does not match this type */
   encodeGeneric(out: ByteOutput, message: object): void;
 }
 
 const NO_BYTES = new Uint8Array(0);
 
 export class MessageType<T extends object> implements AnyMessageType {
-  /** With its package. */
+  /** The message name, including its package. */
   readonly name: string;
   readonly fields: readonly NamedField[];
   readonly defaults: GenericMessage;
@@ -105,7 +111,7 @@ export class MessageType<T extends object> implements AnyMessageType {
     this.#lists = this.fields.filter(({ repeated }) => repeated).map((field) => field.name);
   }
 
-  /** A message with all fields; those that are not given are absent. */
+  /** Creates a message, with defaults for the omitted fields. */
   create(given: Partial<T> = {}): T {
     return this.#typed({ ...this.#empty(), ...given });
   }
@@ -119,7 +125,10 @@ export class MessageType<T extends object> implements AnyMessageType {
     this.encodeGeneric(out, message);
   }
 
-  /** A generic message made by this type's own tables. */
+  /**
+   * Casts a generic message to T.
+   * REQUIRES: the message was built from this type's field table.
+   */
   typed(message: GenericMessage): T {
     return this.#typed(message);
   }
@@ -158,7 +167,7 @@ export class MessageType<T extends object> implements AnyMessageType {
     return message;
   }
 
-  /** The table is checked against T where it is written down: what was made by it is a T. */
+  /** The cast is safe because the field table is type-checked against T where it is declared. */
   #typed(message: GenericMessage): T {
     return message as T;
   }
@@ -205,7 +214,10 @@ function readScalar(reader: WireReader, kind: FieldKind): unknown {
   }
 }
 
-/** A known field with another wire type: numbers of a list may come packed, anything else is refused. */
+/**
+ * Handles a known field with an unexpected wire type. Accepts packed repeated varints and rejects anything
+ * else.
+ */
 function readOddly(reader: WireReader, field: NamedField, type: number, message: GenericMessage): void {
   if (!field.repeated || type !== WIRE_BYTES || wireTypeOf(field) !== WIRE_VARINT) {
     if (type === WIRE_FIXED64 || type === WIRE_FIXED32 || type === WIRE_VARINT || type === WIRE_BYTES) {
@@ -219,13 +231,16 @@ function readOddly(reader: WireReader, field: NamedField, type: number, message:
   reader.leave(outer);
 }
 
-/** Fields of a oneof are written even where they have their default: being there says which one it is. */
+/**
+ * Returns true if the encoder may omit the value. A oneof field is always written, because its presence
+ * selects the variant.
+ */
 function isDefault(field: NamedField, value: unknown): boolean {
   if (field.oneof !== undefined || field.kind === 'message') return false;
   return isZero(value);
 }
 
-/** The default of its kind. */
+/** Returns true if `value` is the proto3 default for its type. */
 export function isZero(value: unknown): boolean {
   if (value instanceof Uint8Array) return value.length === 0;
   return value === 0 || value === 0n || value === '' || value === false;
@@ -256,18 +271,21 @@ function writeValue(out: ByteOutput, field: NamedField, value: unknown): void {
   endNested(out, start);
 }
 
-/** Any object can be looked at by name. */
+/** Casts an object so that its fields can be read by name. */
 export function genericOf(value: object): GenericMessage {
   return value as GenericMessage;
 }
 
-/** Leaves one byte for the length; gives where the content begins. */
+/** Reserves one byte for the length prefix and returns the offset of the content. */
 function beginNested(out: ByteOutput): number {
   out.u8(0);
   return out.length;
 }
 
-/** Writes the length of what was written since; longer than 127 bytes moves it up. */
+/**
+ * Writes the length prefix for the content from `start`. Content over 127 bytes is shifted to fit the longer
+ * prefix.
+ */
 function endNested(out: ByteOutput, start: number): void {
   const size = out.length - start;
   if (size < 128) {
@@ -321,10 +339,10 @@ export const string = (number: number): Field<string> => scalar('string', number
 export const bool = (number: number): Field<boolean> => scalar('bool', number, false);
 export const int32 = (number: number): Field<number> => scalar('int32', number, 0);
 export const uint32 = (number: number): Field<number> => scalar('uint32', number, 0);
-/** A revision, count or size. */
+/** A 64-bit field decoded as a number, for revisions, counts and sizes. */
 export const int64 = (number: number): Field<number> => scalar('int64', number, 0);
 export const uint64 = (number: number): Field<number> => scalar('uint64', number, 0);
-/** An identity. */
+/** A 64-bit field decoded as a bigint, for ids. */
 export const bigInt64 = (number: number): Field<bigint> => scalar('bigInt64', number, 0n);
 export const bigUint64 = (number: number): Field<bigint> => scalar('bigUint64', number, 0n);
 
@@ -349,14 +367,14 @@ export function repeated<T>(field: Field<T>): Field<Exclude<T, undefined>[]> {
   return { number, kind, enumType, message: type, repeated: true, oneof: undefined, absent: [] };
 }
 
-/** One of several fields of which at most one is there. */
+/** Adds a field to a oneof group, in which at most one field is set. */
 export function oneof<T>(group: string, field: Field<T>): Field<T | undefined> {
   return { ...field, oneof: group, absent: undefined };
 }
 
-/** A message type from its table; its TypeScript type follows. */
+/** Creates a message type and infers its TypeScript type from the field table. */
 export function messageType<F extends Fields>(name: string, fields: F): MessageType<MessageOf<F>> {
-  // What MessageOf makes of F is what the constructor wants back: the compiler can't see that through the inference.
+  // TableOf<MessageOf<F>> is equivalent to F, but the compiler cannot prove it.
   const table: unknown = fields;
   return new MessageType<MessageOf<F>>(name, table as TableOf<MessageOf<F>>);
 }

@@ -1,10 +1,10 @@
 /**
- * Reads Protobuf's wire format from untrusted bytes.
+ * Reads the protobuf wire format from untrusted bytes.
  *
  *     message := field*       field := tag:varint value       tag := number << 3 | type
- *     type 0: varint, 1: 8 bytes, 2: length:varint bytes, 5: 4 bytes; 3 and 4 (groups) are refused
+ *     type 0: varint, 1: 8 bytes, 2: length:varint bytes, 5: 4 bytes; 3 and 4 (groups) are rejected
  *
- * Invariants: never reads behind the end of the message at hand; byte strings are views of the bytes given.
+ * The reader never reads past the end of the current message. Byte fields are views of the input.
  */
 import { KvError } from '../../../errors.ts';
 
@@ -24,7 +24,7 @@ export class WireReader {
   at: number;
   end: number;
   readonly #bytes: Uint8Array;
-  /** The halves of the varint that was read last. */
+  /** The low and high 32 bits of the last varint read. */
   #low = 0;
   #high = 0;
 
@@ -34,7 +34,7 @@ export class WireReader {
     this.end = bytes.length;
   }
 
-  /** A varint that is a tag or a length: at most 32 bits. */
+  /** Reads a tag or a length: a varint of at most 32 bits. */
   small(): number {
     const first = this.#bytes[this.at];
     if (first !== undefined && first < 128 && this.at < this.end) {
@@ -51,7 +51,7 @@ export class WireReader {
     return this.#low !== 0 || this.#high !== 0;
   }
 
-  /** The lower 32 bits, signed: int32 and enumerations. */
+  /** Reads a varint as a signed 32-bit value, for int32 and enum fields. */
   int32(): number {
     this.#varint();
     return this.#low | 0;
@@ -62,7 +62,7 @@ export class WireReader {
     return this.#low;
   }
 
-  /** An int64; one that a number can't hold becomes the nearest that it can: it stands for a revision or a count that nothing ever reaches. */
+  /** Reads an int64, clamped to the safe integer range. No real revision or count reaches that limit. */
   int64(): number {
     this.#varint();
     const value = (this.#high | 0) * TWO_32 + this.#low;
@@ -84,7 +84,7 @@ export class WireReader {
     const start = this.at;
     this.at = start + length;
     const { buffer, byteOffset } = this.#bytes;
-    // Not subarray: of a Buffer that is much slower.
+    // Buffer.subarray would be much slower.
     return new Uint8Array(buffer, byteOffset + start, length);
   }
 
@@ -97,7 +97,7 @@ export class WireReader {
     }
   }
 
-  /** Steps into a message of the given length; gives the end to come back to. */
+  /** Enters a length-delimited field. Returns the outer end offset to pass to `leave`. */
   enter(): number {
     const length = this.#length();
     const outer = this.end;
@@ -110,11 +110,11 @@ export class WireReader {
     this.end = outer;
   }
 
-  /** Passes over a field that nobody knows. */
+  /** Skips an unknown field. */
   skip(type: number): void {
     if (type === WIRE_VARINT) this.#varint();
     else if (type === WIRE_BYTES) {
-      // Two steps: the length has to be read first.
+      // Read the length in a separate statement, because doing so advances `this.at`.
       const length = this.#length();
       this.at += length;
     } else if (type === WIRE_FIXED64) this.#move(8);

@@ -1,4 +1,4 @@
-/** etcd's Auth: users, roles, and the tokens that calls carry in their metadata. */
+/** etcd's Auth service: users, roles, and the tokens that calls carry in their metadata. */
 import type { Grant, PermissionKind } from '../../../kv/model/auth_types.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import { actionOf } from '../../../wire/commands/actions.ts';
@@ -11,7 +11,7 @@ import type { MessageType } from '../protobuf/message_type.ts';
 import { CODE, GrpcError } from '../status.ts';
 import { callOptionsOf, type EtcdContext, Headers, shownEndOf, storedEndOf } from './context/etcd_context.ts';
 
-/** By number. */
+/** Indexed by etcd's Permission.Type value. */
 const KINDS: readonly PermissionKind[] = ['read', 'write', 'readwrite'];
 
 export function authService(context: EtcdContext): ServiceTable {
@@ -23,7 +23,7 @@ export function authService(context: EtcdContext): ServiceTable {
 
 type Answer = { header: ResponseHeader | undefined };
 
-/** A method that changes something and answers with a header alone. */
+/** Returns a factory for methods that apply an auth change and respond with only a header. */
 function changing({ service }: EtcdContext) {
   const headers = new Headers(service);
   return <Request extends object>(
@@ -56,7 +56,7 @@ function switchMethods(context: EtcdContext): UnaryMethod[] {
       messages.AuthenticateRequest,
       messages.AuthenticateResponse,
       async ({ name, password }, { timeoutMs, caller }) => {
-        // Whoever asks for a token has none that counts.
+        // Pass no identity: any token sent with an Authenticate call is ignored.
         const { token } = await service.auth.authenticate(name, password, { timeoutMs, caller });
         if (token === '') throw new GrpcError(CODE.UNIMPLEMENTED, 'etcdserver: this node issues no tokens');
         return { header: headers.header(), token };
@@ -127,7 +127,7 @@ function roleMethods(context: EtcdContext): UnaryMethod[] {
     })),
     unary('RoleGet', messages.AuthRoleGetRequest, messages.AuthRoleGetResponse, async ({ role }, call) => {
       const { grants } = await service.auth.role(role, callOptionsOf(service, call));
-      // etcd's API has no word for actions.
+      // Omit action grants, which etcd's API cannot express.
       const keys = grants.filter((grant) => actionOf(grant) === undefined);
       return { header: headers.header(), perm: keys.map(permissionOf) };
     }),
@@ -175,7 +175,10 @@ function permissionOf({ kind, key, end }: Grant): ReturnType<typeof messages.Per
   return { permType: KINDS.indexOf(kind), key: userKey(key), range_end: shownEndOf(end) };
 }
 
-/** Hashes of others are made otherwise than ours. @throws GrpcError */
+/**
+ * Rejects pre-hashed passwords, because clients use a different hash scheme than Kvorum.
+ * @throws GrpcError
+ */
 function refuseHash(hashedPassword: string): void {
   if (hashedPassword !== '') {
     throw new GrpcError(CODE.UNIMPLEMENTED, 'etcdserver: passwords are hashed here, not by clients');

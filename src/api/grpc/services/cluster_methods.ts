@@ -1,7 +1,8 @@
 /**
- * etcd's Cluster: who its members are.
+ * etcd's Cluster service, which lists and changes members.
  *
- * A member's client URL is the address of its door for clients, which takes gRPC as well as Kvorum's own protocol (docs/decisions/0017).
+ * A member's client URL is the address of its client door, which accepts both gRPC and Kvorum's own protocol
+ * (docs/decisions/0017).
  */
 import { natsNameOf, peerPlaces } from '../../../foundation/address.ts';
 import type { Caller } from '../../../service/caller.ts';
@@ -42,7 +43,8 @@ export function clusterService({ service }: EtcdContext): ServiceTable {
     methods: [
       unary('MemberAdd', MemberAddRequest, MemberAddResponse, async (request, call) => {
         const peerAddress = addressOf(request.peerURLs);
-        // Its address for clients is not known to etcd's clients: the member itself tells it when it joins.
+        // The request has no client address. Use the peer address until the member reports its own on
+        // joining.
         const added = await service.memberAdd({ peerAddress, clientAddress: peerAddress }, optionsOf(call));
         const members = added.members.map((member) => memberOf(member, call.caller));
         const id = BigInt(added.id);
@@ -69,7 +71,13 @@ export function clusterService({ service }: EtcdContext): ServiceTable {
   };
 }
 
-/** Whoever asks over TLS is told to come back over TLS. Named after its number: Kvorum's nodes have no other names. One that has never started has none, nor an address for clients: `MemberAdd` leaves that of peers in its place. */
+/**
+ * Converts a member to etcd's form. The name derives from the id, because Kvorum nodes have no names. Client
+ * URLs use https if the caller uses TLS.
+ *
+ * A member that has never started gets no name or client URL. It is recognized by the placeholder client
+ * address from `MemberAdd`.
+ */
 function memberOf({ id, peerAddress, clientAddress, role }: MemberInfo, caller: Caller | undefined): Member {
   const hasStarted = clientAddress !== '' && clientAddress !== peerAddress;
   return {
@@ -83,7 +91,7 @@ function memberOf({ id, peerAddress, clientAddress, role }: MemberInfo, caller: 
   };
 }
 
-/** @throws GrpcError MemberNotFound for ids that no node of Kvorum has */
+/** @throws GrpcError MemberNotFound if the id is outside the range of Kvorum node ids */
 function memberIdOf(id: bigint): number {
   if (id <= 0n || id > BigInt(Number.MAX_SAFE_INTEGER)) throw etcdError('MemberNotFound');
   return Number(id);

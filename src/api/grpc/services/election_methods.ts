@@ -1,4 +1,7 @@
-/** etcd's Election: the recipe of its clients, run by the server. The client keeps its lease alive itself. */
+/**
+ * etcd's Election service, which runs the client-side election recipe on the server. The client keeps its own
+ * lease alive.
+ */
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { Ports } from '../../../ports.ts';
 import { announce, firstOf, leave, lineOf, type QueueEntry } from '../../../recipes/lock_queue.ts';
@@ -89,16 +92,19 @@ function observers({ service }: EtcdContext, ports: Ports): Method[] {
   ];
 }
 
-/** Where a leader says that it stands. @throws GrpcError */
+/**
+ * Converts a client's leader key to its queue entry.
+ * @throws GrpcError
+ */
 function placeOf(leader: Leader | undefined): QueueEntry {
   if (leader === undefined) throw new GrpcError(CODE.UNKNOWN, '"leader" field must be provided');
   if (leader.key.length === 0) throw etcdError('EmptyKey');
-  // No key was put at such a revision; 0 would stand for one that is not there.
+  // No key has such a create revision, and comparing with 0 would match a missing key.
   if (leader.rev <= 0) throw new GrpcError(CODE.UNKNOWN, 'election: not leader');
   return { key: storedKey(leader.key), createRevision: leader.rev, lease: leader.lease };
 }
 
-/** Sends who leads, as fast as the client takes it: what it has no room for may be passed over by whatever comes after. */
+/** Streams leader changes at the client's pace. A slow client may miss intermediate changes. */
 class Observation implements StreamHandler<{ name: Uint8Array }> {
   readonly #call: StreamCall<Observed>;
   readonly #headers: Headers;

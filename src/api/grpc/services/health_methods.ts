@@ -1,4 +1,4 @@
-/** grpc.health.v1.Health: whether this node serves requests, which needs a leader and a disk that takes writes. */
+/** grpc.health.v1.Health. The node reports SERVING if it knows a leader and its disk accepts writes. */
 import type { Ports, TimerHandle } from '../../../ports.ts';
 import type { Service } from '../../../service/service.ts';
 import { HealthCheckRequest, HealthCheckResponse, ServingStatus } from '../messages/health.ts';
@@ -7,7 +7,7 @@ import { CODE, GrpcError } from '../status.ts';
 
 const LOOK_MS = 1_000;
 
-/** @param knows whether there is a service of that name; the empty name stands for the whole server. */
+/** @param knows returns true if the named service exists. The empty name refers to the whole server. */
 export function healthService(
   service: Service,
   ports: Ports,

@@ -1,4 +1,7 @@
-/** etcd's Lease. Seconds there, milliseconds here: what is left is told rounded down, what was granted rounded up. */
+/**
+ * etcd's Lease service. etcd uses seconds and Kvorum milliseconds: the remaining TTL is rounded down, and the
+ * granted TTL up.
+ */
 import { userKey } from '../../../kv/model/keyspace.ts';
 import type { Ports } from '../../../ports.ts';
 import { THE_CLUSTER } from '../../../security/identity.ts';
@@ -30,9 +33,9 @@ import { callOptionsOf, type EtcdContext, Headers } from './context/etcd_context
 import { LeaderCheck } from './context/leader_check.ts';
 
 const MAX_TTL_SECONDS = 9_000_000_000;
-/** A lease of less is over before its holder has heard of it. */
+/** A shorter lease could expire before its holder receives the grant. */
 const MIN_TTL_SECONDS = 1;
-/** Keep-alives of one stream that wait at once. */
+/** Maximum number of pending keep-alives per stream. */
 const MAX_WAITING = 100_000;
 
 export function leaseService(context: EtcdContext, ports: Ports): ServiceTable {
@@ -43,7 +46,7 @@ function writes({ service }: EtcdContext, ports: Ports): Method[] {
   const headers = new Headers(service);
   return [
     unary('LeaseGrant', LeaseGrantRequest, LeaseGrantResponse, async (request, call) => {
-      // A token that holds no more is said first, as by etcd.
+      // Report an invalid token before any other error, as etcd does.
       const options = callOptionsOf(service, call);
       if (request.TTL > MAX_TTL_SECONDS) throw etcdError('LeaseTTLTooLarge');
       headers.requireLeader(call);
@@ -59,7 +62,7 @@ function writes({ service }: EtcdContext, ports: Ports): Method[] {
     }),
     unary('LeaseRevoke', LeaseRevokeRequest, LeaseRevokeResponse, async ({ ID }, call) => {
       const options = callOptionsOf(service, call);
-      // There is no lease 0.
+      // 0 is never a valid lease id.
       if (ID === 0n) throw etcdError('LeaseNotFound');
       headers.requireLeader(call);
       const command = { type: 'leaseRevoke', id: NO_WRITE_ID, lease: ID } as const;
@@ -96,7 +99,10 @@ function looks({ service }: EtcdContext): Method[] {
   ];
 }
 
-/** Keep-alives are answered as they are applied, which may be in another order: their ids tell them apart. A lease that is gone has a TTL of 0. */
+/**
+ * Responds to keep-alives as they are applied, possibly out of order; clients match responses by lease id. A
+ * TTL of 0 means that the lease does not exist.
+ */
 class KeepAliveStream implements StreamHandler<{ ID: bigint }> {
   readonly #service: Service;
   readonly #headers: Headers;
@@ -120,10 +126,11 @@ class KeepAliveStream implements StreamHandler<{ ID: bigint }> {
 
   message({ ID }: { ID: bigint }): void {
     if (this.#waiting >= MAX_WAITING || !this.#call.hasRoom) throw etcdError('RequestTooManyRequests');
-    // As one that is gone: there is no lease 0.
+    // 0 is never a valid lease id, so respond as for an expired lease.
     if (ID === 0n) return this.#call.send({ header: this.#headers.header(), ID, TTL: 0 });
     this.#waiting++;
-    // As in etcd, whoever knows a lease may keep it alive: a client whose token has expired would lose what hangs on it. The stream's deadline is not that of each request.
+    // As in etcd, a keep-alive needs no authentication: otherwise a client would lose its leased keys when
+    // its token expires. The stream's deadline does not apply to each request.
     this.#service.leases.keepAlive(ID, { identity: THE_CLUSTER }).then(
       ({ revision, ttlMs }) => {
         this.#waiting--;

@@ -1,4 +1,7 @@
-/** etcd's Lock: the recipe of its clients, run by the server. The client keeps its lease alive itself. */
+/**
+ * etcd's Lock service, which runs the client-side lock recipe on the server. The client keeps its own lease
+ * alive.
+ */
 
 import { userKey } from '../../../kv/model/keyspace.ts';
 import type { Ports } from '../../../ports.ts';

@@ -1,4 +1,4 @@
-/** etcd's Maintenance, as far as Kvorum has what it is about. */
+/** etcd's Maintenance service, for the operations that have a Kvorum equivalent. */
 import type { Alarm } from '../../../kv/model/maintenance_command.ts';
 import type { KeyHash } from '../../../wire/messages/maintenance_messages.ts';
 import { etcdError } from '../etcd_errors.ts';
@@ -55,7 +55,7 @@ function lookingMethods({ service }: EtcdContext): UnaryMethod[] {
         isLearner: status.role === 'learner',
       };
     }),
-    // Space is given back by compaction, which runs by itself all the time: there is nothing left to ask for.
+    // A no-op, because background compaction reclaims space continuously.
     unary('Defragment', DefragmentRequest, DefragmentResponse, () => ({ header: headers.header() })),
     unary('MoveLeader', MoveLeaderRequest, MoveLeaderResponse, async ({ targetID }, call) => {
       const { nodeId, leader } = service.summary();
@@ -111,7 +111,7 @@ function alarmOf({ type, member }: Alarm): ReturnType<typeof AlarmMember.create>
   return { memberID: BigInt(member), alarm };
 }
 
-/** As etcd writes the message out. */
+/** Formats an alarm exactly as etcd prints it. */
 function alarmText({ type, member }: Alarm): string {
   return `memberID:${member} alarm:${type === 'nospace' ? 'NOSPACE' : 'CORRUPT'} `;
 }
@@ -123,7 +123,7 @@ function typeOf(alarm: number): Alarm['type'] {
   throw new GrpcError(CODE.INVALID_ARGUMENT, 'etcdserver: unknown kind of alarm');
 }
 
-/** etcd's hashes have 32 bits: the first ones of ours. */
+/** Truncates Kvorum's hash to its first 32 bits, the size of etcd's hashes. */
 function shortHash({ hash }: KeyHash): number {
   return Number.parseInt(hash.slice(0, 8), 16);
 }

@@ -1,4 +1,4 @@
-/** Every method of the door, by its path. */
+/** Assembles all services and methods of the etcd door. */
 import type { Ports } from '../../../ports.ts';
 import type { Method, ServiceTable } from '../method.ts';
 import { authService } from './auth_methods.ts';
@@ -34,7 +34,7 @@ export function etcdServices(context: EtcdContext, ports: Ports): ServiceTable[]
   return services;
 }
 
-/** By path, as gRPC has them. */
+/** Returns all methods by gRPC path. */
 export function etcdMethods(context: EtcdContext, ports: Ports): ReadonlyMap<string, Method> {
   return new Map(
     etcdServices(context, ports).flatMap(({ name, methods }) =>

@@ -1,4 +1,7 @@
-/** What the services Lock and Election of etcd share: whoever contends (api/contender.ts), and the loss of a place in etcd's words. */
+/**
+ * Code shared by etcd's Lock and Election services: creating a `Contender` (api/contender.ts) and mapping its
+ * errors.
+ */
 import { KvError } from '../../../errors.ts';
 import type { Ports } from '../../../ports.ts';
 import type { Service } from '../../../service/service.ts';
@@ -11,7 +14,10 @@ export function contenderOf(service: Service, ports: Ports, call: CallContext): 
   return new Contender(service, ports, callOptionsOf(service, call), call);
 }
 
-/** The loss of a place in etcd's words, which are no status of gRPC there. Any other error as it is. */
+/**
+ * Maps LEASE_EXPIRED to etcd's message with status UNKNOWN, because etcd has no gRPC code for it. Returns
+ * other errors unchanged.
+ */
 export function recipeError(error: unknown, words: string): unknown {
   if (error instanceof KvError && error.code === 'LEASE_EXPIRED') return new GrpcError(CODE.UNKNOWN, words);
   return error;

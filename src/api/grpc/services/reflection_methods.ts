@@ -1,4 +1,7 @@
-/** gRPC's server reflection: clients like grpcurl learn here what there is to call. v1 and v1alpha differ in their name only. */
+/**
+ * gRPC server reflection, which lets clients such as grpcurl discover the methods. v1 and v1alpha differ only
+ * in name.
+ */
 import { reflectionMessages } from '../messages/health.ts';
 import { type ServiceTable, streaming } from '../method.ts';
 import { type DescriptorFile, descriptorFiles } from '../protobuf/descriptor.ts';
@@ -6,10 +9,10 @@ import { CODE } from '../status.ts';
 
 const PACKAGES = ['grpc.reflection.v1', 'grpc.reflection.v1alpha'];
 
-/** @param services what is shown, beside the services of reflection themselves. */
+/** @param services the services to list in addition to the reflection services */
 export function reflectionServices(services: readonly ServiceTable[]): ServiceTable[] {
   const shown: ServiceTable[] = [...services];
-  // Made when first asked for: most clients never do.
+  // Built lazily, because most clients never use reflection.
   let files: ReadonlyMap<string, DescriptorFile> | undefined;
   const reflections = PACKAGES.map((name) =>
     reflectionService(
@@ -70,7 +73,7 @@ function reflectionService(
   };
 }
 
-/** A file and all that it stands on. */
+/** Returns a file and its transitive dependencies. */
 function withDependencies(
   file: DescriptorFile,
   files: ReadonlyMap<string, DescriptorFile>,

@@ -1,7 +1,10 @@
 /**
- * etcd's Maintenance.Snapshot: a portable snapshot (docs/formats/snapshot.md) in messages, with the checksum behind it that clients of etcd look for.
+ * etcd's Maintenance.Snapshot: streams a portable snapshot (docs/formats/snapshot.md), followed by the
+ * checksum that etcd clients expect.
  *
- * Invariants: a slow client holds the reading back, so that no more than a chunk waits for it; a call that is over lets go of the snapshot.
+ * Invariants:
+ * - A slow client applies backpressure, so at most one chunk is waiting to be sent.
+ * - The snapshot is released when the call ends.
  */
 import type { SnapshotStream } from '../../../service/service.ts';
 import { Turnstile } from '../../turnstile.ts';

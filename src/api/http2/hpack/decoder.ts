@@ -1,22 +1,27 @@
 /**
- * Header blocks to header fields (RFC 7541). One decoder a connection: the dynamic table is the state that both sides share.
+ * The HPACK decoder (RFC 7541). Each connection has its own, because the dynamic table is shared with the
+ * peer.
  *
- *     field := 1 index:7                                          both from a table
- *            | 01 index:6 [name] value                            literal, added to the dynamic table
- *            | 0000 index:4 [name] value | 0001 index:4 [name] value   literal, not added
- *            | 001 size:5                                         the dynamic table's size, at the beginning of a block only
- *     string := huffman:1 length:7 bytes                          numbers continue in further bytes when their bits are all ones
+ *     field := 1 index:7                      indexed name and value
+ *            | 01 index:6 [name] value        literal, added to the dynamic table
+ *            | 0000 index:4 [name] value      literal, not added
+ *            | 0001 index:4 [name] value      literal, not added
+ *            | 001 size:5                     table size update, only at the start of a block
+ *     string := huffman:1 length:7 bytes
  *
- * Invariants: the dynamic table never takes more than `maxTableBytes` (the value of our SETTINGS_HEADER_TABLE_SIZE); a list that is longer than `maxListBytes` is decoded to its
- * end, so that the table stays what the other side thinks it is, but not kept; strings are bytes read as Latin-1.
+ * An integer whose prefix bits are all ones continues in the following bytes. Strings are decoded as Latin-1.
+ *
+ * Invariants:
+ * - The dynamic table never exceeds `maxTableBytes`, our SETTINGS_HEADER_TABLE_SIZE.
+ * - A header list over `maxListBytes` is discarded, but still decoded fully to keep the table in sync.
  */
 import { Http2Error, REASON } from '../http2_error.ts';
 import { decodedBytesAtMost, decodeHuffman } from './huffman.ts';
 import { STATIC_ENTRIES, STATIC_NAMES, STATIC_VALUES } from './static_table.ts';
 
-/** What an entry costs beside its bytes (section 4.1). */
+/** Size overhead of each table entry (section 4.1). */
 const ENTRY_OVERHEAD = 32;
-/** Numbers above this are of no use to anyone here. */
+/** Larger integers are rejected, because no valid index or length needs them. */
 const MAX_NUMBER = 2 ** 28;
 
 export interface HeaderDecoderLimits {
@@ -24,12 +29,15 @@ export interface HeaderDecoderLimits {
   readonly maxListBytes: number;
 }
 
-/** Names and values in turn. */
+/** Alternating header names and values. */
 export type HeaderList = readonly string[];
 
 export class HeaderDecoder {
   readonly #limits: HeaderDecoderLimits;
-  /** Entries, the oldest first: names and values in turn. `#first` counts those that were evicted and not yet cut off. */
+  /**
+   * The dynamic table as alternating names and values, oldest first. The leading `#first` entries are evicted
+   * but not yet removed.
+   */
   #entries: string[] = [];
   #first = 0;
   #tableBytes = 0;
@@ -44,14 +52,15 @@ export class HeaderDecoder {
     this.#tableLimit = limits.maxTableBytes;
   }
 
-  /** Bytes that the dynamic table counts for. */
+  /** The size of the dynamic table, including the per-entry overhead. */
   get tableBytes(): number {
     return this.#tableBytes;
   }
 
   /**
-   * Decodes a whole block; undefined when the list is longer than allowed.
-   * @throws Http2Error COMPRESSION_ERROR: the connection can't go on, its table is not the other side's any more.
+   * Decodes a complete header block. Returns undefined if the list exceeds `maxListBytes`.
+   * @throws Http2Error COMPRESSION_ERROR, which is fatal for the connection because the tables are out of
+   * sync
    */
   decode(block: Uint8Array): HeaderList | undefined {
     this.#bytes = block;
@@ -98,7 +107,7 @@ export class HeaderDecoder {
     return index > STATIC_ENTRIES ? this.#entries[this.#slot(index) + 1]! : STATIC_VALUES[index]!;
   }
 
-  /** Where a dynamic entry's name stands: the newest entry has the smallest index. */
+  /** Maps an HPACK index to the name's position in `#entries`. The newest entry has the lowest index. */
   #slot(index: number): number {
     const slot = this.#entries.length - 2 * (index - STATIC_ENTRIES);
     if (slot < 2 * this.#first) throw broken(`index ${index} of an entry that is not there`);
@@ -126,14 +135,14 @@ export class HeaderDecoder {
       const at = 2 * this.#first++;
       this.#tableBytes -= entries[at]!.length + entries[at + 1]!.length + ENTRY_OVERHEAD;
     }
-    // Not with every eviction, which would cost a copy of the table each.
+    // Compact the array only occasionally, to amortize the copy.
     if (4 * this.#first > entries.length) {
       this.#entries = entries.slice(2 * this.#first);
       this.#first = 0;
     }
   }
 
-  /** A number whose first `bits` bits end the byte at hand (section 5.1). */
+  /** Reads an integer with a prefix of `bits` bits (section 5.1). */
   #number(bits: number): number {
     const mask = (1 << bits) - 1;
     let value = this.#byte() & mask;
@@ -174,7 +183,7 @@ function broken(what: string): Http2Error {
 }
 
 declare global {
-  /** Node's own reader without argument handling: not part of its typed surface, there since Node 0.x. */
+  /** Node's internal decoder, which skips argument handling. It has no typings but exists since Node 0.x. */
   interface Buffer {
     latin1Slice(start?: number, end?: number): string;
   }

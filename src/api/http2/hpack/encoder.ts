@@ -1,10 +1,11 @@
 /**
- * Header fields to header blocks (RFC 7541), one encoder a connection.
+ * The HPACK encoder (RFC 7541), one per connection.
  *
- * Literals without Huffman coding, and nothing is added to the other side's table but the two fields that nearly every answer has: each is added where it is first
- * written, and is one byte from then on. A client that changes its table's size (SETTINGS_HEADER_TABLE_SIZE) gets literals only.
+ * It writes literals without Huffman coding. Only the two fields that nearly every response has enter the
+ * dynamic table; after first use they take one byte each. The dynamic table is disabled if the client changes
+ * SETTINGS_HEADER_TABLE_SIZE.
  *
- * REQUIRES: names in lower case and values in Latin-1 without line ends.
+ * REQUIRES: names are lower case, and values are Latin-1 without line breaks.
  */
 import type { ByteOutput } from '../byte_output.ts';
 import { INDEX_STATUS_200, STATIC_ENTRIES, STATIC_NAMES, STATIC_VALUES } from './static_table.ts';
@@ -23,34 +24,36 @@ for (let index = STATIC_ENTRIES; index > 0; index--) {
 }
 
 export class HeaderEncoder {
-  /** What the other side's table has, the oldest first. */
+  /** The entries in the peer's dynamic table, oldest first. */
   #added: FrequentField[] = [];
   #mayAdd = true;
   #emptyFirst = false;
 
-  /** The other side's SETTINGS_HEADER_TABLE_SIZE. */
+  /** Applies the peer's SETTINGS_HEADER_TABLE_SIZE. */
   tableSize(bytes: number): void {
     if (bytes === DEFAULT_TABLE_BYTES || !this.#mayAdd) return;
     this.#mayAdd = false;
     this.#added = [];
-    // Whatever it was: the next block says that the table is empty, and it stays so (section 4.2).
+    // Regardless of the new size, the next block sets the table size to 0 for good (section 4.2).
     this.#emptyFirst = true;
   }
 
-  /** The header block of a gRPC answer: `:status 200` and its content type. */
+  /** Writes the headers of a gRPC response: `:status 200` and the content type. */
   grpcHeaders(out: ByteOutput): void {
     this.#begin(out);
     out.u8(0x80 | INDEX_STATUS_200);
     this.#frequent(out, CONTENT_TYPE);
   }
 
-  /** The trailers of a gRPC answer that went well. */
+  /** Writes the trailers of a successful gRPC call. */
   grpcOk(out: ByteOutput): void {
     this.#begin(out);
     this.#frequent(out, STATUS_OK);
   }
 
-  /** Any block; names and values in turn. `status` 0: trailers. */
+  /**
+   * Writes a header block from alternating names and values. A `status` of 0 omits `:status`, for trailers.
+   */
   block(out: ByteOutput, status: number, fields: readonly string[]): void {
     this.#begin(out);
     if (status !== 0) {
@@ -100,7 +103,9 @@ function string(out: ByteOutput, text: string): void {
   out.latin1(text);
 }
 
-/** A number after `first`, whose lowest `bits` bits are free (section 5.1). */
+/**
+ * Writes an integer with a prefix of `bits` bits. `first` supplies the first byte's high bits (section 5.1).
+ */
 function number(out: ByteOutput, first: number, bits: number, value: number): void {
   const mask = (1 << bits) - 1;
   if (value < mask) {

@@ -1,10 +1,11 @@
 /**
- * The Huffman code of HPACK (RFC 7541, appendix B), decoding only: what this server writes is never Huffman-coded.
+ * Decodes HPACK's Huffman code (RFC 7541, appendix B). The server never Huffman-encodes its output.
  *
- * The code is canonical, so the lengths of its codes define it: codes of one length follow each other in the order of their symbols. The decoder is a machine that
- * takes four bits at a time; as no code is shorter than five bits, a step gives at most one symbol.
+ * The code is canonical, so the code lengths define it: codes of equal length are consecutive, in symbol
+ * order. The decoder is a state machine that consumes four bits per step. Every code has at least five bits,
+ * so a step emits at most one symbol.
  *
- * Invariants: bits left over at the end are fewer than eight and all ones; the end-of-string symbol inside a string is an error.
+ * Padding must be fewer than eight bits, all ones. An end-of-string symbol inside a string is an error.
  */
 import { Http2Error, REASON } from '../http2_error.ts';
 
@@ -32,11 +33,13 @@ const CODE_LENGTHS = [
 ];
 const LONGEST_CODE = 30;
 
-/** Steps: (state * 16 + nibble) -> next state, and the symbol given on the way (NO_SYMBOL for none). */
+/**
+ * Transition tables, indexed by state * 16 + nibble: the next state and the emitted symbol (or NO_SYMBOL).
+ */
 interface Machine {
   readonly next: Uint16Array;
   readonly symbol: Int16Array;
-  /** Whether a string may end in a state: less than eight bits into a code, all of them ones. */
+  /** 1 for the accepting states: fewer than eight bits into a code, all of them ones. */
   readonly mayEnd: Uint8Array;
 }
 
@@ -44,7 +47,10 @@ const NO_SYMBOL = -1;
 const FAILED = 0xffff;
 const machine = buildMachine();
 
-/** The code tree: per inner node two children, as inner node numbers from 1, or leaves as -(symbol + 1). */
+/**
+ * Builds the code tree with two slots per inner node. A slot holds an inner node's number (from 1), or
+ * -(symbol + 1) for a leaf.
+ */
 function buildTree(): number[] {
   const tree = [0, 0];
   let code = 0;
@@ -90,7 +96,7 @@ function buildMachine(): Machine {
       next[step] = node;
     }
   }
-  // Padding: the first bits of the end-of-string symbol, which are ones.
+  // Valid padding is a prefix of the end-of-string code, which is all ones.
   for (let node = 0, bits = 0; bits < 8; bits++) {
     mayEnd[node] = 1;
     node = tree[node * 2 + 1]!;
@@ -98,14 +104,15 @@ function buildMachine(): Machine {
   return { next, symbol, mayEnd };
 }
 
-/** No code is shorter than five bits. */
+/** Returns an upper bound on the decoded size. Every code has at least five bits. */
 export function decodedBytesAtMost(encodedBytes: number): number {
   return Math.floor((encodedBytes * 8) / 5);
 }
 
 /**
- * Decodes bytes[start, end) into `target` from its beginning; gives the number of bytes written.
- * REQUIRES: room for `decodedBytesAtMost`. @throws Http2Error COMPRESSION_ERROR
+ * Decodes bytes[start, end) into `target` and returns the decoded length.
+ * REQUIRES: `target` holds at least `decodedBytesAtMost` bytes.
+ * @throws Http2Error COMPRESSION_ERROR
  */
 export function decodeHuffman(bytes: Uint8Array, start: number, end: number, target: Uint8Array): number {
   const { next, symbol, mayEnd } = machine;

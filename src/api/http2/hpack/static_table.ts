@@ -65,10 +65,10 @@ const ENTRIES: readonly (readonly [name: string, value: string])[] = [
   ['www-authenticate', ''],
 ];
 
-/** How many entries there are: dynamic ones begin behind them. */
+/** Number of static entries. Dynamic table indexes start after them. */
 export const STATIC_ENTRIES: number = ENTRIES.length;
 
-/** By index; index 0 is none. */
+/** Indexed by HPACK index. Index 0 is unused. */
 export const STATIC_NAMES: readonly string[] = ['', ...ENTRIES.map(([name]) => name)];
 export const STATIC_VALUES: readonly string[] = ['', ...ENTRIES.map(([, value]) => value)];
 

@@ -1,4 +1,4 @@
-/** The two forms that calls over NATS have: the bytes of the client protocol, and JSON as the REST door has it. */
+/** The two response formats for NATS calls: the binary client protocol, and the REST door's JSON. */
 
 import { ByteWriter } from '../../../wire/bytes/varint.ts';
 import { writeBatch } from '../../../wire/client/client_codec.ts';
@@ -12,7 +12,7 @@ import { revisionsOf } from '../../watch_batches.ts';
 import type { Headers } from './call_headers.ts';
 
 export interface AnswerForm {
-  /** Of every answer with a body. */
+  /** Headers sent with every response that has a body. */
   readonly headers: Headers | undefined;
   readonly batches: BatchForm;
   errorBody(error: unknown): Uint8Array;
@@ -30,7 +30,7 @@ export const BYTES_FORM: AnswerForm = {
 
 export const JSON_FORM: AnswerForm = {
   headers: { 'Content-Type': JSON_TYPE },
-  // A byte may take six in JSON.
+  // JSON escaping can expand one byte to six.
   batches: { split: revisionsOf, write: writeJsonBatch, fill: 1 / 8 },
   errorBody: (error) => Buffer.from(JSON.stringify(problemOf(error).body)),
 };

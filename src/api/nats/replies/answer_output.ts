@@ -1,22 +1,23 @@
 /**
- * Answers on their way to the NATS server.
+ * Publishes responses to the NATS server, with backpressure.
  *
- * Invariant: what the server has not read yet counts in the budget of all answers. Little of it is not asked about.
+ * Bytes that the server has not yet read are charged to the response budget, once they reach a small
+ * threshold.
  */
 import type { Bus, PublishOptions } from '../../../nats/bus.ts';
 import type { AnswerBudget, ConnectionAnswers } from '../../answer_budget.ts';
 
-/** Past it the server is asked whether it has read them. */
+/** At this backlog, a flush round trip confirms that the server has read the output. */
 const LITTLE_BYTES = 64 * 1024;
 
 export interface AnswerOutputOptions {
   readonly bus: Bus;
   readonly budget: AnswerBudget;
-  /** Bytes that may wait for the server before streams do. */
+  /** Backlog at which streams pause. */
   readonly maxBytes: number;
-  /** There is room for more. */
+  /** Called when the backlog has drained. */
   readonly roomAgain: () => void;
-  /** The server reads nothing, and others wait for the memory. */
+  /** Called when the server has stopped reading while other reads wait for memory. */
   readonly stalled: (reason: string) => void;
 }
 
@@ -39,7 +40,7 @@ export class AnswerOutput {
     return this.#unreadBytes < this.#options.maxBytes && this.answers.mayAddTo(this.#unreadBytes);
   }
 
-  /** REQUIRES: at most maxPayloadBytes, which nobody changes any more. */
+  /** REQUIRES: `data` is at most `maxPayloadBytes` long and is not modified afterwards. */
   publish(subject: string, data: Uint8Array, options: PublishOptions): void {
     this.#options.bus.publish(subject, data, options);
     this.#unreadBytes += data.length;

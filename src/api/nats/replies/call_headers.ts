@@ -1,27 +1,32 @@
-/** Headers of calls over NATS: those of requests, in any spelling, and those by which answers report errors. */
+/**
+ * Headers of NATS calls: case-insensitive lookup in requests, and the stream and error headers of responses.
+ */
 import { KvError } from '../../../errors.ts';
 import type { BusMessage } from '../../../nats/bus.ts';
 import { problemOf } from '../../rest/routing/problem.ts';
 
-/** A header has to fit beside the largest answer. */
+/** Error text is truncated to this length, so that the headers fit alongside the largest payload. */
 const MAX_TEXT_LENGTH = 800;
 
 export type Headers = Readonly<Record<string, string>>;
 
-/** Number of a message of a stream, from 1. */
+/** Header with a stream message's sequence number, starting at 1. */
 export const SEQUENCE = 'Kvorum-Sequence';
-/** What a message of a stream is, where it is no data. */
+/** Header that marks a stream's control messages: heartbeat and end. */
 export const STREAM = 'Kvorum-Stream';
 export const HEARTBEAT: Headers = { [STREAM]: 'heartbeat' };
 export const END: Headers = { [STREAM]: 'end' };
 
-/** Takes the name in lower case; undefined: not there. */
+/** Returns a header's value, or undefined if it is absent. `name` must be lower case. */
 export function headerOf({ headers }: BusMessage, name: string): string | undefined {
   const written = headers?.keys().find((key) => key.toLowerCase() === name);
   return written === undefined ? undefined : headers?.get(written);
 }
 
-/** As the services protocol of NATS has them, and beside them what a program needs for a retry. */
+/**
+ * Returns the error headers of the NATS services protocol, plus the Kvorum headers that a client needs to
+ * decide on a retry.
+ */
 export function errorHeaders(error: unknown): Headers {
   const { status, headers: ofProblem, body } = problemOf(error);
   const headers = {

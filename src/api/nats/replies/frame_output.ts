@@ -1,7 +1,7 @@
 /**
- * Streams of the client protocol as messages: the payload of each frame is a message.
+ * Adapts client protocol streams to NATS: each frame's payload becomes one message.
  *
- * Invariant: a message of a watch holds one revision, or a part of one.
+ * Invariant: a watch message holds at most one revision.
  */
 import type { KvError } from '../../../errors.ts';
 import type { Ports } from '../../../ports.ts';
@@ -14,7 +14,7 @@ import type { BatchForm, DoorStream, StreamOutput } from '../../tcp/stream_outpu
 import type { AnswerForm } from './answer_form.ts';
 import type { MessageStream } from './message_stream.ts';
 
-/** Of a frame, before its request id. */
+/** Offset of the opcode in a frame. The request id follows it. */
 const OPCODE_AT = 4;
 
 export class FrameOutput implements StreamOutput {
@@ -38,7 +38,7 @@ export class FrameOutput implements StreamOutput {
     this.#messages = messages;
   }
 
-  /** Begins what `open` gives. */
+  /** Creates the stream with `open`, connects it to the NATS messages and starts it. */
   run(open: (output: StreamOutput) => DoorStream): void {
     const stream = open(this);
     this.#messages.from({
@@ -78,7 +78,7 @@ export class FrameOutput implements StreamOutput {
     return sizeBytes;
   }
 
-  /** Only ever the last frame. */
+  /** An error is always the last frame, so keep it for `streamEnded`. */
   writeError(_opcode: number, _requestId: number, error: KvError): void {
     this.#error = error;
   }
@@ -89,6 +89,6 @@ export class FrameOutput implements StreamOutput {
     else this.#messages.end(this.#error, this.#form);
   }
 
-  /** Messages leave by themselves. */
+  /** Nothing to flush: each message is published immediately. */
   flushSoon(): void {}
 }

@@ -1,8 +1,11 @@
 /**
- * An answer of many messages, each of which the client acknowledges.
+ * A streaming NATS response. The client acknowledges each message.
  *
- * Invariants: messages are numbered without a gap, so that a client sees a loss; no more than WINDOW_BYTES and one message are unacknowledged; a client that owes an acknowledgement for SILENT_MS is
- * given up; the last message says that it is the last, and needs no acknowledgement.
+ * Invariants:
+ * - Sequence numbers are consecutive, so the client can detect a lost message.
+ * - At most `WINDOW_BYTES` plus one message are unacknowledged.
+ * - The stream fails if a message stays unacknowledged for `SILENT_MS`.
+ * - The last message is marked as the end and needs no acknowledgement.
  */
 import { KvError } from '../../../errors.ts';
 import { type AnswerForm, BYTES_FORM } from './answer_form.ts';
@@ -14,30 +17,30 @@ export const HEARTBEAT_MS = 5_000;
 export const SILENT_MS = 30_000;
 const NO_BYTES = new Uint8Array(0);
 
-/** What produces the messages. */
+/** The producer of a stream's messages. */
 export interface MessageSource {
-  /** The client has acknowledged so many bytes: there may be room for more. */
+  /** Called when the client has acknowledged `bytes`, which may allow more to be sent. */
   acknowledged(bytes: number): void;
-  /** Ends the stream in good order, or with an error, by `end` of the stream. */
+  /** Asks the producer to stop. It must then call the stream's `end`, with or without an error. */
   stop(error: KvError): void;
-  /** Nobody listens any more. */
+  /** Called when the client is no longer subscribed. */
   abandon(): void;
 }
 
 export interface MessageStreamOptions {
   readonly output: AnswerOutput;
-  /** Where the client listens. */
+  /** The client's reply subject. */
   readonly to: string;
-  /** Where it acknowledges a message. */
+  /** Returns the subject on which the client acknowledges a sequence number. */
   readonly acknowledgeAt: (message: number) => string;
   readonly nowMs: () => number;
-  /** Called once. */
+  /** Called exactly once when the stream ends. */
   readonly over: (error: unknown) => void;
 }
 
 export class MessageStream {
   readonly #options: MessageStreamOptions;
-  /** Not acknowledged yet, oldest first. */
+  /** Unacknowledged messages by sequence number, oldest first. */
   readonly #sent = new Map<number, { readonly sizeBytes: number; readonly sentMs: number }>();
   #source: MessageSource | undefined;
   #unacknowledgedBytes = 0;
@@ -65,7 +68,7 @@ export class MessageStream {
     );
   }
 
-  /** How much may be sent at once. */
+  /** Maximum number of bytes to send in one burst. */
   get roomBytes(): number {
     return Math.min(this.#options.output.answers.roomBytes, WINDOW_BYTES);
   }
@@ -79,7 +82,7 @@ export class MessageStream {
     this.#source = source;
   }
 
-  /** REQUIRES: at most maxPayloadBytes, which nobody changes any more. */
+  /** REQUIRES: `data` is at most `maxPayloadBytes` long and is not modified afterwards. */
   send(data: Uint8Array, headers?: Headers): void {
     if (this.#over || this.#muted) return;
     const number = ++this.#lastNumber;
@@ -93,7 +96,7 @@ export class MessageStream {
     });
   }
 
-  /** @param form of an error */
+  /** Sends the end message. `form` determines how an error is encoded. */
   end(error?: unknown, form: AnswerForm = BYTES_FORM): void {
     if (this.#over) return;
     const { output, to } = this.#options;
@@ -106,14 +109,14 @@ export class MessageStream {
     this.#finish(error);
   }
 
-  /** The only message is a plain answer. */
+  /** Sends a single plain response instead of a stream, and finishes. */
   answer(data: Uint8Array): void {
     if (this.#over) return;
     this.#options.output.publish(this.#options.to, data, {});
     this.#finish(undefined);
   }
 
-  /** Sends nothing any more but its end. */
+  /** Suppresses all further messages except the end message. */
   mute(): void {
     this.#muted = true;
   }
@@ -126,7 +129,7 @@ export class MessageStream {
     this.#source?.acknowledged(sent.sizeBytes);
   }
 
-  /** There is room in the output again. */
+  /** Wakes the producer after the shared output has drained. */
   roomAgain(): void {
     if (!this.#over) this.#source?.acknowledged(0);
   }
@@ -135,14 +138,14 @@ export class MessageStream {
     if (!this.#over) this.#source?.stop(error);
   }
 
-  /** Nobody listens at the other end. */
+  /** Closes the stream without an end message, because the client is gone. */
   abandon(): void {
     if (this.#over) return;
     this.#finish(undefined);
     this.#source?.abandon();
   }
 
-  /** Called now and then. */
+  /** Called periodically to enforce the acknowledgement timeout and send heartbeats. */
   check(): void {
     const now = this.#options.nowMs();
     const [oldest] = this.#sent.values();

@@ -1,8 +1,8 @@
 /**
- * The open streams of a node's calls over NATS, by the subjects at which clients acknowledge their messages.
+ * Tracks a node's open NATS response streams and routes acknowledgements to them.
  *
- * Invariant: a stream ends when its client is gone, when it owes an acknowledgement for too long, and when the connection to the server was lost, because messages may have been lost with it. Then the
- * client may have lost its own connection, too: it is told a little later.
+ * A stream ends when its client is gone, an acknowledgement times out, or the NATS connection drops, which
+ * may lose messages. After a drop the error is sent with a delay, because the client may be reconnecting too.
  */
 import { KvError } from '../../../errors.ts';
 import { type Bus, type BusMessage, type BusSubscription, isNoResponders } from '../../../nats/bus.ts';
@@ -27,7 +27,7 @@ export class MessageStreams {
   readonly #subscription: BusSubscription;
   readonly #timer: TimerHandle;
   readonly #forget: () => void;
-  /** Tells clients that their streams are broken. */
+  /** Timer that notifies clients of their broken streams after a reconnect. */
   #telling: TimerHandle | undefined;
 
   constructor(options: MessageStreamsOptions) {

@@ -1,4 +1,4 @@
-/** What locks and elections over HTTP share: a request that waits for its turn, and who has given it up. */
+/** Code shared by the REST lock and election routes: waiting in the lock queue and leaving it. */
 import * as z from 'zod';
 import { KvError } from '../../../errors.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
@@ -33,7 +33,10 @@ export const Place = component(
 
 type Request = Omit<Incoming, 'path'>;
 
-/** Waits until the client's place is the first of a name. @throws KvError TIMEOUT, LEASE_EXPIRED, LEASE_NOT_FOUND; the place is given up then */
+/**
+ * Joins the queue of `name` and waits to reach the front. Leaves the queue on failure.
+ * @throws KvError TIMEOUT, LEASE_EXPIRED, LEASE_NOT_FOUND
+ */
 export async function takeTurn(
   call: Request,
   name: Uint8Array,
@@ -63,7 +66,10 @@ export function contenderOf(
   return new Contender(door.service, door.ports, options, { signal, timeoutMs: undefined });
 }
 
-/** Gives up the place of a lease, whether it is the first or not. @throws KvError NOT_FOUND */
+/**
+ * Removes a lease's queue entry, whether it is the holder or still waiting.
+ * @throws KvError NOT_FOUND
+ */
 export async function giveUp(
   { door, options }: Request,
   name: Uint8Array,

@@ -1,4 +1,7 @@
-/** Elections over HTTP, below `/v1/elections`: those of `store.election` and of etcd. The value of the leader is whatever the leader says of itself. */
+/**
+ * REST routes for elections, under `/v1/elections`. They interoperate with `store.election` and etcd's
+ * elections. The leader publishes an arbitrary value.
+ */
 import { KvError } from '../../../errors.ts';
 import { announce, firstOf, lineOf } from '../../../recipes/lock_queue.ts';
 import { Entry, Written } from '../routing/components.ts';

@@ -1,7 +1,7 @@
 /**
- * Keys in order, page by page: `GET /v1/kv?prefix=...`.
+ * Paginated key listing: `GET /v1/kv?prefix=...`.
  *
- * Invariant: all pages of one walk show one revision: the cursor carries it.
+ * Invariant: all pages of a listing are read at the same revision, which the cursor carries.
  */
 import * as z from 'zod';
 import { KvError } from '../../../errors.ts';
@@ -63,7 +63,7 @@ export async function pageOf(
 
 const base64Of = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64url');
 
-/** What lies behind the last key of the page before. */
+/** Returns the part of the range that remains after the previous page's last key. */
 function rangeFrom({ start, end }: KeyRange, last: Uint8Array | undefined, reverse: boolean): KeyRange {
   if (last === undefined) return { start, end };
   return reverse ? { start, end: last } : { start: keyAfter(last), end };

@@ -1,4 +1,7 @@
-/** One key over HTTP, below `/v1/kv`: its bytes are the body. Without a key in the path or the query, `GET` lists keys. */
+/**
+ * REST routes for single keys, under `/v1/kv`. The body is the raw value. A `GET` without a key in the path
+ * or query lists keys.
+ */
 import { KvError } from '../../../errors.ts';
 import type { Compare, Operation, TxnResult } from '../../../kv/model/command.ts';
 import { storedKey } from '../../../kv/model/keyspace.ts';
@@ -27,7 +30,7 @@ import { PAGE, Page, pageOf } from './key_page.ts';
 
 const KEYS = '/v1/kv';
 
-/** Where a request names its key: some keys fit into no path. */
+/** Whether a route takes its key from the path or the query. Some keys cannot be expressed in a path. */
 interface KeyPlace {
   readonly path: string;
   readonly inPath: { readonly key?: typeof keyInPath };
@@ -115,7 +118,7 @@ async function read(
   const wantsJson = request.header('accept')?.includes(JSON_TYPE) === true;
   const type = wantsJson ? JSON_TYPE : BYTES_TYPE;
   const body = wantsJson ? JSON.stringify(entryJson(record)) : Buffer.from(record.value);
-  // What the body would take, without one.
+  // HEAD and 304 responses report the content length without sending the body.
   const size = { ...described, 'content-length': String(Buffer.byteLength(body)) };
   if (matches(headers['if-none-match'], record)) answer.send(304, type, '', size);
   else if (request.method === 'HEAD') answer.send(200, type, '', size);
@@ -185,7 +188,10 @@ function writeRoutes({ path, inPath, inQuery }: KeyPlace): Route[] {
   ];
 }
 
-/** One transaction, which nobody comes between. @throws HttpProblem 412 with the present entity tag when the condition does not hold */
+/**
+ * Checks the condition and applies the operation atomically.
+ * @throws HttpProblem 412, with the current ETag, if the condition fails
+ */
 async function writeIf(
   { door, options, id }: Pick<Incoming, 'door' | 'options' | 'id'>,
   condition: Compare | undefined,

@@ -1,4 +1,4 @@
-/** Leases over HTTP, below `/v1/leases`: keys that go together when their time is over. */
+/** REST routes for leases, under `/v1/leases`. A lease's keys are deleted together when it expires. */
 import * as z from 'zod';
 import { KvError } from '../../../errors.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';

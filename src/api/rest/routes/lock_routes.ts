@@ -1,4 +1,4 @@
-/** Locks over HTTP, below `/v1/locks`: those of `store.lock` and of etcd. */
+/** REST routes for locks, under `/v1/locks`. They interoperate with `store.lock` and etcd's locks. */
 import { Written } from '../routing/components.ts';
 import { keyInPath, leaseId } from '../routing/parameters.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';

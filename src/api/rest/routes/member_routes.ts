@@ -1,4 +1,7 @@
-/** Members of the cluster over HTTP, below `/v1/members`, and who leads them. docs/members.md says when to change what. */
+/**
+ * REST routes for membership (`/v1/members`) and leadership transfer. docs/members.md describes the
+ * procedures.
+ */
 import * as z from 'zod';
 import { isAddress } from '../../../config.ts';
 import { isPeerAddress } from '../../../foundation/address.ts';

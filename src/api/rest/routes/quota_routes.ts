@@ -1,4 +1,6 @@
-/** Quotas over HTTP, below `/v1/quotas`: what may lie under a prefix, and how often it may be asked for. */
+/**
+ * REST routes for quotas, under `/v1/quotas`. A quota limits the data size and request rate of a key prefix.
+ */
 import * as z from 'zod';
 import { KvError } from '../../../errors.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
@@ -64,7 +66,10 @@ export const QUOTA_ROUTES: readonly Route[] = [
   }),
 ];
 
-/** @throws KvError INVALID_ARGUMENT: a limit for all keys is asked for by name */
+/**
+ * @throws KvError INVALID_ARGUMENT if the prefix is missing; a quota on all keys needs an explicit empty
+ * prefix
+ */
 function prefixOf({ prefix, prefixBase64 }: Checked<typeof PREFIX>): Uint8Array {
   const given = prefix ?? prefixBase64;
   if (given === undefined) throw new KvError('INVALID_ARGUMENT', 'a quota needs a prefix: ?prefix=user/');

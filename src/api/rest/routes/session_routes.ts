@@ -1,4 +1,4 @@
-/** Sessions of writes over HTTP: the first half of an `Idempotency-Key`. */
+/** REST routes for write sessions. The session id is the first part of an `Idempotency-Key`. */
 import * as z from 'zod';
 import { write } from '../../write.ts';
 import { component, count, Written } from '../routing/components.ts';

@@ -1,7 +1,10 @@
 /**
- * The whole store as a file that `kvorum restore` takes: `GET /v1/snapshot`.
+ * `GET /v1/snapshot` downloads the whole store as a file for `kvorum restore`.
  *
- * Invariants: a slow client holds the reading back, so that little waits for it; one that is gone ends it; a download that can't be finished is cut off, and shorter than its content-length.
+ * Invariants:
+ * - A slow client applies backpressure, so little data is buffered.
+ * - Reading stops when the client disconnects.
+ * - A failed download is aborted, so it is shorter than its content-length.
  */
 import { Turnstile } from '../../turnstile.ts';
 import { REVISION_HEADER } from '../routing/problem.ts';

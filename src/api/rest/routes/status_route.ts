@@ -1,4 +1,4 @@
-/** What a node tells of itself: `GET /v1/status`. */
+/** `GET /v1/status` reports the node's status. */
 import * as z from 'zod';
 import { component, count, revision } from '../routing/components.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';

@@ -1,4 +1,7 @@
-/** Several writes at one revision: `POST /v1/txn`, and `POST /v1/batch` without conditions. txn_schema.ts has their JSON. */
+/**
+ * REST routes for atomic writes: `POST /v1/txn`, and the unconditional `POST /v1/batch`. txn_schema.ts
+ * defines their JSON.
+ */
 import { BYTES, batchOperations } from '../../../client/requests/operations.ts';
 import { txnBody } from '../../../client/requests/txn_form.ts';
 import type { OperationResult, TxnBody } from '../../../kv/model/command.ts';

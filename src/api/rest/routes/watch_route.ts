@@ -1,8 +1,10 @@
 /**
- * Changes as server-sent events: `GET /v1/watch?prefix=...`.
+ * Streams changes as server-sent events: `GET /v1/watch?prefix=...`.
  *
- * Invariants: one message is one revision, with its number as id, so that a browser that reconnects (`Last-Event-ID`) misses nothing and sees nothing twice; a client that does not read holds the
- * watch back, not the node's memory.
+ * Invariants:
+ * - Each message holds one revision and uses it as its id, so a browser that reconnects with `Last-Event-ID`
+ *   sees no gaps or duplicates.
+ * - A client that stops reading pauses the watch instead of growing the node's memory.
  */
 import * as z from 'zod';
 import { storedKey } from '../../../kv/model/keyspace.ts';
@@ -93,7 +95,7 @@ async function sendChanges({
     options,
   );
   if (over) handle.cancel();
-  // So that the client knows that it is heard, and from where on.
+  // Confirm to the client that the watch is active, and from which revision.
   else {
     parts ??= begin(answer);
     parts.part(`: from revision ${handle.fromRevision}\n\n`);
@@ -103,7 +105,10 @@ async function sendChanges({
 const begin = (answer: HttpAnswer): HttpParts =>
   answer.begin(200, STREAM_TYPE, { 'cache-control': 'no-store' });
 
-/** undefined: no message was seen. @throws HttpProblem */
+/**
+ * Returns the revision to resume from after `Last-Event-ID`, or undefined if the header is empty.
+ * @throws HttpProblem
+ */
 function revisionAfter(last: string): number | undefined {
   if (last === '') return undefined;
   const revision = Number(last);

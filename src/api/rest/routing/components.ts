@@ -1,4 +1,4 @@
-/** Schemas that have a name in the OpenAPI document, and what most answers are made of. */
+/** The registry of named OpenAPI schemas, and the schemas that most responses share. */
 import * as z from 'zod';
 
 export const COMPONENTS = z.registry<{ readonly id: string }>();
@@ -10,7 +10,7 @@ export function component<Schema extends z.ZodType>(id: string, schema: Schema):
 
 export const count = z.int().min(0);
 export const revision = count.describe('The revision of the store.');
-/** Beside a text that stands for bytes. */
+/** A companion field that marks a string as base64-encoded bytes. */
 export const encoding = z.literal('base64').optional().describe('Set where the bytes are no UTF-8.');
 export const leaseText = z.string().describe('Hexadecimal.');
 

@@ -1,7 +1,8 @@
 /**
- * Counters behind the door: the additions of `store.increment`, over the service.
+ * Runs the logic of `store.increment` on the server, on top of the service.
  *
- * Invariant: requests of one client's identity are added up together; those of different identities never are, since each may do what it may do.
+ * Invariant: increments are coalesced only within one identity, because permissions differ between
+ * identities.
  */
 import { type CounterStore, Counters } from '../../../client/increment.ts';
 import { storedKeyOf } from '../../../client/requests/key_range.ts';
@@ -21,7 +22,10 @@ export class DoorCounters {
   readonly #ofNobody: Counters;
   readonly #byIdentity = new WeakMap<Identity, Counters>();
 
-  /** `door`: what calls are said to have come by; not from where, since one may add up the requests of several connections. */
+  /**
+   * Calls are attributed to `door` without a remote address, because one call may combine requests from
+   * several connections.
+   */
   constructor(service: Service, limits: Limits, door: DoorName = 'rest') {
     this.#caller = callerOf(door, {});
     this.#service = service;

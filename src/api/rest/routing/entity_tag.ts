@@ -1,7 +1,8 @@
 /**
- * Entity tags: that of a key is its mod revision.
+ * ETag support. A key's ETag is its mod revision.
  *
- * `If-Match` and `If-None-Match` turn a write into a compare-and-set, and let a read answer without a value that the client has.
+ * `If-Match` and `If-None-Match` turn a write into a compare-and-set. On a read, `If-None-Match` avoids
+ * resending a value that the client has.
  */
 import * as z from 'zod';
 import type { Compare } from '../../../kv/model/command.ts';
@@ -14,7 +15,7 @@ const NO_BYTES = new Uint8Array(0);
 
 const oneTag = z.string().transform(revisionOf);
 
-/** Of a write. */
+/** Conditional headers for writes. */
 export const CONDITION = {
   'if-match': oneTag
     .optional()
@@ -22,7 +23,7 @@ export const CONDITION = {
   'if-none-match': oneTag.optional().describe('`*`: writes only if the key does not exist.'),
 };
 
-/** Of a read. */
+/** The conditional header for reads. */
 export const KNOWN_TAGS = {
   'if-none-match': z
     .string()
@@ -41,7 +42,11 @@ function revisionOf(text: string): number | typeof ANY {
   throw new HttpProblem(400, 'If-Match and If-None-Match take one entity tag of this store, or *');
 }
 
-/** What the headers ask of a stored key before it is written; undefined: nothing. @throws HttpProblem */
+/**
+ * Converts the conditional headers to a compare on a stored key. Returns undefined for an unconditional
+ * write.
+ * @throws HttpProblem
+ */
 export function conditionOf(key: Uint8Array, headers: Checked<typeof CONDITION>): Compare | undefined {
   const { 'if-match': match, 'if-none-match': none } = headers;
   if (match !== undefined && none !== undefined)

@@ -1,4 +1,7 @@
-/** Keys and values in JSON: text where they are text, else base64, which `keyEncoding` and `valueEncoding` tell. */
+/**
+ * Encodes keys and values for JSON: as text if they are valid UTF-8, otherwise as base64 with `keyEncoding`
+ * or `valueEncoding` set.
+ */
 
 import type { z } from 'zod';
 import { tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
@@ -11,7 +14,7 @@ import type { Entry, KeyName } from './components.ts';
 const base64Of = (bytes: Uint8Array): string =>
   Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('base64');
 
-/** Of a key without the prefix that it is stored with. */
+/** Encodes a user key, which must not include the storage prefix. */
 export function keyJson(key: Uint8Array): z.input<typeof KeyName> {
   const text = tryDecodeUtf8(key);
   return text === undefined ? { key: base64Of(key), keyEncoding: 'base64' } : { key: text };
@@ -35,7 +38,7 @@ export function entryJson(record: StoredRecord, keysOnly = false): z.input<typeo
   };
 }
 
-/** A change, as watches tell it. */
+/** Encodes a watch event. */
 export function eventJson({ type, record, previous }: KvEvent): object {
   const shown = type === 'put' ? entryJson(record) : keyJson(userKey(record.key));
   return { type, ...shown, ...(previous === undefined ? {} : { previous: entryJson(previous) }) };

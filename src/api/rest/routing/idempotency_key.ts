@@ -1,4 +1,7 @@
-/** The header `Idempotency-Key`: a write that is repeated with it gets its first answer, and is not applied again. */
+/**
+ * The `Idempotency-Key` header. A write retried with the same key returns its original response and is not
+ * applied again.
+ */
 import type { Limits } from '../../../config.ts';
 import { KvError } from '../../../errors.ts';
 import type { WriteId } from '../../../kv/model/command.ts';
@@ -9,7 +12,7 @@ import type { HttpRequest } from '../../http/exchange.ts';
 export const KEY_HEADER = 'idempotency-key';
 const READS: ReadonlySet<string> = new Set(['GET', 'HEAD']);
 
-/** @throws KvError INVALID_ARGUMENT, also where the key would protect nothing */
+/** @throws KvError INVALID_ARGUMENT if the key is malformed or the route does not support one */
 export function writeIdIn(request: HttpRequest, isKeyed: boolean, limits: Limits): WriteId {
   const key = request.header(KEY_HEADER);
   if (key === undefined || READS.has(request.method)) return NO_WRITE_ID;

@@ -1,10 +1,10 @@
-/** Bodies in JSON: read, and checked by a schema. */
+/** Parses JSON request bodies and validates them against a schema. */
 import type { z } from 'zod';
 import { KvError } from '../../../errors.ts';
 import { describeIssue } from '../../../foundation/schema_issues.ts';
 import { HttpProblem } from './problem.ts';
 
-/** More than the deepest transaction takes. */
+/** Maximum JSON nesting depth. It exceeds what the deepest valid transaction needs. */
 const MAX_LEVELS = 100;
 const WHOLE = 'the body';
 
@@ -25,7 +25,7 @@ function parsed(bytes: Buffer): unknown {
   }
 }
 
-/** Schemas call themselves for every level: a body of thousands would exhaust the stack. */
+/** Rejects deeply nested bodies, which would overflow the stack in the recursive schemas. */
 function checkLevels(body: unknown): void {
   let values = [body];
   for (let level = 0; values.length > 0; level++) {

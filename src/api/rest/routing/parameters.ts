@@ -1,4 +1,6 @@
-/** What paths and queries say, as schemas from text to what the service takes: keys, ranges, freshness, times. */
+/**
+ * Schemas that parse path and query parameters into service arguments: keys, ranges, read levels and times.
+ */
 
 import * as z from 'zod';
 import { invalidArgument } from '../../../errors.ts';
@@ -11,7 +13,7 @@ import { HttpProblem } from './problem.ts';
 import type { Checked } from './route.ts';
 
 export interface KeyRange {
-  /** Stored keys. */
+  /** Both bounds are stored keys. */
   readonly start: Uint8Array;
   readonly end: Uint8Array;
 }
@@ -31,20 +33,20 @@ export const wholeNumber = text
   .transform(Number)
   .meta({ type: 'integer', minimum: 0 });
 
-/** Given, and neither `0` nor `false`. */
+/** A boolean parameter. It is true if present with any value other than `0` or `false`. */
 export const flag = text
   .transform((given) => given !== 'false' && given !== '0')
   .optional()
   .meta({ type: 'boolean' });
 
-/** @param name for the error */
+/** @param name the parameter name for error messages */
 export function duration(name: string, leastMs = 1) {
   return text
     .transform((given) => millisecondsOf(name, given, leastMs))
     .meta({ description: 'A time with its unit, or milliseconds.', example: '30s' });
 }
 
-/** As answers and the command line show it. */
+/** A lease id in hexadecimal, as responses and the CLI print it. */
 export const leaseId = text
   .transform(leaseOf)
   .meta({ description: 'Up to 16 hexadecimal digits, not 0.', example: 'c0ffee' });
@@ -59,7 +61,6 @@ function leaseOf(given: string): bigint {
   );
 }
 
-/** A key in a path. */
 export const keyInPath = text.transform(decoded).describe('Percent-encoded UTF-8; slashes may stay.');
 
 /** @throws HttpProblem */
@@ -73,7 +74,7 @@ function decoded(path: string): Uint8Array {
 
 export const KEY_IN_QUERY = { key: utf8, keyBase64: base64 };
 
-/** `prefix`, or `start` and `end`, or all keys. */
+/** Selects a range by `prefix`, or by `start` and `end`. The default is all keys. */
 export const RANGE = {
   prefix: utf8,
   prefixBase64: base64,
@@ -99,7 +100,7 @@ export function rangeOf(query: Checked<typeof RANGE>): KeyRange {
   return { start: stored, end: prefixEnd(stored) ?? USER_SPACE_END };
 }
 
-/** How fresh a read is, or of when. */
+/** A read's consistency level, and the revision or time to read at. */
 export const READ = {
   level: z.enum(LEVELS).optional(),
   revision: wholeNumber.optional().describe('Reads the store as of this revision.'),

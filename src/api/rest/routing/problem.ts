@@ -1,9 +1,9 @@
-/** Errors as `application/problem+json` (RFC 9457), with the code of the store and what it says of a retry. */
+/** Formats errors as `application/problem+json` (RFC 9457), with the Kvorum error code and retry hints. */
 import { type ErrorCode, KvError, messageOf } from '../../../errors.ts';
 import type { HttpAnswer, HttpHeaders } from '../../http/exchange.ts';
 
 const PROBLEM_TYPE = 'application/problem+json';
-/** The store's revision at the node that answered. */
+/** Header with the store's revision on the responding node. */
 export const REVISION_HEADER = 'kvorum-revision';
 const RETRY_AFTER_SECONDS = '1';
 
@@ -51,7 +51,7 @@ const STATUS: Partial<Record<ErrorCode, number>> = {
   TIMEOUT: 504,
 };
 
-/** The status of an error that is none of the store's, such as a route that does not exist. */
+/** An HTTP-level error that has no Kvorum error code, such as an unknown route. */
 export class HttpProblem extends Error {
   readonly status: number;
   readonly headers: HttpHeaders;

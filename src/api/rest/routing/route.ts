@@ -1,7 +1,8 @@
 /**
- * A route of the REST door: what it takes, what it answers, and the code behind it.
+ * Defines a REST route: its parameters, responses and handler.
  *
- * Invariant: one definition serves the door and the OpenAPI document (openapi.ts): what the document says of a request is what checks it.
+ * The same definition drives request validation and the OpenAPI document (openapi.ts), so they cannot
+ * diverge.
  */
 import * as z from 'zod';
 import type { Limits } from '../../../config.ts';
@@ -20,31 +21,31 @@ export const JSON_TYPE = 'application/json';
 export const BYTES_TYPE = 'application/octet-stream';
 
 export type Method = 'GET' | 'HEAD' | 'PUT' | 'POST' | 'DELETE';
-/** Parameters by name. Each schema takes the text of the request. */
+/** Parameter schemas by name. Each parses a string from the request. */
 export type Shape = Readonly<Record<string, z.ZodType>>;
 export type Checked<S> = { readonly [Name in keyof S]: z.output<NonNullable<S[Name]>> };
 type NoShape = Readonly<Record<never, z.ZodType>>;
 type DeepReadonly<T> = T extends object ? { readonly [Name in keyof T]: DeepReadonly<T[Name]> } : T;
 
-/** What all routes work with. */
+/** The dependencies shared by all routes. */
 export interface DoorParts {
   readonly service: Service;
   readonly limits: Limits;
   readonly ports: Ports;
   readonly counters: DoorCounters;
-  /** What callers are said to have come by. Default: rest. */
+  /** The door name that calls are attributed to. Default: rest. */
   readonly name?: DoorName | undefined;
 }
 
-/** A request whose route is known, before its parameters are checked. */
+/** A routed request whose parameters are not yet validated. */
 export interface Incoming {
   readonly door: DoorParts;
-  /** The texts in the path, by the names in braces. */
+  /** Raw path parameters by placeholder name. */
   readonly path: ReadonlyMap<string, string>;
   readonly request: HttpRequest;
   readonly answer: HttpAnswer;
   readonly options: CallOptions;
-  /** Of the write that is asked for. */
+  /** The write id from the `Idempotency-Key` header, or NO_WRITE_ID. */
   readonly id: WriteId;
 }
 
@@ -52,18 +53,18 @@ export interface Call<Path, Query, Headers, Body> extends Omit<Incoming, 'path'>
   readonly path: Checked<Path>;
   readonly query: Checked<Query>;
   readonly headers: Checked<Headers>;
-  /** Of JSON, as its schema gives it. Bytes are in `request`. */
+  /** The validated JSON body. The raw bytes are in `request`. */
   readonly body: Body;
 }
 
 interface Description {
   readonly method: Method;
-  /** `/v1/leases/{lease}/keep-alive` */
+  /** The path template, such as `/v1/leases/{lease}/keep-alive`. */
   readonly path: string;
   readonly summary: string;
-  /** What the body holds, byte for byte. */
+  /** The OpenAPI description of the body, for routes that take raw bytes. */
   readonly bytes?: string;
-  /** Takes an `Idempotency-Key`. */
+  /** True if the route accepts an `Idempotency-Key`. */
   readonly isKeyed?: boolean;
   /** The route authenticates the client itself. */
   readonly authenticates?: boolean;
@@ -73,14 +74,14 @@ interface Definition<Path, Query, Headers, Body> extends Description {
   readonly inPath?: Path;
   readonly query?: Query;
   readonly headers?: Headers;
-  /** Of a JSON body. */
+  /** The schema of the JSON body, if the route has one. */
   readonly body?: z.ZodType<Body>;
 }
 
 export interface AnswerForm {
   readonly status: number;
   readonly description: string;
-  /** By content type; undefined: bytes or text. */
+  /** Response schemas by content type. Undefined means raw bytes or text. */
   readonly content: Readonly<Record<string, z.ZodType | undefined>>;
 }
 
@@ -92,7 +93,7 @@ export interface Route extends Description {
   run(incoming: Incoming): Promise<void>;
 }
 
-/** A route that answers as it likes. */
+/** Defines a route whose handler writes the response itself. */
 export function route<
   Path extends Shape = NoShape,
   Query extends Shape = NoShape,
@@ -113,7 +114,7 @@ export function route<
     run: (incoming) => {
       const { door, path, request, answer, options, id } = incoming;
       return handle({
-        // Named one by one: copying an object takes several times as long.
+        // List the fields explicitly, because an object spread is several times slower.
         door,
         request,
         answer,
@@ -122,14 +123,14 @@ export function route<
         path: checked(inPath, (name) => path.get(name)),
         query: checked(query, (name) => request.query.get(name) ?? undefined),
         headers: checked(headers, (name) => request.header(name)),
-        // Without a schema there is nothing that would say otherwise.
+        // The cast is safe: without a schema, `Body` defaults to undefined.
         body: (body === undefined ? undefined : jsonBody(request.body, body)) as Body,
       });
     },
   };
 }
 
-/** A route that answers with JSON: what `handle` gives. */
+/** Defines a route that sends the result of `handle` as JSON. */
 export function jsonRoute<
   Answer,
   Path extends Shape = NoShape,
@@ -154,7 +155,10 @@ export function jsonRoute<
   });
 }
 
-/** @throws KvError INVALID_ARGUMENT, and what the schemas throw */
+/**
+ * Parses and validates parameters against their schemas.
+ * @throws KvError INVALID_ARGUMENT, or any error that a schema throws
+ */
 export function checked<S extends Shape>(
   shape: S | undefined,
   textOf: (name: string) => string | undefined,
@@ -163,7 +167,7 @@ export function checked<S extends Shape>(
   for (const name in shape) {
     const schema = shape[name] as z.ZodType;
     const text = textOf(name);
-    // Most parameters of most requests are missing.
+    // Fast path: most optional parameters are absent.
     if (text === undefined && schema instanceof z.ZodOptional) continue;
     const result = schema.safeParse(text);
     if (result.success) values[name] = result.data;

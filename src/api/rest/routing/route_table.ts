@@ -2,7 +2,7 @@
 import { HttpProblem } from './problem.ts';
 import type { Route } from './route.ts';
 
-/** Parameters that may hold slashes. */
+/** Path parameters that may contain slashes. */
 const WITH_SLASHES: ReadonlySet<string> = new Set(['key', 'name']);
 
 interface PathRoutes {
@@ -13,7 +13,7 @@ interface PathRoutes {
 
 export interface FoundRoute {
   readonly route: Route;
-  /** As they stand in the path, percent-encoded. */
+  /** Path parameters, still percent-encoded. */
   readonly path: ReadonlyMap<string, string>;
 }
 

@@ -1,8 +1,9 @@
 /**
- * Transactions and batches as JSON: the form of `store.txn` and `store.batch`.
+ * JSON schemas for transactions and batches, in the same shape as `store.txn` and `store.batch`.
  *
- * A text stands for bytes where `keyEncoding`, `valueEncoding`, ... beside it say `base64`; a lease is hexadecimal text. Names and relations between fields are checked as those of programs
- * (client/requests/txn_form.ts), which is why unknown fields pass here.
+ * A string is base64 if its companion field (`keyEncoding`, `valueEncoding`, ...) says so. Lease ids are
+ * hexadecimal. Unknown fields pass here, because the client library's validation
+ * (client/requests/txn_form.ts) checks field names and combinations later.
  */
 import * as z from 'zod';
 import type { BatchOperation, TxnOperation, TxnRequest } from '../../../client/types/store_types.ts';
@@ -111,7 +112,10 @@ export const Batch = component(
   }),
 );
 
-/** Puts bytes in the place of texts that stand for them. @throws KvError INVALID_ARGUMENT */
+/**
+ * Decodes the base64 fields to bytes and removes their encoding markers.
+ * @throws KvError INVALID_ARGUMENT
+ */
 function withBytes(given: Readonly<Record<string, unknown>>): Readonly<Record<string, unknown>> {
   const fields = { ...given };
   for (const name of Object.keys(given)) {

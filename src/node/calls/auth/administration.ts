@@ -1,18 +1,19 @@
 /**
- * How a call of administration goes on once it is allowed: to the log, or to the leader.
+ * Chooses the identity under which an authorized admin call is proposed or forwarded to the leader.
  *
- * Users with the role root are named there and checked once more. Who is allowed by an action is checked here, by a state as new as the cluster's, and the call goes on as the cluster's own:
- * nodes of releases without actions refuse administration to whoever is not root when they apply it, and every node has to apply a command alike.
+ * Root users keep their identity and are checked again there. A user authorized by an admin action is checked
+ * here, after a read barrier, and the call proceeds under the cluster's identity. Otherwise older releases
+ * without actions would reject the command during apply, and nodes would diverge.
  *
- * Consequence: an action that is withdrawn while such a call is on its way does not stop it.
+ * As a result, revoking an action does not stop a call that is already in flight.
  */
 import { type Identity, THE_CLUSTER } from '../../../security/identity.ts';
 import type { AuthGate } from './auth_gate.ts';
 
 /**
- * Who a call of administration goes on as.
- * @param barrier resolves when this node has applied what the cluster had committed
- * @throws what `check` throws by that state
+ * Returns the identity under which an admin call proceeds.
+ * @param barrier resolves when this node has applied everything that the cluster had committed
+ * @throws any error that `check` throws after the barrier
  */
 export async function administratorOf(
   gate: AuthGate,
@@ -22,7 +23,7 @@ export async function administratorOf(
 ): Promise<Identity | undefined> {
   if (!gate.auth.enabled || gate.isRoot(identity)) return identity;
   await barrier();
-  // Without a name, should rights be enforced again before it is applied: then it is refused.
+  // Do not elevate the caller: if auth is re-enabled before apply, the command must be rejected.
   if (!gate.auth.enabled) return identity;
   check();
   return gate.isRoot(identity) ? identity : THE_CLUSTER;

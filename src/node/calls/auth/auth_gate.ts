@@ -1,9 +1,9 @@
 /**
- * Whether who asks may have what is asked for, by the users and rights that this node has applied.
+ * Authorizes callers against the users and permissions that this node has applied.
  *
- * What this finds for a read holds for the state that the read is served from, in the same turn; what it finds for a write is checked again when the write is applied.
+ * A read check holds for the state read in the same event loop turn. A write is checked again during apply.
  *
- * Invariant: where rights are enforced, nothing is allowed to somebody without a name, or with a name that no longer holds.
+ * Invariant: with auth enabled, a caller with a missing or stale identity is always denied.
  */
 import { KvError } from '../../../errors.ts';
 import type { AuthTable } from '../../../kv/auth/auth.ts';
@@ -28,8 +28,9 @@ export class AuthGate {
   }
 
   /**
-   * The user who asks; empty: the cluster itself. REQUIRES: rights are enforced.
-   * @throws KvError USER_EMPTY (nobody was named), UNAUTHENTICATED (the name does not hold any more: authenticate again)
+   * Validates the identity and returns its user name, which is empty for the cluster itself.
+   * REQUIRES: auth is enabled.
+   * @throws KvError USER_EMPTY if there is no identity, UNAUTHENTICATED if it is stale or expired
    */
   userOf(identity: Identity | undefined): string {
     if (identity === undefined) throw new KvError('USER_EMPTY', 'nobody is named, and rights are enforced');
@@ -51,13 +52,16 @@ export class AuthGate {
     return undefined;
   }
 
-  /** Whether who asks may do everything, as far as this node knows. */
+  /** Whether the caller has root permissions, according to local state. */
   isRoot(identity: Identity | undefined): boolean {
     if (identity === undefined || this.#refuseIdentity(identity) !== undefined) return false;
     return identity.user === '' || this.auth.rightsOf(identity.user).root;
   }
 
-  /** A read of [key, end), or of the one key. @throws KvError PERMISSION_DENIED, and as userOf */
+  /**
+   * Authorizes a read of [key, end), or of `key` if there is no `end`.
+   * @throws KvError PERMISSION_DENIED, or the errors of `userOf`
+   */
   checkKeys(identity: Identity | undefined, key: Uint8Array, end: Uint8Array | undefined): void {
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
@@ -65,12 +69,18 @@ export class AuthGate {
     allow(refuseRead(this.auth.rightsOf(user), { key, end }));
   }
 
-  /** A read from `start` on. @throws as checkKeys */
+  /**
+   * Authorizes a scan. Without `end`, it extends to the end of the user keyspace.
+   * @throws the errors of `checkKeys`
+   */
   checkScan(identity: Identity | undefined, start: Uint8Array, end: Uint8Array | undefined): void {
     this.checkKeys(identity, start, end ?? USER_SPACE_END);
   }
 
-  /** A call that needs an action, or the role root. @throws as checkKeys */
+  /**
+   * Authorizes a call that needs an admin action or the root role.
+   * @throws the errors of `checkKeys`
+   */
   checkCall(identity: Identity | undefined, call: AdministrationCall): void {
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
@@ -80,7 +90,10 @@ export class AuthGate {
     throw new KvError('PERMISSION_DENIED', message);
   }
 
-  /** A change of users or roles. @throws as checkKeys */
+  /**
+   * Authorizes a change to users or roles.
+   * @throws the errors of `checkKeys`
+   */
   checkChange(identity: Identity | undefined, change: AuthChange | AuthRequest): void {
     this.checkCall(identity, 'auth.change');
     if (!this.auth.enabled) return;
@@ -88,7 +101,11 @@ export class AuthGate {
     if (user !== '') allow(refuseEscalation(this.auth, user, change));
   }
 
-  /** What a command needs, but for the keys of leases, which only apply looks at. REQUIRES: rights are enforced. @throws as checkKeys, SESSION_EXPIRED */
+  /**
+   * Authorizes a command, except for the keys attached to leases, which only apply checks.
+   * REQUIRES: auth is enabled.
+   * @throws KvError SESSION_EXPIRED, or the errors of `checkKeys`
+   */
   checkCommand(user: string, command: PlainCommand): void {
     if (user !== '') allow(refuseCommand(this.auth, user, command, noKeys));
   }

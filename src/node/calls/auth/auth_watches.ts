@@ -3,8 +3,8 @@
  *
  * Invariants:
  * - A watch is cancelled before the command after the revocation is applied.
- * - The client gets a denial only if it still holds after a read barrier. A lagging node may apply a revocation
- *   that was undone long ago.
+ * - The client gets a denial only if it still holds after a read barrier. A lagging node may apply a
+ *   revocation that was undone long ago.
  */
 import { asError, KvError } from '../../../errors.ts';
 import type { Identity } from '../../../security/identity.ts';
@@ -48,7 +48,7 @@ export class AuthWatches {
     this.#gate.checkKeys(identity && { ...identity, expiresAtMs: 0 }, start, end);
   }
 
-  /** Why a watch ends that has lost a right here. */
+  /** Returns the error for a watch that failed the local permission check. */
   async #reasonFor(watch: OpenWatch): Promise<Error> {
     try {
       await this.#barrier();

@@ -1,8 +1,11 @@
 /**
- * Users of an outside issuer: made when they first come, with the roles that their token claims.
+ * Creates users from an external token issuer on first use and syncs their roles with the token's claims.
  *
- * Invariants: ordinary changes through the log, no more than it takes; root and users with a password stay as they are; the role root is never given, nor one that the store does not have; an older
- * token than one seen here changes nothing.
+ * Invariants:
+ * - Only the necessary changes are made, and all go through the log.
+ * - The root user and users with a password are never changed.
+ * - The root role and unknown roles are never granted.
+ * - A token older than the user's newest one seen on this node changes nothing.
  */
 import { KvError } from '../../../errors.ts';
 import type { AuthTable } from '../../../kv/auth/auth.ts';
@@ -10,7 +13,7 @@ import { type AuthChange, ROOT, type UserState } from '../../../kv/model/auth_ty
 import type { CheckedToken } from '../../../security/jwt/jwt_port.ts';
 
 const MAX_REMEMBERED = 10_000;
-/** Other nodes make the same changes for the same token. */
+/** Ignored errors. They occur when other nodes make the same changes for the same token. */
 const MADE_BY_OTHERS: ReadonlySet<string> = new Set([
   'USER_EXISTS',
   'USER_NOT_FOUND',
@@ -21,16 +24,19 @@ const MADE_BY_OTHERS: ReadonlySet<string> = new Set([
 export class ClaimedRoles {
   readonly #auth: AuthTable;
   readonly #change: (change: AuthChange) => Promise<void>;
-  /** When the newest token of a user was issued. */
+  /** Issue time of the newest token seen for each user. */
   readonly #newest = new Map<string, number>();
 
-  /** `change` puts one through the log, as the cluster's own. */
+  /** @param change proposes an auth change under the cluster's identity */
   constructor(auth: AuthTable, change: (change: AuthChange) => Promise<void>) {
     this.#auth = auth;
     this.#change = change;
   }
 
-  /** Gives a user the roles that a token claims; true: something was changed. @throws KvError */
+  /**
+   * Syncs a user's roles with a token's claims. Returns true if any change was needed.
+   * @throws KvError
+   */
   async follow({ user: name, roles, issuedAtMs }: CheckedToken): Promise<boolean> {
     if (roles === undefined || name === ROOT || issuedAtMs < (this.#newest.get(name) ?? 0)) return false;
     this.#remember(name, issuedAtMs);
@@ -55,7 +61,10 @@ export class ClaimedRoles {
   }
 }
 
-/** Nobody is made who could do nothing. */
+/**
+ * Returns the changes that leave the user with exactly the `wanted` roles. Does not create a user without
+ * roles.
+ */
 function changesFor(name: string, user: UserState | undefined, wanted: readonly string[]): AuthChange[] {
   if (user?.passwordHash !== undefined) return [];
   const { roles = [] } = user ?? {};

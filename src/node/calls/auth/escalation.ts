@@ -1,10 +1,12 @@
 /**
- * What may be changed of users and roles by who has the action `users` but not the role root: nothing that gives them more of the administration than they have.
+ * Prevents privilege escalation by non-root users who have the `users` action.
  *
- * Such users can give themselves any right to keys: that is what the action is for. Root stays out of their reach (the role, who has it, enforcement), and so does every action that
- * they lack: they can neither grant it, nor a role that has it, nor take over a user who has it by another password.
+ * By design, they can grant themselves any key permission. They cannot change the root role or its holders,
+ * or enable or disable auth. They also cannot obtain an action that they lack, whether by granting it,
+ * granting a role with it, or changing the password of a user who has it.
  *
- * A change that overtakes one of root's on its way to the log gains nothing: it ends as it would have just before that one.
+ * Racing with a change by root gains nothing: the outcome is the same as if their change had come just before
+ * it.
  */
 import type { AuthTable, Rights } from '../../../kv/auth/auth.ts';
 import { type AuthChange, ROOT } from '../../../kv/model/auth_types.ts';
@@ -16,7 +18,10 @@ export function hasAction({ root, write }: Rights, action: AdminAction): boolean
   return root || write.coversKey(actionKey(action));
 }
 
-/** Why a user may not make a change; undefined: allowed. REQUIRES: rights are enforced, and the user has the action `users`. */
+/**
+ * Returns a refusal if the change would escalate the user's privileges, otherwise undefined.
+ * REQUIRES: auth is enabled, and the user has the `users` action.
+ */
 export function refuseEscalation(
   auth: AuthTable,
   user: string,

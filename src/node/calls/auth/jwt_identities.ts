@@ -1,8 +1,11 @@
 /**
- * Who a JSON Web Token stands for.
+ * Resolves JSON Web Tokens to identities.
  *
- * Invariants: a token is checked once and counts until it ends; its user is looked up whenever it is shown, so that changes of users and rights hold at once; a token that a node issued
- * ends with the password, one that only names a user stands for that user as the store has them at the moment.
+ * Invariants:
+ * - A token is verified once and cached until it expires.
+ * - Its user is looked up on every use, so user and permission changes apply immediately.
+ * - A password change invalidates tokens that a node issued. A token with only a user name maps to the
+ *   current user of that name.
  */
 import { KvError } from '../../../errors.ts';
 import type { AuthTable } from '../../../kv/auth/auth.ts';
@@ -15,11 +18,11 @@ import type { AuthGate } from './auth_gate.ts';
 import { whenFresh } from './auth_writes.ts';
 import type { ClaimedRoles } from './claimed_roles.ts';
 
-/** No user comes to have it. That of a certificate without a user (NO_USER) is refused with other words. */
+/** A generation that matches no user. Differs from `NO_USER`, which produces a certificate-specific error. */
 const NO_GENERATION = Number.MAX_SAFE_INTEGER;
 
 export interface JwtIdentity extends Identity {
-  /** A node issued the token, and may issue the next. */
+  /** True if a node issued the token, so that a node can renew it. */
   readonly isOwn: boolean;
 }
 
@@ -28,7 +31,7 @@ export interface JwtIdentitiesOptions {
   readonly gate: AuthGate;
   readonly clock: Clock;
   readonly claimedRoles: ClaimedRoles;
-  /** Resolves when this node has applied what the cluster had committed. */
+  /** Read barrier: resolves when this node has applied everything that the cluster had committed. */
   readonly barrier: () => Promise<void>;
 }
 
@@ -41,7 +44,11 @@ export class JwtIdentities {
     this.#checked = new CheckedOnce((token) => this.#check(token));
   }
 
-  /** A promise for a token that is new here. REQUIRES: rights are enforced. @throws KvError UNAUTHENTICATED, UNAVAILABLE, OVERLOADED */
+  /**
+   * Returns the token's identity, as a promise if the token is not cached.
+   * REQUIRES: auth is enabled.
+   * @throws KvError UNAUTHENTICATED, UNAVAILABLE, OVERLOADED
+   */
   identify(token: string): MaybePromise<JwtIdentity> {
     const { jwt, gate, clock } = this.#options;
     const found = this.#checked.find(token, jwt.keysVersion, clock.wallMs());
@@ -54,7 +61,7 @@ export class JwtIdentities {
     const claims = await jwt.check(token);
     const identity = identityOf(gate.auth, claims);
     if (claims.roles !== undefined) {
-      // What the store lacks here may be on its way.
+      // The user or roles may be committed but not yet applied on this node.
       await barrier();
       if (await claimedRoles.follow(claims)) await barrier();
     }

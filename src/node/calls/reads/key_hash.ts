@@ -1,13 +1,17 @@
 /**
- * The hash of the key space between two revisions, to find out whether nodes hold the same.
+ * Hashes the user keyspace between two revisions, to detect divergence between nodes.
  *
- * It covers what can be read from the compact revision on: of each key of users the versions above it, and the newest at or below it unless that is a tombstone. What compaction may have dropped
- * or not is left out, so that the hash is equal on nodes whose trees have not come equally far.
+ * For each key, the hash covers the versions above the compact revision, and the newest one at or below it
+ * unless that is a tombstone. Versions that LSM compaction may drop are excluded, so the hash does not depend
+ * on a node's compaction progress.
  *
  *     hash    := SHA-256 over the versions in record order
- *     version := keyBytes:u32 valueBytes:u32 modRevision:u64 createRevision:u64 version:u64 subRevision:u32 flags:u32 lease:u64 expiresAtMs:u64 key value      little-endian
+ *     version := keyBytes:u32 valueBytes:u32 modRevision:u64 createRevision:u64 version:u64
+ *                subRevision:u32 flags:u32 lease:u64 expiresAtMs:u64 key value      little-endian
  *
- * Invariants: one page is in memory at a time, and other work goes on between pages; a walk that compaction has overtaken fails.
+ * Invariants:
+ * - The scan holds one page in memory and yields between pages.
+ * - The scan fails if compaction overtakes it.
  */
 import { createHash, type Hash } from 'node:crypto';
 import { KvError } from '../../../errors.ts';
@@ -29,15 +33,16 @@ export interface KeyHashOptions {
   readonly stateMachine: StateMachine;
   readonly timers: Timers;
   readonly pinnedRevisions: PinnedRevisions;
-  /** Called between pages; throws when the walk should end. */
+  /** Called between pages. Throws to abort the scan. */
   readonly check: () => void;
-  /** While a snapshot is being put in place (snapshots.ts): a promise of its end. */
+  /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
   readonly replaced: () => Promise<void> | undefined;
 }
 
 /**
- * REQUIRES: compactRevision <= revision <= the store's.
- * @throws KvError COMPACTED when the store has compacted above `compactRevision`, before or during the walk; CORRUPT
+ * REQUIRES: `compactRevision` <= `revision` <= the store's revision.
+ * @throws KvError CORRUPT, or COMPACTED if the store is compacted past `compactRevision` before or during the
+ * scan
  */
 export async function hashKeys(
   options: KeyHashOptions,
@@ -60,9 +65,9 @@ export async function hashKeys(
       limit: PAGE_RECORDS,
       maxBytes: PAGE_BYTES,
     });
-    // Views are good for this turn only.
+    // The records are views, valid only until the next await.
     walk.add(page.records);
-    // What was read after compaction may lack what counts.
+    // A page read after compaction may lack versions that the hash must cover.
     if (stateMachine.compactRevision > compactRevision)
       throw overtaken(compactRevision, stateMachine.compactRevision);
     const last = page.records.at(-1);
@@ -83,7 +88,7 @@ class HashWalk {
   readonly #hash: Hash = createHash('sha256');
   readonly #header = new Uint8Array(HEADER_BYTES);
   readonly #view = new DataView(this.#header.buffer);
-  /** The key whose newest version at or below the compact revision was met. */
+  /** The last key seen at or below the compact revision. Its older versions are skipped. */
   #doneKey: Uint8Array | undefined;
   #versions = 0;
 

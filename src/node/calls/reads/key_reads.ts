@@ -1,7 +1,10 @@
 /**
- * Reads of keys at this node: linearizable ones behind a read index, weaker ones at once or after a condition.
+ * Serves local gets and scans. Linearizable reads wait for a read index. Weaker reads run immediately or once
+ * their precondition holds.
  *
- * Invariants: nothing is read in the middle of an installation of a snapshot; a key whose time has come is not shown by a leader, however lately it was looked for.
+ * Invariants:
+ * - No read runs during a snapshot install.
+ * - A linearizable read on the leader deletes expired keys first, even if the expiry task has not run yet.
  */
 
 import { KvError } from '../../../errors.ts';
@@ -38,28 +41,30 @@ export interface KeyReadsOptions {
   readonly storeClock: StoreClock;
   readonly gate: AuthGate;
   readonly electionTimeoutMs: number;
-  /** Deletes the keys whose time has come; resolves when that is done, or can't be. */
+  /** Deletes expired keys. Resolves when the attempt ends, even if it failed. */
   readonly expireKeys: () => Promise<void>;
-  /** While a snapshot is being put in place (snapshots.ts): a promise of its end. */
+  /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
   readonly replaced: () => Promise<void> | undefined;
-  /** Grows whenever this node slept for longer than an election timeout. */
+  /** Returns how often this process has stalled for longer than an election timeout. */
   readonly stallCount: () => number;
-  /** Throws when the node takes no calls. */
+  /** Throws if the node is not accepting calls. */
   readonly checkOpen: () => void;
   readonly deadline: (options: CallOptions | undefined) => number;
 }
 
-/** How far ahead of the store's the clock of who asks for a time may be: the read waits until the store's is there. No two machines agree on what "now" is. */
+/**
+ * Tolerated client clock skew. A read at a time up to this far ahead waits for the store's clock to reach it.
+ */
 const CLOCK_AHEAD_MS = 1_000;
 
-/** Smaller values need not ask for room: it is the number of answers that holds them in bounds. */
+/** Smaller values skip the response memory reservation. The limit on the number of responses bounds them. */
 const LARGE_VALUE_BYTES = 64 * 1024;
 
 const LINEARIZABLE: ReadOptions = { level: 'linearizable', minRevision: 0, revision: 0 };
 
 export class KeyReads {
   readonly #options: KeyReadsOptions;
-  /** How many sleeps were followed by a word of a quorum. */
+  /** The stall count at the last quorum confirmation. */
   #sleepsOver = 0;
 
   constructor(options: KeyReadsOptions) {
@@ -72,7 +77,10 @@ export class KeyReads {
     return ready.then(() => this.#whenWhole(() => this.#get(request, options)));
   }
 
-  /** The newest live version of a key here. REQUIRES: `isSingleNode`, and nothing is being replaced. */
+  /**
+   * Returns the latest live version of a key from local state.
+   * REQUIRES: `isSingleNode` is true, and no snapshot is being installed.
+   */
   latest(key: Uint8Array): MaybePromise<StoredRecord | undefined> {
     const { engine, stateMachine } = this.#options;
     const found = engine.get(key, stateMachine.revision, true);
@@ -87,13 +95,16 @@ export class KeyReads {
     return ready.then(() => this.#whenWhole(() => this.#scan(request, options)));
   }
 
-  /** Resolves when this node has applied all that was acknowledged before the call. */
+  /** Read barrier: resolves when this node has applied every write acknowledged before the call. */
   async fresh(options?: CallOptions): Promise<void> {
     await this.#ready(LINEARIZABLE, options);
     await this.#options.replaced();
   }
 
-  /** A cluster of one has nobody to ask: what it has applied is all that was ever acknowledged. */
+  /**
+   * Whether this node leads as the only voter. It has then applied every acknowledged write and needs no read
+   * index.
+   */
   isSingleNode(): boolean {
     const { raft, applier } = this.#options;
     const { voters, votersOutgoing } = applier.appliedConfiguration;
@@ -105,7 +116,7 @@ export class KeyReads {
     );
   }
 
-  /** Serves a read that had to wait: not in the middle of an installation, which may have begun meanwhile. */
+  /** Serves a delayed read after any snapshot install that started meanwhile has finished. */
   #whenWhole<T>(serve: () => MaybePromise<T>): MaybePromise<T> {
     const replaced = this.#options.replaced();
     if (replaced !== undefined) return replaced.then(() => this.#whenWhole(serve));
@@ -113,14 +124,14 @@ export class KeyReads {
     return serve();
   }
 
-  /** A read index: what this node has applied is as new as the cluster was a moment ago. */
+  /** Requests a read index and resolves when this node has applied it. */
   #barrier(): Promise<void> {
     const ready = this.#options.reads.wait();
     this.#options.readyLoop.schedule();
     return ready;
   }
 
-  /** undefined when the read may be served at once, else a promise of the moment when it may. */
+  /** Returns undefined if the read can run now, otherwise a promise that resolves when it can. */
   #ready(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
     this.#options.checkOpen();
     const { atTimeMs } = request;
@@ -148,14 +159,15 @@ export class KeyReads {
       this.#options.readyLoop.sinceTickMs <= this.#options.electionTimeoutMs
     )
       return this.#reached(request, options);
-    // Who slept does not know yet whether it is cut off, and old messages may still wait in its sockets: a quorum has to say so.
+    // After a stall, the node may be partitioned while stale messages still arrive from its sockets. Confirm
+    // with a quorum.
     return this.#barrier().then(() => {
       this.#sleepsOver = Math.max(this.#sleepsOver, stallCount);
       return this.#reached(request, options);
     });
   }
 
-  /** undefined when this node has what the reader has seen elsewhere, else a promise of that. */
+  /** Waits until this node has applied `minRevision`. Returns undefined if it already has. */
   #reached(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
     const { stateMachine, waiters } = this.#options;
     if (stateMachine.revision >= request.minRevision) return undefined;
@@ -177,7 +189,7 @@ export class KeyReads {
     if (found instanceof Promise)
       return found.then((record) => this.#answer({ revision, record }, request, options, isSecond));
     const answer = { revision, record: found };
-    // Most of them: small, and of keys that stay.
+    // Fast path for the common case: a small value without a TTL.
     if (found === undefined || (found.expiresAtMs === 0 && found.value.length <= LARGE_VALUE_BYTES))
       return answer;
     return this.#answer(answer, request, options, isSecond);
@@ -195,7 +207,10 @@ export class KeyReads {
     return this.#withRoom(answer, request, options);
   }
 
-  /** A large value that there is no room for is forgotten, and read again when there is. */
+  /**
+   * Reserves response memory for a large value. If none is free, discards the value and rereads it once
+   * memory is available.
+   */
   #withRoom(
     answer: GetResponse,
     request: GetRequest,
@@ -213,11 +228,14 @@ export class KeyReads {
     return answer;
   }
 
-  /** The newest version of a key that this node would have deleted by now, had it looked. What has to stay is shown. */
+  /**
+   * Whether the record has expired and must be deleted before this read is served. If the deletion fails, the
+   * read still returns it.
+   */
   #shouldBeGone(request: ReadOptions, { expiresAtMs }: StoredRecord): boolean {
     if (expiresAtMs === 0 || expiresAtMs > this.#options.storeClock.estimateMs()) return false;
     if (request.revision !== 0 || request.atTimeMs !== undefined) return false;
-    // Weaker reads are answered without a majority, too, which a delete would wait for.
+    // Weaker reads must work without a quorum, so they cannot wait for a delete.
     return this.isSingleNode() || (request.level === 'linearizable' && this.#options.raft.role === 'leader');
   }
 
@@ -236,7 +254,7 @@ export class KeyReads {
     const revision = revisionToRead(request, stateMachine, storeClock);
     const { start, end, reverse, limit, maxBytes, keysOnly } = request;
     const page = engine.scan({ start, end, reverse, limit, maxBytes, keysOnly, revision });
-    // Nobody comes back for the next page of a range that has come whole.
+    // Pin the revision only if the client may request another page.
     if (page instanceof Promise || page.more) pinnedRevisions.touch(revision);
     const answer = ({ records, more }: ScanPage): MaybePromise<ScanPageResponse> =>
       !isSecond && records.some((record) => this.#shouldBeGone(request, record))

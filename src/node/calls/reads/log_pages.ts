@@ -1,4 +1,4 @@
-/** Committed entries of this node's log, page by page, for continuous backups. */
+/** Serves pages of committed log entries to continuous backups. */
 import { KvError } from '../../../errors.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import type { Clock } from '../../../ports.ts';
@@ -10,7 +10,7 @@ import type { Applier } from '../../replication/applier.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
 import type { Waiters } from '../../waiters.ts';
 
-/** One page, unless a single entry is larger. */
+/** Page size limit. A single larger entry may exceed it. */
 const MAX_PAGE_BYTES = 1024 * 1024;
 const MAX_WAIT_MS = 30_000;
 
@@ -36,8 +36,9 @@ export class LogPages {
   }
 
   /**
-   * @param fresh resolves when this node has applied all that was acknowledged before
-   * @throws KvError INVALID_ARGUMENT; UNAVAILABLE and NO_LEADER where it can't be known whether the cluster has the entries
+   * @param fresh a read barrier, which resolves when this node has applied all acknowledged writes
+   * @throws KvError INVALID_ARGUMENT, or UNAVAILABLE or NO_LEADER if the node cannot determine whether the
+   * entries exist
    */
   async page(
     request: LogPageRequest,
@@ -51,7 +52,7 @@ export class LogPages {
     checkOpen();
     hold.note(reader, archived);
     if (applier.appliedIndex === from - 1) await this.#next(request, options?.timeoutMs);
-    // Whether entries are missing here only, or in the whole cluster.
+    // The read barrier below distinguishes a lagging node from a cluster that has no new entries.
     const timeMs = storeClock.estimateMs();
     if (applier.appliedIndex < from) await fresh(options);
     await replaced();
@@ -74,7 +75,7 @@ export class LogPages {
     }
   }
 
-  /** In one turn: nothing is applied or cut meanwhile. */
+  /** Builds a page synchronously, so that no apply or log truncation can interleave. */
   #read({ from, maxBytes }: LogPageRequest, timeMs: number): LogPage {
     const { clusterId, log, raft, applier, stateMachine } = this.#options;
     const { appliedIndex } = applier;

@@ -1,7 +1,9 @@
 /**
- * One page of a range of any size: for readers that take a range as they can pass it on, and hold no more of it.
+ * Reads one page of a range, for callers that stream large ranges with bounded memory.
  *
- * Invariants: records are copies; all pages that are asked for at the first one's revision show one state.
+ * Invariants:
+ * - Returned records are copies.
+ * - Pages requested at the first page's revision form a consistent snapshot.
  */
 
 import { RangeCollector } from '../../../kv/ranges/range_collector.ts';
@@ -24,7 +26,7 @@ export async function readRangePage(
   const asked = { level, revision, minRevision, atTimeMs, start: key, end, reverse, keysOnly };
   const limit = request.limit === 0 ? PAGE_RECORDS : Math.min(request.limit, PAGE_RECORDS);
   const answer = reads.scan({ ...asked, limit, maxBytes: PAGE_BYTES }, options);
-  // Records that come at once are valid for this turn only.
+  // Avoid awaiting a synchronous result: its records are valid only in this turn.
   const { records, more, revision: shown } = answer instanceof Promise ? await answer : answer;
   const collector = new RangeCollector({ ...request, limit: 0, counted: false }, Number.POSITIVE_INFINITY);
   for (const record of records) collector.add(record);

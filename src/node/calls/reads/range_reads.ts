@@ -1,8 +1,12 @@
 /**
- * Ranges outside of transactions, with all that etcd's know: one revision, read page by page, so that neither the event loop nor the memory suffers from a large one.
+ * Range reads outside transactions, with all of etcd's range options. Ranges are scanned in pages to bound
+ * memory use and event loop delay.
  *
- * Invariants: all of an answer shows one revision, whatever is written or compacted meanwhile; kept are at most about twice the bytes that an answer may have, and no page for which there is
- * no room; an answer without a limit is never cut off: it is refused.
+ * Invariants:
+ * - A response reflects a single revision, despite concurrent writes or compaction.
+ * - A read buffers at most about twice the response size limit, and keeps a page only after reserving memory
+ *   for it.
+ * - An oversized response without a limit is rejected, never truncated.
  */
 
 import { KvError } from '../../../errors.ts';
@@ -16,19 +20,19 @@ import { TimeSlice } from '../../../storage/time_slice.ts';
 import type { RangeRequest, RangeResponse } from '../../../wire/messages/messages.ts';
 
 const PAGE_RECORDS = 1_000;
-/** Of records that are only counted. */
+/** Page size when no values are needed. */
 const COUNT_RECORDS = 4_000;
 const PAGE_BYTES = 256 * 1024;
-/** How often a range begins anew at a newer revision because its own was compacted under it. */
+/** Maximum attempts for a read whose revision is compacted during the scan. */
 const MAX_STARTS = 3;
 
 export interface RangeLimits {
   readonly requestTimeoutMs: number;
-  /** The most that the records of an answer may weigh. */
+  /** Maximum total size of the records in a response. */
   readonly maxRangeBytes: number;
 }
 
-/** A range that has to be read anew once there is memory for its answer. */
+/** Signals that the read must restart once response memory is available. */
 interface NoRoom {
   readonly room: Promise<void>;
 }
@@ -51,7 +55,10 @@ export class RangeReads {
     this.#limits = limits;
   }
 
-  /** @throws KvError REQUEST_TOO_LARGE (more than may be answered, and no limit), COMPACTED, FUTURE_REVISION, and what any read throws */
+  /**
+   * @throws KvError REQUEST_TOO_LARGE (oversized result without a limit), COMPACTED, FUTURE_REVISION, or any
+   * general read error
+   */
   async range(request: RangeRequest, options?: CallOptions): Promise<RangeResponse> {
     const { requestTimeoutMs } = this.#limits;
     const deadlineMs = this.#ports.clock.monotonicMs() + (options?.timeoutMs ?? requestTimeoutMs);
@@ -59,7 +66,7 @@ export class RangeReads {
       try {
         return await this.#read(request, options, deadlineMs);
       } catch (error) {
-        // The newest revision was compacted by hand before the last page: there is a newer one by now.
+        // A manual compaction overtook the scan. A read of the latest state can retry at a newer revision.
         const again = error instanceof KvError && error.code === 'COMPACTED' && start < MAX_STARTS;
         if (!again || request.revision !== 0 || request.atTimeMs !== undefined) throw error;
       }
@@ -109,13 +116,13 @@ export class RangeReads {
     collector: RangeCollector,
   ): Promise<number> {
     const answer = this.#reads.get(request, options);
-    // A record that comes at once is valid for this turn only.
+    // Avoid awaiting a synchronous result: its record is valid only in this turn.
     const { revision, record } = answer instanceof Promise ? await answer : answer;
     if (record !== undefined) collector.add(record);
     return revision;
   }
 
-  /** Gives the store's revision. */
+  /** Feeds the range to `collector` page by page. Returns the revision for the response. */
   async #pages(
     request: RangeRequest,
     end: Uint8Array,
@@ -127,7 +134,8 @@ export class RangeReads {
     const slice = new TimeSlice(this.#ports);
     const reverse = feedsReverse(request);
     const all = looksAtAll(request);
-    // Whoever watches on from the answer's revision must miss nothing: a read of the newest tells the one that it shows.
+    // A read of the latest state reports the scanned revision, so that a watch started from it misses
+    // nothing.
     const ofThePast = request.revision !== 0 || request.atTimeMs !== undefined;
     let [from, to] = compareKeys(request.key, end) < 0 ? [request.key, end] : [request.key, request.key];
     let { level, revision, minRevision, atTimeMs } = request;
@@ -159,7 +167,7 @@ export class RangeReads {
       const last = records.at(-1);
       if (!more || last === undefined || collector.done || collector.overflows) return answered;
       taken += records.length;
-      // The following pages show what the first one has shown, here.
+      // Read the remaining pages locally, at the first page's revision.
       [level, revision, minRevision, atTimeMs] = ['eventual', shown, 0, undefined];
       if (reverse) to = new Uint8Array(last.key);
       else from = keyAfter(last.key);

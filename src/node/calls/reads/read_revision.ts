@@ -1,4 +1,4 @@
-/** The revision that a read is to show: the newest, one in the past, or the one of a wall-clock time. */
+/** Resolves the revision for a read: the latest, an explicit one, or the one at a wall-clock time. */
 import { KvError } from '../../../errors.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import type { ReadOptions } from '../../../wire/messages/messages.ts';

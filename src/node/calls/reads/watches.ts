@@ -1,8 +1,10 @@
 /**
- * The watches of a node: the hub (kv/watch/watch_hub.ts) fed by apply, and the reading of history for watchers that lag.
+ * A node's watches. Connects apply to the watch hub (kv/watch/watch_hub.ts) and reads history for lagging
+ * watchers.
  *
- * History is read in pages, one watcher at a time, and other work goes on between pages. A watcher that is being read for holds back automatic
- * compaction (`lowestNeeded`); one whose consumer is stuck does not, and ends with COMPACTED when history passes it by.
+ * History is read for one watcher at a time, yielding between pages. A watcher that is catching up holds back
+ * automatic compaction (`lowestNeeded`). A watcher with a stalled consumer does not, and ends with COMPACTED
+ * if compaction overtakes it.
  */
 
 import type { NodeConfig } from '../../../config.ts';
@@ -19,12 +21,12 @@ import type { WatchRequest } from '../../../wire/messages/messages.ts';
 import type { EndReason } from '../../stop_reason.ts';
 import type { OpenWatch } from '../auth/auth_watches.ts';
 
-/** Events of the history that are collected before they are handed on, and records looked through in one go. */
+/** Maximum size of the historical events collected for one delivery. */
 const MAX_HISTORY_BYTES = 1024 * 1024;
 const MAX_PAGE_BYTES = 1024 * 1024;
 const PAGE_RECORDS = 1_000;
 const PROGRESS_MS = 5_000;
-/** Queued for all slow watchers together, as a multiple of one watcher's bound. */
+/** Total queue limit across all watchers, as a multiple of the per-watcher limit. */
 export const TOTAL_QUEUES = 16;
 
 export interface WatchesOptions {
@@ -32,9 +34,9 @@ export interface WatchesOptions {
   readonly stateMachine: StateMachine;
   readonly config: NodeConfig;
   readonly timers: Timers;
-  /** While a snapshot is being put in place (snapshots.ts): a promise of its end. */
+  /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
   readonly replaced: () => Promise<void> | undefined;
-  /** No other node has what is damaged here. */
+  /** Whether this is a single node, so no peer has an intact copy of corrupt data. */
   readonly alone: () => boolean;
   readonly onFailure: (error: unknown) => void;
 }
@@ -46,7 +48,7 @@ export class Watches {
   readonly #progressTimer: TimerHandle;
   #reading = false;
   #closed = false;
-  /** How often the content has been replaced. */
+  /** Number of snapshot restores so far. */
   #restores = 0;
 
   constructor(options: WatchesOptions) {
@@ -77,12 +79,12 @@ export class Watches {
     return this.#hub.size;
   }
 
-  /** Watches that read history. */
+  /** Number of watchers that are catching up from history. */
   get behindCount(): number {
     return this.#hub.waitingCount;
   }
 
-  /** Bytes of events that wait for slow watchers, all together. */
+  /** Total size of the events queued for slow watchers. */
   get queuedBytes(): number {
     return this.#hub.totalQueuedBytes;
   }
@@ -126,7 +128,7 @@ export class Watches {
     return handle;
   }
 
-  /** The newest revision that may be compacted without ending a watcher that is being read for. */
+  /** Returns the highest revision that can be compacted without ending a watcher that is catching up. */
   lowestNeeded(): number {
     let lowest = Number.POSITIVE_INFINITY;
     if (this.#open.size === 0) return lowest;
@@ -134,7 +136,7 @@ export class Watches {
     return lowest;
   }
 
-  /** The state machine is about to take over a snapshot: watchers will read what they miss from it. */
+  /** Called before a snapshot is restored. Watchers then catch up from the snapshot's history. */
   beforeRestore(): void {
     this.#restores++;
     this.#hub.lagAll();
@@ -155,7 +157,7 @@ export class Watches {
     this.#readAll().then(
       () => {
         this.#reading = false;
-        // One may have come to lag after the last look.
+        // A watcher may have started lagging since the last check.
         if (this.#hub.lagging().length > 0) this.#wake();
       },
       (error) => {
@@ -166,7 +168,7 @@ export class Watches {
   }
 
   async #readAll(): Promise<void> {
-    // First let the caller of `start` have its handle before anything is delivered.
+    // Yield first, so that `start` returns its handle before any event is delivered.
     await this.#otherWork();
     for (;;) {
       const lagging = this.#hub.lagging();
@@ -183,7 +185,10 @@ export class Watches {
     }
   }
 
-  /** Damage costs the watchers that need it, not the node: the others have the history whole. */
+  /**
+   * Returns the error for a watcher that hit corrupt history. Only that watch fails, and its client can
+   * resume on a peer.
+   */
   #unreadable(cause: KvError): KvError {
     if (this.#options.alone()) return cause;
     return new KvError(
@@ -196,7 +201,7 @@ export class Watches {
   }
 
   async #readFor(watcher: LaggingWatcher): Promise<void> {
-    // While a lost or damaged tree waits to be filled again, what is not there proves nothing.
+    // A tree that awaits repair is incomplete, so reading it would silently skip events.
     await this.#whole();
     const restores = this.#restores;
     const { engine, stateMachine, config } = this.#options;
@@ -228,7 +233,8 @@ export class Watches {
       if (this.#closed) return;
     }
     await this.#whole();
-    // What was read may be of two contents, or of the new one with less history than the state machine knew to be gone: it is read again.
+    // After a restore, the pages may mix two states or lack history that the snapshot had compacted. Read
+    // them again.
     if (this.#closed || restores !== this.#restores) return;
     const { events, completeUpTo } = collector.finish();
     this.#hub.catchUp(id, completeUpTo, events);

@@ -1,17 +1,21 @@
 /**
- * Reads a log back, and tells a torn tail, which is cut, from damage, which is refused.
+ * Replays a log and distinguishes a torn tail, which is truncated, from corruption, which is rejected.
  *
- * The rule: the records up to the first place P that makes no sense hold. Whatever lies behind P is looked through for a valid header or
- * record whose `synced` is above P: it proves that the bytes at P had once been durable, so that acknowledged data may be gone (CORRUPT). Without
- * such proof the rest was never acknowledged as far as anyone can tell: later sectors of unsynced writes may reach a disk before earlier ones, so
- * valid records behind P alone prove nothing.
+ * Records are accepted up to the first invalid position P. Recovery then searches past P for a valid header
+ * or record whose `synced` exceeds P. That proves that P was once durable, so acknowledged data may be lost
+ * (CORRUPT). Without such proof, the rest counts as never acknowledged. Valid records after P prove nothing
+ * on their own, because sectors of unsynced writes can reach the disk out of order.
  *
- * What was durable is also written down outside of the log (durable_mark.ts). It proves the same for every P below it, and that the end is missing where the log
- * stops short of it without anything that makes no sense: a newest file that is gone, or one that was cut between two records.
+ * The durable position is also stored outside the log (durable_mark.ts), and is the same proof for any P
+ * below it. It also exposes a log that ends cleanly but too early, because the newest file is missing or was
+ * truncated between records.
  *
- * Repair, in this order, each step durable before the next: remove the segments behind the cut (newest first), remove those below the log's
- * start (oldest first), zero the tail, write the bytes that no `synced` covers once more and sync them. The last step is against an fsync that
- * failed in an earlier life of the process: the page cache may call such bytes clean although the disk never got them.
+ * Repair makes each step durable before the next:
+ * - Remove the segments after the truncation point, newest first.
+ * - Remove the segments before the log's start, oldest first.
+ * - Zero the tail.
+ * - Rewrite and sync the bytes that no `synced` covers. After a failed fsync in a previous process, the page
+ *   cache may hold them as clean although they never reached the disk.
  */
 import { KvError } from '../../../errors.ts';
 import type { Disk, DiskFile } from '../../disk/disk.ts';
@@ -37,7 +41,7 @@ export interface SegmentFile {
   readonly header: SegmentHeader | HeaderProblem;
 }
 
-/** A place that makes no sense: in file number `at`, at `offset`, which is `position` in the log. */
+/** An invalid spot in the log: at `offset` in the file with index `at`, which is log `position`. */
 interface Anomaly {
   readonly at: number;
   readonly offset: number;
@@ -48,15 +52,15 @@ interface Anomaly {
 export interface LogImage {
   readonly replay: Replay;
   readonly files: readonly SegmentFile[];
-  /** The log proper, oldest first. Empty: there is no log yet. */
+  /** The valid segments, oldest first. Empty if no log exists yet. */
   readonly segments: Segment[];
   /** Files that a reset superseded, oldest first. */
   readonly superseded: readonly SegmentFile[];
-  /** Files behind the cut, oldest first. */
+  /** Files after the truncation point, oldest first. */
   readonly beyond: readonly SegmentFile[];
-  /** A torn write was found where the log ends. */
+  /** Set if the log ends in a torn write. */
   readonly torn: { readonly path: string; readonly offset: number; readonly problem: string } | undefined;
-  /** Bytes other than zero lie behind the end of the last segment. */
+  /** True if nonzero bytes follow the last record of the last segment. */
   readonly dirtyTail: boolean;
 }
 
@@ -66,7 +70,7 @@ export function corrupt(path: string, offset: number, problem: string): KvError 
   });
 }
 
-/** Opens every segment in the directory, by sequence, and reads the headers. */
+/** Opens all segments in the directory in sequence order and reads their headers. */
 export async function openSegmentFiles(
   disk: Disk,
   path: string,
@@ -101,8 +105,9 @@ function isHeader(header: SegmentHeader | HeaderProblem | undefined): header is 
 }
 
 /**
- * Reads the log in the directory `path` without changing anything; `durable`: how far it is known to have been durable.
- * Throws CORRUPT or UNSUPPORTED_VERSION; the files stay open either way.
+ * Reads the log in `path` without modifying it. `durable` is the last position known to be durable. The files
+ * stay open, even after an error.
+ * @throws KvError CORRUPT or UNSUPPORTED_VERSION.
  */
 export async function readLog(
   all: readonly SegmentFile[],
@@ -116,7 +121,7 @@ export async function readLog(
       });
     }
   }
-  // A reset makes its segment the first one; everything older is superseded, whatever state it is in.
+  // The segment written by a reset starts the log. All older ones are ignored, even if damaged.
   const first = Math.max(
     0,
     all.findLastIndex(({ header, name }) => isHeader(header) && header.lowestSequence === name.sequence),
@@ -147,7 +152,7 @@ export async function readLog(
   return { replay, files: all, segments, superseded, beyond, torn, dirtyTail };
 }
 
-/** What to say of a log that ends, after `last`, before what had been durable. */
+/** Builds the error for a log that ends, in segment `last`, before its durable position. */
 function lostEnd(
   all: readonly SegmentFile[],
   path: string,
@@ -162,7 +167,7 @@ function lostEnd(
       `the file is missing, with ${offset} bytes that had been durable`,
     );
   }
-  // Where a file behind the durable end was never begun, what is missing was in the one before.
+  // If the anomaly is an unused file after the durable end, the lost data was in the previous file.
   const isNeverBegun = anomaly?.offset === 0 && anomaly.file.name.name > segment;
   if (anomaly !== undefined && !isNeverBegun) {
     return corrupt(anomaly.file.path, anomaly.offset, anomaly.problem);
@@ -181,7 +186,7 @@ function checkStart(first: SegmentFile, replay: Replay): void {
   }
 }
 
-/** One walk over segments that follow each other, from the first one on. */
+/** One sequential pass over consecutive segments. */
 export class Scan {
   readonly replay = new Replay();
   readonly segments: Segment[] = [];
@@ -191,7 +196,7 @@ export class Scan {
     this.#files = files;
   }
 
-  /** Reads up to the first place that makes no sense. */
+  /** Replays records up to the first anomaly and returns it, if any. */
   async run(): Promise<Anomaly | undefined> {
     for (let at = 0; at < this.#files.length; at++) {
       const anomaly = this.#begin(at) ?? (await this.#records(at));
@@ -233,7 +238,7 @@ export class Scan {
       const position = segment.position + offset;
       const found = reader.peek(offset) ?? (await reader.at(offset));
       if (found.type === 'blank') {
-        // Whether the blank is a clean end shows in the next header, or, in the last file, in the tail being all zeros.
+        // Zeros are a clean end only if the next header agrees or, in the last file, the whole tail is zero.
         if (Number.isFinite(expectedEnd)) return { at, offset, position, problem: 'records missing' };
         if (await reader.isBlankFrom(offset)) return undefined;
         if (at + 1 < this.#files.length) return undefined;
@@ -247,11 +252,11 @@ export class Scan {
     return undefined;
   }
 
-  /** True when something valid behind the anomaly says that its place had been durable. */
+  /** Returns true if a valid header or record after the anomaly proves that its position was durable. */
   async proves(anomaly: Anomaly): Promise<boolean> {
     const { at, offset, position } = anomaly;
     const first = this.#files[at]!;
-    // A first segment without its header: only the very first one may be an unfinished creation.
+    // If the oldest file has no valid header, only segment 1 can be an interrupted creation.
     if (at === 0 && offset === 0 && first.name.sequence !== 1) return true;
     const from = offset === 0 && at > 0 ? at - 1 : at;
     for (let i = from; i < this.#files.length; i++) {
@@ -264,7 +269,7 @@ export class Scan {
   }
 }
 
-/** Carries out what `readLog` found necessary. */
+/** Performs the repairs that `readLog` identified. */
 export async function repairLog(disk: Disk, path: string, image: LogImage): Promise<void> {
   const { replay, segments, superseded, beyond } = image;
   const obsolete = segments.filter((segment) => segment.sequence < replay.lowestSequence);
@@ -282,7 +287,7 @@ export async function repairLog(disk: Disk, path: string, image: LogImage): Prom
   }
 }
 
-/** One at a time and durable, so that a crash leaves a log without gaps. */
+/** Removes one file durably, so that a crash between removals leaves no gap in the log. */
 export async function removeFile(disk: Disk, directory: string, path: string, file: DiskFile): Promise<void> {
   await file.close();
   await disk.remove(path);

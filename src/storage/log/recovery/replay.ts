@@ -1,7 +1,8 @@
 /**
- * What the log says, record by record: the entries that hold after all that was superseded, the hard state and the start of the log.
+ * Rebuilds the log's state from its records: the live entries, the hard state and the start of the log.
  *
- * Invariant: an entry at or below the last index takes away everything from its index on (truncation is written, never done in place).
+ * An entry at or below the last index replaces all entries from that index on. Truncation is thus append-only
+ * and never done in place.
  */
 import type { HardState } from '../../../raft/types.ts';
 import { EntryPositions } from '../segments/entry_positions.ts';
@@ -27,10 +28,10 @@ export class Replay {
   hardState: HardState = { term: 0, vote: 0, commit: 0 };
   /** The largest `synced` seen. */
   synced = 0;
-  /** True while the last record was an orderly close. */
+  /** True if the last record marks a clean close. */
   closed = false;
 
-  /** Begins with the oldest segment that is there. */
+  /** Initializes the state from the oldest segment's header. */
   begin(header: SegmentHeader): void {
     this.positions.reset(header.lastIndex + 1);
     this.startIndex = header.startIndex;
@@ -40,7 +41,7 @@ export class Replay {
     this.#adopt(header);
   }
 
-  /** Goes on with a later segment; gives what contradicts the segments before. */
+  /** Applies the next segment's header. Returns a problem description if it contradicts earlier segments. */
   next(header: SegmentHeader): string | undefined {
     if (header.lastIndex !== this.lastIndex || header.lastTerm !== this.lastTerm) {
       return `begins after entry ${header.lastIndex}, but entry ${this.lastIndex} is the last one before it`;
@@ -60,7 +61,7 @@ export class Replay {
     this.closed = false;
   }
 
-  /** Takes in a valid record; gives what makes no sense about it. */
+  /** Applies a record with a valid checksum. Returns a problem description if it is inconsistent. */
   record(header: RecordHeader, data: Uint8Array, position: number): string | undefined {
     this.synced = Math.max(this.synced, header.synced);
     this.closed = header.kind === KIND_CLOSE;
@@ -97,7 +98,7 @@ export class Replay {
     return undefined;
   }
 
-  /** Drops what lies before the start; false when entries after the start are missing. */
+  /** Drops the entries before the log's start. Returns false if entries after the start are missing. */
   finish(): boolean {
     if (this.lastIndex === this.startIndex) {
       this.positions.reset(this.startIndex + 1);

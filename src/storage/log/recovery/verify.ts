@@ -1,4 +1,4 @@
-/** The offline check of a log: finds every damaged place without changing anything. */
+/** Verifies a log offline and reports all corruption without modifying any file. */
 
 import { KvError } from '../../../errors.ts';
 import type { Disk } from '../../disk/disk.ts';
@@ -11,13 +11,18 @@ export interface LogDamage {
   readonly file: string;
   readonly offset: number;
   readonly problem: string;
-  /** 'tornTail': the unacknowledged end of an unfinished write, which opening the log cuts. 'damage': opening the log refuses. */
+  /**
+   * 'tornTail' is an unacknowledged partial write, which opening the log truncates. 'damage' makes opening
+   * fail.
+   */
   readonly severity: 'damage' | 'tornTail';
 }
 
 /**
- * Every damage in the log at `path`, in order; `onStart` hears of the index before the first entry, where there is a readable log. REQUIRES: nobody has the log open.
- * Throws DiskError when the disk cannot be read.
+ * Returns all damage in the log at `path`, in order. If the log is readable, calls `onStart` with the index
+ * before its first entry.
+ * REQUIRES: the log is not open.
+ * @throws DiskError if the disk cannot be read.
  */
 export async function verifyLog(
   disk: Disk,
@@ -40,7 +45,7 @@ export async function verifyLog(
     if (torn !== undefined) {
       return [{ file: torn.path, offset: torn.offset, problem: torn.problem, severity: 'tornTail' }];
     }
-    // Readable as a whole means that no place in it is damaged; else every segment is gone through by itself.
+    // A log that replays fully is undamaged. Otherwise check each segment to find all damage.
     if (found.length > 0) for (const file of files) await checkSegment(file, found);
     return found.sort((a, b) => (a.file === b.file ? a.offset - b.offset : a.file < b.file ? -1 : 1));
   } finally {

@@ -1,11 +1,16 @@
 /**
- * How far the log is known to be durable, kept outside of the log: the evidence that its end was lost, or a file with it. docs/formats/log.md has the bytes.
+ * Stores the log's durable position in a separate file, so that recovery can detect a lost tail or segment.
+ * See docs/formats/log.md.
  *
- *     log.durable := slot slot        512 bytes each: the slot with the lower position is overwritten, so that a write that is cut off leaves the other
+ *     log.durable := slot slot        512 bytes each
  *     slot        := magic[8] version:u32 crc:u32 position:u64 offset:u64 segment[32] zeros
  *
- * Invariants: a mark is written after the sync that it tells of, so it is a lower bound; positions only grow, also when entries are replaced, cut or begun anew after a
- * snapshot, so a mark never speaks against a healthy log. A mark that is missing or cannot be read says nothing.
+ * Invariants:
+ * - Each write replaces the slot with the lower position, so a torn write leaves the other intact.
+ * - A mark is written after the sync that it records, so it is a lower bound.
+ * - Positions only grow, even across truncation and snapshot resets, so a mark never contradicts a healthy
+ *   log.
+ * - A missing or unreadable mark is ignored.
  */
 import { crc32 } from '../../crc32.ts';
 import { type Disk, DiskError } from '../../disk/disk.ts';
@@ -22,14 +27,14 @@ const USED_BYTES = NAME_AT + NAME_BYTES;
 const SLOT_BYTES = 512;
 const SLOTS = 2;
 
-/** Everything before `position` was durable: in the file `segment`, the bytes up to `offset`. */
+/** The log is durable up to `position`, which is `offset` in the file `segment`. */
 export interface DurablePlace {
   readonly position: number;
   readonly segment: string;
   readonly offset: number;
 }
 
-/** The mark of the log in the directory `logPath` lies beside that directory. */
+/** Returns the path of the mark file, which is a sibling of the log directory. */
 export function markPath(logPath: string): string {
   return `${logPath}${SUFFIX}`;
 }
@@ -63,7 +68,7 @@ function decode(slot: Uint8Array): DurablePlace | undefined {
 export class DurableMark {
   readonly #disk: Disk;
   readonly #path: string;
-  /** What the file says. */
+  /** The newest position stored in the file. */
   #place: DurablePlace | undefined;
   /** The slot that is written next. */
   #slot = 0;
@@ -91,7 +96,7 @@ export class DurableMark {
     try {
       bytes = await this.#disk.readFile(this.#path);
     } catch (error) {
-      // Older logs have none, and one that the disk does not give back says as little.
+      // Older logs have no mark file. Treat an unreadable one the same way.
       if (error instanceof DiskError && (error.code === 'NOT_FOUND' || error.code === 'IO')) return;
       throw error;
     }
@@ -103,7 +108,12 @@ export class DurableMark {
     }
   }
 
-  /** Notes a place; the newest one counts. A full disk may leave it out. REQUIRES: everything before it is durable. @throws DiskError */
+  /**
+   * Persists a durable position. Concurrent calls are coalesced to the newest. The write may be skipped if
+   * the disk is full.
+   * REQUIRES: the log is durable up to that position.
+   * @throws DiskError
+   */
   write(place: DurablePlace): Promise<void> {
     this.#next = place;
     this.#writing ??= this.#run().finally(() => {
@@ -112,9 +122,9 @@ export class DurableMark {
     return this.#writing;
   }
 
-  /** Resolves when nothing is being written, whatever came of it. */
+  /** Resolves when any write in flight has settled. Never rejects. */
   async idle(): Promise<void> {
-    // Whoever asked for the write hears of its failure.
+    // The caller of `write` receives the error.
     await this.#writing?.catch(() => undefined);
   }
 
@@ -126,7 +136,7 @@ export class DurableMark {
       try {
         await this.#store(place);
       } catch (error) {
-        // The mark of before still holds.
+        // The previous mark is still a valid lower bound.
         if (isNoSpace(error)) continue;
         throw error;
       }
@@ -139,7 +149,7 @@ export class DurableMark {
     const file = await this.#disk.open(this.#path, 'open');
     try {
       const isNew = file.sizeBytes() < SLOTS * SLOT_BYTES;
-      // The whole file at once: later marks then take no room.
+      // Allocate both slots now, so that later writes need no free space.
       if (isNew) await file.write([new Uint8Array(SLOTS * SLOT_BYTES)], 0);
       await file.write([encode(place)], this.#slot * SLOT_BYTES);
       await file.sync();

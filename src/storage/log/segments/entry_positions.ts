@@ -1,8 +1,10 @@
 /**
- * Where each written entry lies: index -> position in the log and length of its data, 12 bytes an entry.
+ * Maps the index of each written entry to its log position and data length, using 12 bytes per entry.
  *
- * Invariant: covers the indexes [first, next) without gaps; positions ascend with the index, since an entry that replaces another is
- * written later and takes all above it away.
+ * Invariants:
+ * - The table covers the indexes [first, next) without gaps.
+ * - Positions increase with the index, because a replacing entry is written later and truncates all higher
+ *   indexes.
  */
 export class EntryPositions {
   #positions = new Float64Array(1024);
@@ -47,13 +49,12 @@ export class EntryPositions {
     this.#tail = count;
   }
 
-  /** Forgets the entries from `index` on; below `first` the table becomes empty and starts at `index`. */
+  /** Drops the entries from `index` on. If `index` is below `first`, the table restarts empty at `index`. */
   truncate(index: number): void {
     if (index < this.#first) this.reset(index);
     else if (index < this.next) this.#tail = this.#head + (index - this.#first);
   }
 
-  /** Forgets the entries before `index`. */
   dropBefore(index: number): void {
     if (index >= this.next) {
       this.reset(index);
@@ -72,7 +73,7 @@ export class EntryPositions {
     return this.#lengths[this.#head + index - this.#first]!;
   }
 
-  /** The first index whose entry lies at or after `position`; `next` when there is none. */
+  /** Returns the first index whose entry is at or after `position`, or `next` if there is none. */
   firstAtOrAfter(position: number): number {
     let low = this.#head;
     let high = this.#tail;

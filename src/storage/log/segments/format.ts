@@ -1,36 +1,43 @@
 /**
- * The bytes of the log: names, segment headers and records. docs/formats/log.md tells the whole story.
+ * The log's on-disk format: file names, segment headers and records. See docs/formats/log.md.
  *
- *     name    = SEQUENCE(16 hex) '-' SALT(8 hex) '.log'          sequence from 1, never reused within a log's life
+ *     name    = SEQUENCE(16 hex) '-' SALT(8 hex) '.log'     sequence starts at 1 and is never reused
  *     segment = header record* zeros
- *     header  = magic[8] version:u32 crc:u32 sequence:u64 position:u64 synced:u64 lowestSequence:u64 startIndex:u64 startTerm:u64
- *               lastIndex:u64 lastTerm:u64 term:u64 vote:u64 commit:u64 zeros, 128 bytes in all
- *     record  = crc:u32 length:u32 kind:u8 zeros[7] index:u64 term:u64 synced:u64 data[length] zeros to a multiple of 8
+ *     header  = magic[8] version:u32 crc:u32 sequence:u64 position:u64 synced:u64 lowestSequence:u64
+ *               startIndex:u64 startTerm:u64 lastIndex:u64 lastTerm:u64 term:u64 vote:u64 commit:u64
+ *               zeros, 128 bytes in total
+ *     record  = crc:u32 length:u32 kind:u8 zeros[7] index:u64 term:u64 synced:u64 data[length]
+ *               zeros to a multiple of 8
  *
- * All numbers are little-endian; a u64 is at most 2^53 - 1. A crc covers the whole header or record with the crc field as zero, and is
- * seeded with the CRC of the segment's name: bytes that another file left behind are never valid.
+ * All numbers are little-endian, and a u64 is at most 2^53 - 1. A CRC covers the whole header or record with
+ * the crc field set to zero. It is seeded with the CRC of the segment's name, so stale bytes from another
+ * file never validate.
  *
- * A *position* counts the bytes of the log over all segments: a segment's position + offset in its file. `synced` is the position up to which
- * everything was durable when the header or record was made: the evidence by which recovery tells damage from a torn tail.
+ * A position is a byte offset across all segments: the segment's position plus the offset in its file.
+ * `synced` is the durable position at the time the header or record was written. Recovery uses it to
+ * distinguish corruption from a torn tail.
  */
 import { crc32 } from '../../crc32.ts';
 
 export const FORMAT_VERSION = 1;
 export const HEADER_BYTES = 128;
 export const RECORD_HEADER_BYTES = 40;
-/** Above any entry that the limits allow; keeps a damaged length from looking plausible. */
+/** Larger than any permitted entry, so a greater length indicates corruption. */
 export const MAX_DATA_BYTES = 256 * 1024 * 1024;
 
-/** Entries have the kinds 1 + EntryKind. */
+/** An entry's record kind is 1 + its EntryKind. */
 export const KIND_FIRST_ENTRY = 1;
 export const KIND_LAST_ENTRY = 3;
-/** term, index = commit, data = vote:u64 */
+/** Hard state record: `term` is the term, `index` is the commit index, and the data is vote:u64. */
 export const KIND_HARD_STATE = 4;
-/** The log starts after (index, term); data = lowestSequence:u64, the first segment that is still needed. */
+/**
+ * Prefix truncation record: the log starts after (index, term). The data is lowestSequence:u64, the first
+ * segment still needed.
+ */
 export const KIND_CUT = 5;
-/** Nothing but its `synced`. */
+/** A record that carries only its `synced` position. */
 export const KIND_WATERMARK = 6;
-/** A watermark written by an orderly close. */
+/** A watermark written on a clean close. */
 export const KIND_CLOSE = 7;
 
 const MAGIC = new TextEncoder().encode('KVORLOG\n');
@@ -42,12 +49,12 @@ export interface SegmentHeader {
   readonly sequence: number;
   readonly position: number;
   readonly synced: number;
-  /** Segments below are no longer part of the log. */
+  /** Segments with a lower sequence number are no longer part of the log. */
   readonly lowestSequence: number;
   /** The log starts after this entry. */
   readonly startIndex: number;
   readonly startTerm: number;
-  /** The last entry when the segment was begun. */
+  /** The log's last entry at the time this segment was started. */
   readonly lastIndex: number;
   readonly lastTerm: number;
   readonly term: number;
@@ -81,7 +88,7 @@ export function segmentName(sequence: number, salt: number): SegmentName {
   return { name, sequence, seed: crc32(name) };
 }
 
-/** Undefined for a name that no segment has. */
+/** Returns undefined if the name is not a valid segment file name. */
 export function parseSegmentName(name: string): SegmentName | undefined {
   if (!/^[0-9a-f]{16}-[0-9a-f]{8}\.log$/.test(name)) return undefined;
   const sequence = Number.parseInt(name.slice(0, 16), 16);
@@ -94,7 +101,7 @@ export function writeU64(view: DataView, offset: number, value: number): void {
   view.setUint32(offset + 4, (value / TWO_32) >>> 0, true);
 }
 
-/** -1 for a number beyond the safe integers, which nothing here ever writes. */
+/** Returns -1 if the value exceeds the safe integer range. The log never writes such values. */
 export function readU64(view: DataView, offset: number): number {
   const high = view.getUint32(offset + 4, true);
   if (high > MAX_HIGH) return -1;
@@ -115,7 +122,10 @@ export function encodeHeader(header: SegmentHeader, seed: number): Uint8Array {
 
 export type HeaderProblem = 'blank' | 'damaged' | 'version';
 
-/** A header, or what is wrong with it: 'blank' (zeros or cut short: never written), 'damaged', or 'version' (valid, but of another format). */
+/**
+ * Returns the header, or 'blank' (empty or all zeros), 'damaged', or 'version' (valid, but in another format
+ * version).
+ */
 export function decodeHeader(bytes: Uint8Array, seed: number): SegmentHeader | HeaderProblem {
   if (bytes.every((byte) => byte === 0)) return 'blank';
   if (bytes.byteLength < HEADER_BYTES) return 'damaged';
@@ -144,7 +154,7 @@ export function decodeHeader(bytes: Uint8Array, seed: number): SegmentHeader | H
   };
 }
 
-/** Bytes that a record with `length` bytes of data takes in the file. */
+/** Returns the on-disk size of a record with `length` bytes of data. */
 export function recordBytes(length: number): number {
   return RECORD_HEADER_BYTES + Math.ceil(length / 8) * 8;
 }
@@ -177,7 +187,7 @@ export interface RecordHeader {
   readonly synced: number;
 }
 
-/** A plausible record header, or undefined; says nothing about the crc. */
+/** Parses a record header, or returns undefined if its fields are implausible. Does not verify the CRC. */
 export function readRecordHeader(view: DataView, offset: number): RecordHeader | undefined {
   const kind = view.getUint32(offset + 8, true);
   if (kind < KIND_FIRST_ENTRY || kind > KIND_CLOSE || view.getUint32(offset + 12, true) !== 0)
@@ -190,12 +200,12 @@ export function readRecordHeader(view: DataView, offset: number): RecordHeader |
   return { crc: view.getUint32(offset, true), length, kind, index, term, synced };
 }
 
-/** The checksum of a crc field, which counts as zero: what that of the bytes behind it is begun with. */
+/** Returns the CRC of a zeroed crc field, which is the seed for the rest of the record. */
 export function zeroCrc(seed: number): number {
   return crc32(ZEROS.subarray(0, 4), seed);
 }
 
-/** True when the crc of the record at `bytes` (header, data, padding: all of it, nothing else) is right. */
+/** Verifies a record's CRC. `bytes` must be exactly its header, data and padding. */
 export function recordIsValid(bytes: Uint8Array, seed: number): boolean {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const crc = crc32(bytes.subarray(4), zeroCrc(seed));

@@ -1,11 +1,12 @@
 /**
- * Checksums of any ranges of a file at a price that does not grow with their length.
+ * Computes the CRC-32 of any range of a file with a constant amount of I/O.
  *
- * Behind a damaged place every multiple of 8 may be the beginning of a record, and what lies there may be a client's value that is made to look like headers of
- * long records: checksumming each of them would take the square of the file's length. With the CRC-32 of the file's beginnings, one every STRIDE_BYTES, that of a
- * range is F(end) xor F(start) * x^(8 * length) (as in zlib's crc32_combine), for which at most two strides are read.
+ * After a corrupt spot, a record may start at any multiple of 8. A client's value can be crafted to look like
+ * many headers of long records, so checksumming each candidate directly would take quadratic time. This class
+ * stores the prefix CRC F at every STRIDE_BYTES. A range's CRC is then F(end) xor F(start) * x^(8 * length),
+ * as in zlib's crc32_combine, which reads at most two strides.
  *
- * Invariant: the file does not change meanwhile.
+ * REQUIRES: the file does not change while in use.
  */
 import { crc32 } from '../../crc32.ts';
 import type { DiskFile } from '../../disk/disk.ts';
@@ -36,7 +37,10 @@ function powers(): Int32Array {
   return table;
 }
 
-/** crc * x^(8 * bytes): what a checksum becomes when so many zero bytes are fed to its register. REQUIRES: below 2^31 bytes. */
+/**
+ * Returns crc * x^(8 * bytes), the CRC register after feeding it that many zero bytes.
+ * REQUIRES: `bytes` is below 2^31.
+ */
 function shift(crc: number, bytes: number): number {
   let factor = X_0 | 0;
   for (let left = bytes, n = 3; left > 0; left >>>= 1, n++)
@@ -46,7 +50,7 @@ function shift(crc: number, bytes: number): number {
 
 export class RangeChecksums {
   readonly #file: DiskFile;
-  /** At i: the checksum of the first i * STRIDE_BYTES. */
+  /** Element i is the CRC of the first i * STRIDE_BYTES bytes. */
   readonly #beginnings: Uint32Array;
   readonly #buffer = new Uint8Array(STRIDE_BYTES);
 
@@ -55,7 +59,10 @@ export class RangeChecksums {
     this.#beginnings = beginnings;
   }
 
-  /** Reads the file once. @throws DiskError */
+  /**
+   * Reads the whole file once to compute the prefix CRCs.
+   * @throws DiskError
+   */
   static async read(file: DiskFile): Promise<RangeChecksums> {
     const sizeBytes = file.sizeBytes();
     const beginnings = new Uint32Array(Math.floor(sizeBytes / STRIDE_BYTES) + 1);
@@ -72,7 +79,11 @@ export class RangeChecksums {
     return new RangeChecksums(file, beginnings);
   }
 
-  /** The CRC-32 of [start, end), begun with `seed`. REQUIRES: 0 <= start <= end <= the file's size. @throws DiskError */
+  /**
+   * Returns the CRC-32 of [start, end), starting from `seed`.
+   * REQUIRES: 0 <= start <= end <= file size.
+   * @throws DiskError
+   */
   of(start: number, end: number, seed: number): number {
     return (this.#beginning(end) ^ shift(this.#beginning(start) ^ seed, end - start)) >>> 0;
   }

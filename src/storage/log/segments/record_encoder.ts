@@ -1,16 +1,16 @@
 /**
- * Turns entries and marks into the buffers of one gathered write.
+ * Encodes entries and control records into the buffers of one vectored write.
  *
- * Invariants: the data of a large entry is not copied, it becomes a part of its own; small data is copied next to its header, since one
- * contiguous buffer costs less than a gathered write and a second CRC call. The parts are valid until the next `begin`: the scratch
- * memory is reused, so they must be written synchronously.
+ * Large entry data becomes a separate buffer without copying. Small data is copied next to its header, which
+ * is cheaper than an extra buffer and CRC call. The next `begin` reuses the scratch memory, so the buffers
+ * must be written synchronously.
  */
 import type { Entry } from '../../../raft/types.ts';
 import { crc32 } from '../../crc32.ts';
 import { RECORD_HEADER_BYTES, recordBytes, writeRecordHeader } from './format.ts';
 
 const SCRATCH_BYTES = 256 * 1024;
-/** Up to here a copy is cheaper than another part. */
+/** Up to this size, copying the data is cheaper than adding another buffer. */
 const COPY_LIMIT_BYTES = 4 * 1024;
 const NO_DATA = new Uint8Array(0);
 
@@ -20,15 +20,15 @@ export class RecordEncoder {
   readonly #homeView = new DataView(this.#home.buffer);
   #scratch = this.#home;
   #view = this.#homeView;
-  /** Start of the piece of scratch that is not yet a part, and the end of what is filled. */
+  /** The scratch range [start, fill) is filled but not yet added to `parts`. */
   #start = 0;
   #fill = 0;
   #seed = 0;
   #synced = 0;
-  /** Views of the scratch's beginning, kept for the usual case of records of one size. */
+  /** Cached view of the start of the scratch buffer. Avoids an allocation when records have equal sizes. */
   #lastView: Uint8Array = this.#home.subarray(0, 0);
 
-  /** `seed`: the segment's; `synced`: the position up to which everything is durable. */
+  /** Starts a new write. `seed` is the segment's CRC seed, and `synced` is the durable log position. */
   begin(seed: number, synced: number): void {
     this.parts.length = 0;
     this.#scratch = this.#home;

@@ -1,7 +1,8 @@
 /**
- * Reads the records of one segment through a window, and looks for valid records behind a damaged place.
+ * Reads a segment's records through a buffered window, and searches for valid records after corruption.
  *
- * Invariant: a 'record' answer has passed its checksum. Its data is a view of the window: it dies with the next `load`.
+ * A 'record' result has passed its checksum. Its data is a view into the window and is valid until the next
+ * load.
  */
 import type { DiskFile } from '../../disk/disk.ts';
 import {
@@ -16,7 +17,7 @@ import {
 import { RangeChecksums } from './range_checksums.ts';
 
 const WINDOW_BYTES = 1024 * 1024;
-/** Records up to this size are checksummed where they lie. */
+/** Records up to this size are checksummed directly instead of through `RangeChecksums`. */
 const SHORT_BYTES = 4096;
 
 export type Found =
@@ -69,7 +70,7 @@ export class RecordReader {
     return offset >= this.#from && offset + bytes <= this.#from + this.#window.byteLength;
   }
 
-  /** What lies at `offset`, when the window already shows it: saves a promise per record. */
+  /** Like `at`, but returns undefined if the bytes are not buffered. Saves a promise per record. */
   peek(offset: number): Found | undefined {
     const found = this.#inspect(offset);
     return typeof found === 'number' ? undefined : found;
@@ -84,7 +85,7 @@ export class RecordReader {
     }
   }
 
-  /** The answer, or the number of bytes from `offset` that the window must show to give one. */
+  /** Parses the record at `offset`, or returns the number of bytes that must be buffered first. */
   #inspect(offset: number): Found | number {
     const left = this.#sizeBytes - offset;
     if (left <= 0) return BLANK;
@@ -105,8 +106,8 @@ export class RecordReader {
   }
 
   /**
-   * Offset of the next valid record from `offset` on whose `synced` is above `syncedAbove`; -1 when there is none. Looks at every multiple of 8,
-   * since behind damage nothing tells where a record starts.
+   * Returns the offset of the next valid record whose `synced` exceeds `syncedAbove`, or -1. Tries every
+   * multiple of 8 from `offset` on, because record boundaries are unknown after corruption.
    */
   async nextValid(offset: number, syncedAbove: number): Promise<number> {
     let at = Math.max(HEADER_BYTES, Math.ceil(offset / 8) * 8);
@@ -122,7 +123,10 @@ export class RecordReader {
     return -1;
   }
 
-  /** Whether the header found at `offset` begins a record whose checksum is right. Long ones cost no more than short ones: there may be one at every step. */
+  /**
+   * Verifies the checksum of a candidate record. Long records cost no more than short ones, because every
+   * offset may hold a candidate.
+   */
   async #validAt(offset: number, header: RecordHeader): Promise<boolean> {
     const sizeBytes = recordBytes(header.length);
     if (sizeBytes > this.#sizeBytes - offset) return false;
@@ -131,7 +135,7 @@ export class RecordReader {
     return this.#ranges.of(offset + 4, offset + sizeBytes, zeroCrc(this.#seed)) === header.crc;
   }
 
-  /** True when nothing but zeros lies from `offset` to the end of the file. */
+  /** Returns true if the file is all zeros from `offset` to its end. */
   async isBlankFrom(offset: number): Promise<boolean> {
     for (let at = offset; at < this.#sizeBytes; ) {
       if (!this.#covers(at, 1)) await this.#load(at, 1);

@@ -1,8 +1,10 @@
 /**
- * One file of the log.
+ * One segment file of the log.
  *
- * Invariants: `end` is the offset after the last record and only grows; [end, zeroedEnd) holds zeros that are written already, so that an
- * append there takes no new disk space and its fdatasync has no metadata to write.
+ * Invariants:
+ * - `end` is the offset after the last record and only grows.
+ * - [end, zeroedEnd) is preallocated with zeros, so an append there needs no new disk space and its fdatasync
+ *   writes no metadata.
  */
 import type { DiskFile } from '../../disk/disk.ts';
 import { HEADER_BYTES, type SegmentName } from './format.ts';
@@ -12,7 +14,7 @@ export class Segment {
   readonly sequence: number;
   readonly seed: number;
   readonly file: DiskFile;
-  /** Position in the log of the file's first byte; set when the segment is begun. */
+  /** Log position of the file's first byte. Set when the segment becomes current. */
   position: number;
   end: number;
   zeroedEnd: number;

@@ -1,8 +1,8 @@
-/** What the log tells its callers when the disk fails. */
+/** Converts disk errors to the errors that the log reports to its callers. */
 import { isError, KvError, messageOf } from '../../../errors.ts';
 import { DiskError } from '../../disk/disk.ts';
 
-/** STORAGE_FAILED for anything that is not a KvError yet; the disk's own words stay in the message and as the cause. */
+/** Wraps any non-KvError as STORAGE_FAILED, keeping the original as the cause and in the message. */
 export function storageFailed(error: unknown): KvError {
   if (error instanceof KvError) return error;
   const message = messageOf(error);
@@ -11,8 +11,8 @@ export function storageFailed(error: unknown): KvError {
 }
 
 /**
- * The failure of a sync. Never NO_SPACE, which would be waited out and tried again: also where the disk was only full (or a quota used up), what had been written may be lost,
- * and the next sync may say nothing of it.
+ * Converts a sync error to STORAGE_FAILED, never to the retryable NO_SPACE. Even if the cause is a full disk
+ * or quota, written data may be lost, and a later sync may not report that.
  */
 export function syncFailed(error: unknown): KvError {
   if (!isNoSpace(error)) return storageFailed(error);
@@ -25,7 +25,10 @@ export function isNoSpace(error: unknown): boolean {
   return error instanceof DiskError && error.code === 'NO_SPACE';
 }
 
-/** For calls that may be tried again (open, reset): a full disk is NO_SPACE, all else STORAGE_FAILED. */
+/**
+ * Converts errors of retryable calls (open, reset). A full disk becomes NO_SPACE, and other disk errors
+ * become STORAGE_FAILED.
+ */
 export function asOpenError(error: unknown): KvError {
   if (isNoSpace(error)) {
     const message = isError(error) ? error.message : 'no space left';

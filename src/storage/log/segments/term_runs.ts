@@ -1,7 +1,9 @@
 /**
- * The terms of the log's entries, as runs: terms change rarely, so a log of millions of entries has a handful of runs.
+ * Run-length encodes the terms of log entries. Terms rarely change, so millions of entries need only a few
+ * runs.
  *
- * Invariant: `#firsts` ascends strictly, `#terms` ascends strictly; run i covers [firsts[i], firsts[i + 1]).
+ * Invariant: `#firsts` and `#terms` are strictly increasing. Run i covers the indexes from its first up to,
+ * but excluding, the first of run i + 1.
  */
 export class TermRuns {
   #firsts: number[] = [];
@@ -12,7 +14,10 @@ export class TermRuns {
     this.#terms = [];
   }
 
-  /** The entry at `index` has `term`. REQUIRES: index follows the last one added (or what `truncate` left). */
+  /**
+   * Records the term of the entry at `index`.
+   * REQUIRES: `index` directly follows the current last entry.
+   */
   push(index: number, term: number): void {
     const last = this.#terms.length - 1;
     if (last >= 0 && this.#terms[last] === term) return;
@@ -20,7 +25,7 @@ export class TermRuns {
     this.#terms.push(term);
   }
 
-  /** Forgets the entries from `index` on. */
+  /** Drops the entries from `index` on. */
   truncate(index: number): void {
     while (this.#firsts.length > 0 && this.#firsts[this.#firsts.length - 1]! >= index) {
       this.#firsts.pop();
@@ -28,7 +33,7 @@ export class TermRuns {
     }
   }
 
-  /** Forgets the entries before `index`. */
+  /** Drops the runs that end before `index`. */
   dropBefore(index: number): void {
     let runs = 0;
     while (runs + 1 < this.#firsts.length && this.#firsts[runs + 1]! <= index) runs++;
@@ -42,7 +47,7 @@ export class TermRuns {
   at(index: number): number {
     let low = 0;
     let high = this.#firsts.length - 1;
-    // Nearly every question is about the newest run.
+    // Fast path: almost all lookups hit the newest run.
     if (high >= 0 && this.#firsts[high]! <= index) return this.#terms[high]!;
     while (low < high) {
       const middle = (low + high + 1) >>> 1;

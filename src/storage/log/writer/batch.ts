@@ -1,17 +1,22 @@
-/** What is handed to the log's writer: batches of entries and marks, and the settings and state that the writer shares with the log. */
+/**
+ * The log writer's inputs: batches of entries and control records, and the options and state that it shares
+ * with the log.
+ */
 import type { Ports } from '../../../ports.ts';
 import type { Entry, HardState } from '../../../raft/types.ts';
 import type { Disk } from '../../disk/disk.ts';
 import type { EntryPositions } from '../segments/entry_positions.ts';
 import { recordBytes } from '../segments/format.ts';
 
-/** When an append counts as done: synced, written to the operating system, or taken into memory. */
+/**
+ * When an append is acknowledged: after fsync, after the write to the OS, or once it is buffered in memory.
+ */
 export type Durability = 'fsync' | 'os' | 'relaxed';
 
 /** The data of a hard state record is the vote. */
 export const HARD_STATE_BYTES = recordBytes(8);
 
-/** A record that is not an entry. */
+/** A control record, as opposed to a Raft entry. */
 export interface Mark {
   readonly kind: number;
   readonly index: number;
@@ -19,21 +24,21 @@ export interface Mark {
   readonly data: Uint8Array;
 }
 
-/** Where the log starts: after this entry; segments below `lowestSequence` are no longer part of it. */
+/** The log starts after this entry. Segments below `lowestSequence` are obsolete. */
 export interface LogStart {
   index: number;
   term: number;
   lowestSequence: number;
 }
 
-/** Reaches the disk in one write. */
+/** A group of records that goes to disk in a single write. */
 export interface Batch {
-  /** Write the hard state (the newest one) ahead of the entries. */
+  /** Whether to write the current hard state before the entries. */
   readonly hardState: boolean;
   readonly entries: readonly Entry[];
   readonly mark: Mark | undefined;
   bytes: number;
-  /** Must be durable before whoever waits is told. */
+  /** Whether the batch must be durable before its waiter resolves. */
   readonly sync: boolean;
   readonly waiter: { resolve(): void; reject(error: unknown): void } | undefined;
 }
@@ -56,7 +61,7 @@ export interface WriterState {
   readonly written: { index: number; term: number };
 }
 
-/** Bytes of the records of a batch. */
+/** Returns the encoded size of a batch. */
 export function sizeOf(hardState: boolean, entries: readonly Entry[], mark: Mark | undefined): number {
   let bytes = hardState ? HARD_STATE_BYTES : 0;
   for (let i = 0; i < entries.length; i++) bytes += recordBytes(entries[i]!.data.byteLength);

@@ -1,7 +1,8 @@
 /**
- * Batches that wait to be written: for room, for the end of a reset, or, in relaxed mode, for their time.
+ * A FIFO queue of unwritten batches that wait for space, for a reset to finish, or for the relaxed flush
+ * timer.
  *
- * Invariant: first in, first out; `bytes` is the sum of what waits.
+ * Invariant: `bytes` is the total size of the queued batches.
  */
 import type { Entry } from '../../../raft/types.ts';
 import { type Batch, sizeOf } from './batch.ts';
@@ -22,7 +23,7 @@ export class BatchQueue {
     this.bytes += batch.bytes;
   }
 
-  /** Entries that nobody waits for: joins them to the last batch until that has `limitBytes`. */
+  /** Queues entries that have no waiter. Merges them into the last batch until it exceeds `limitBytes`. */
   add(entries: readonly Entry[], limitBytes: number): void {
     const bytes = sizeOf(false, entries, undefined);
     const last = this.#batches.at(-1);
@@ -37,7 +38,10 @@ export class BatchQueue {
     this.bytes += bytes;
   }
 
-  /** Hands out batches in order until `take` says false; when it throws, the batch at hand stays. Gives the batch that had to stay. */
+  /**
+   * Dequeues batches in order until `take` returns false, and returns the rejected batch. That batch stays
+   * queued, as does one for which `take` throws.
+   */
   drain(take: (batch: Batch) => boolean): Batch | undefined {
     this.#filling = undefined;
     let done = 0;
@@ -53,7 +57,7 @@ export class BatchQueue {
     }
   }
 
-  /** Empties the queue. */
+  /** Removes and returns all batches. */
   takeAll(): Batch[] {
     const all = this.#batches;
     this.#batches = [];

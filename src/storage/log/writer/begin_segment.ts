@@ -1,4 +1,4 @@
-/** Writes the header with which a segment takes its place behind the one before it. */
+/** Writes the header that links a new segment to the previous one. */
 import { DiskError } from '../../disk/disk.ts';
 import { encodeHeader, HEADER_BYTES } from '../segments/format.ts';
 import type { Segment } from '../segments/segment.ts';
@@ -7,8 +7,10 @@ import type { LogStart, WriterState } from './batch.ts';
 import { writeIfRoom } from './write_if_room.ts';
 
 /**
- * `start`, `last`: where the log starts, and its last entry so far; everything before `synced` is durable. False: the disk has no room for the header, and the segment is as
- * it was. REQUIRES: the segment has its position. @throws DiskError; KvError STORAGE_FAILED
+ * Writes a segment's header from the log's `start`, its `last` entry and the durable position `synced`.
+ * Returns false, leaving the segment unchanged, if the disk is full.
+ * REQUIRES: `segment.position` is set.
+ * @throws DiskError, or KvError STORAGE_FAILED.
  */
 export function beginSegment(
   segment: Segment,
@@ -34,7 +36,7 @@ export function beginSegment(
   const { file } = segment;
   const outcome = writeIfRoom(file, [header], 0);
   if (outcome === 'refused') return false;
-  // Whoever opens the log might believe it.
+  // Recovery might accept the partial header as valid, so fail the log.
   if (outcome === 'torn') {
     const error = new DiskError('NO_SPACE', file.path, `${file.path}: part of a header cannot be taken back`);
     throw storageFailed(error);

@@ -1,9 +1,12 @@
 /**
- * Group commit: one fdatasync at a time, and everything written while it runs shares the next one.
+ * Group commit: one fdatasync runs at a time, and all writes made during it share the next one.
  *
- * Invariants: a promise resolves after an fdatasync that began after its bytes were written; promises resolve in the order in which they were
- * asked for; segments are synced oldest first, so `syncedPosition` means everything before it; a failed sync is reported once and never tried
- * again (after it, the kernel may call lost pages clean).
+ * Invariants:
+ * - A promise resolves only after an fdatasync that started after its bytes were written.
+ * - Promises resolve in request order.
+ * - Segments are synced oldest first, so everything before `syncedPosition` is durable.
+ * - A failed sync is reported once and never retried, because the kernel may have marked the lost pages
+ *   clean.
  */
 import { Histogram, SYNC_BOUNDS } from '../../../observability/metrics/instruments.ts';
 import type { Clock } from '../../../ports.ts';
@@ -15,7 +18,7 @@ class Group {
   #resolve: (() => void) | undefined;
   #reject: ((error: unknown) => void) | undefined;
 
-  /** Made on demand: most background syncs have nobody waiting. */
+  /** Creates the promise lazily, because most background syncs have no waiter. */
   wait(): Promise<void> {
     this.promise ??= new Promise<void>((resolve, reject) => {
       this.#resolve = resolve;
@@ -40,17 +43,16 @@ export class GroupCommit {
   #rolled: Segment[] = [];
   #running: Group | undefined;
   #next: Group | undefined;
-  /** The sync that was begun last; never rejects. */
+  /** The most recently started sync. Never rejects. */
   #work: Promise<void> = Promise.resolve();
   #failure: unknown;
   /** Called after every sync with the new `syncedPosition`. */
   onSynced: ((position: number) => void) | undefined;
   readonly #onFailure: (error: unknown) => void;
   readonly #clock: Clock;
-  /** How long syncs take. */
   readonly syncSeconds = new Histogram(SYNC_BOUNDS);
 
-  /** Everything up to `syncedPosition` is durable. */
+  /** REQUIRES: the log is durable up to `syncedPosition`. */
   constructor(current: Segment, syncedPosition: number, onFailure: (error: unknown) => void, clock: Clock) {
     this.#clock = clock;
     this.#current = current;
@@ -58,20 +60,23 @@ export class GroupCommit {
     this.#onFailure = onFailure;
   }
 
-  /** `segment` is the one written to from now on. */
+  /** Makes `segment` the current one. The next sync also covers its predecessor. */
   roll(segment: Segment): void {
     this.#rolled.push(this.#current);
     this.#current = segment;
   }
 
-  /** A new log: everything of before is durable or given up. REQUIRES: `idle()` has resolved. */
+  /**
+   * Switches to a new log after a reset. All earlier data is either durable or discarded.
+   * REQUIRES: `idle()` has resolved.
+   */
   reset(segment: Segment, syncedPosition: number): void {
     this.#rolled = [];
     this.#current = segment;
     this.syncedPosition = syncedPosition;
   }
 
-  /** Sees to it that what is written now gets synced. */
+  /** Schedules a sync of everything written so far. */
   request(): void {
     if (this.#failure !== undefined) return;
     if (this.#running === undefined) {
@@ -83,14 +88,14 @@ export class GroupCommit {
     }
   }
 
-  /** Resolves when everything written by now is durable. */
+  /** Resolves when everything written so far is durable. */
   durable(): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
     this.request();
     return (this.#next ?? this.#running)?.wait() ?? Promise.resolve();
   }
 
-  /** Resolves when no sync runs or is asked for. */
+  /** Resolves when no sync is running or scheduled. */
   async idle(): Promise<void> {
     for (;;) {
       const group = this.#next ?? this.#running;
@@ -99,7 +104,10 @@ export class GroupCommit {
     }
   }
 
-  /** Resolves when the disk is at rest, whatever came of it: only then may files be closed. REQUIRES: nothing is requested any more. */
+  /**
+   * Waits for all sync calls to return, even after a failure, so that files can be closed.
+   * REQUIRES: no further syncs are requested.
+   */
   async quiet(): Promise<void> {
     for (let work: Promise<void> | undefined; work !== this.#work; ) {
       work = this.#work;
@@ -107,7 +115,7 @@ export class GroupCommit {
     }
   }
 
-  /** No sync is started any more; whoever waits is told. */
+  /** Rejects all waiters and prevents further syncs. */
   fail(error: unknown): void {
     if (this.#failure !== undefined) return;
     this.#failure = error;

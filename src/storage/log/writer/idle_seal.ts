@@ -1,23 +1,24 @@
 /**
- * Seals a log to which nothing has been written for a while: makes it durable and says so in it, so that later damage to its end shows.
+ * Seals an idle log by syncing it and appending a watermark, so that recovery can detect later damage to its
+ * tail.
  *
- * Invariant: one timer at most; a log that is sealed and at rest has none.
+ * Invariant: at most one timer is active, and none while the log is sealed and idle.
  */
 import type { TimerHandle, Timers } from '../../../ports.ts';
 
 const IDLE_MS = 1000;
 
-/** What the seal asks of the log's writer. */
+/** The part of the log writer that sealing depends on. */
 export interface SealableLog {
   readonly endPosition: number;
-  /** Something waits to be written: the commit index at least. */
+  /** True if a new commit index has not been written yet. */
   readonly owesCommit: boolean;
-  /** Batches wait, or the log is being reset. */
+  /** True while batches are queued or the log is being reset. */
   readonly isBusy: boolean;
   readonly failure: unknown;
-  /** Resolves when everything written by now is durable. */
+  /** Resolves when everything written so far is durable. */
   durable(): Promise<void>;
-  /** False when there is no room for it. @throws once the log has failed */
+  /** Appends a watermark record. Returns false if there is no space for it. Throws if the log fails. */
   writeWatermark(): boolean;
 }
 
@@ -25,7 +26,7 @@ export class IdleSeal {
   readonly #log: SealableLog;
   readonly #timers: Timers;
   #timer: TimerHandle | undefined;
-  /** The end as of the last look. */
+  /** The log's end position at the previous idle check. */
   #seenPosition = -1;
   #sealedPosition: number;
 
@@ -36,7 +37,7 @@ export class IdleSeal {
     this.#sealedPosition = log.endPosition;
   }
 
-  /** Something was written, or is to be. */
+  /** Starts the idle timer. Call this after a write, or when one is pending. */
   arm(): void {
     if (this.#timer !== undefined || this.#log.failure !== undefined) return;
     this.#timer = this.#timers.after(IDLE_MS, () => {
@@ -50,7 +51,7 @@ export class IdleSeal {
     this.#timer = undefined;
   }
 
-  /** The log was begun anew, and is durable. */
+  /** Treats the log as sealed after a reset, which leaves it durable. */
   reset(): void {
     this.#sealedPosition = this.#log.endPosition;
   }
@@ -64,7 +65,7 @@ export class IdleSeal {
       this.arm();
       return;
     }
-    // A failed sync has been reported by the log itself.
+    // The log itself reports a failed sync.
     log.durable().then(() => this.#seal(position), ignore);
   }
 
@@ -78,7 +79,7 @@ export class IdleSeal {
     try {
       if (!log.writeWatermark()) return;
     } catch {
-      // Reported by the log already; nobody waits for a mark.
+      // The log has already reported the error, and no caller waits for a watermark.
       return;
     }
     this.#sealedPosition = log.endPosition;

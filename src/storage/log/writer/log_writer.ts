@@ -1,10 +1,10 @@
 /**
- * The writing half of the log: a queue (empty in the usual case), the current segment, group commit and the space ahead.
+ * The log's write path: a usually empty queue, the current segment, group commit and preallocation.
  *
- * Invariants: batches reach the file in the order of their submission; a batch lies in one segment; positions are noted only for what is
- * written; what the disk has no room for waits, and is written again in its place before anything else; after any other failed write, and after a failed sync, nothing is written any
- * more; how far the log is durable is noted outside of it (durable_mark.ts) when a segment
- * begins, when the term or the vote has changed, when the log is idle, and at the close.
+ * Invariants: batches are written in submission order and never span segments. Only written entries get a
+ * position. A write that hits a full disk is retried in place before any later one. Any other write error or
+ * a failed sync stops all writing. The durable mark (durable_mark.ts) is updated on a new segment, on a term
+ * or vote change, when idle, and on close.
  */
 import { KvError } from '../../../errors.ts';
 import type { TimerHandle } from '../../../ports.ts';
@@ -33,17 +33,17 @@ import { ObsoleteSegments } from './obsolete_segments.ts';
 import { SegmentSpace } from './segment_space.ts';
 import { writeIfRoom } from './write_if_room.ts';
 
-/** Relaxed: written at the latest when so much waits. */
+/** In relaxed mode, the queue is written as soon as it reaches this size. */
 const RELAXED_BATCH_BYTES = 1024 * 1024;
-/** No more entries are taken while so much waits for room; hard states always are. */
+/** Entries are rejected once this many bytes wait for space. Hard states never are. */
 export const SOFT_QUEUE_BYTES = 16 * 1024 * 1024;
-/** How many bytes of entries may go by before the commit index is written along. */
+/** A changed commit index is piggybacked on an append after this many bytes of entries. */
 const COMMIT_EVERY_BYTES = 64 * 1024;
 const NO_ENTRIES: readonly Entry[] = [];
 const NO_DATA = new Uint8Array(0);
 
 export class LogWriter implements SealableLog {
-  /** Oldest first; the last one is written to. */
+  /** Oldest first. The last one is the current segment. */
   readonly segments: Segment[];
   readonly commit: GroupCommit;
   readonly space: SegmentSpace;
@@ -53,7 +53,7 @@ export class LogWriter implements SealableLog {
   readonly #options: WriterOptions;
   readonly #state: WriterState;
   readonly #encoder = new RecordEncoder();
-  /** The list of `writeAtOnce`, used again and again. */
+  /** One-element array that `writeAtOnce` reuses. */
   readonly #single: Entry[] = [];
   readonly #vote = new Uint8Array(8);
   readonly #voteView = new DataView(this.#vote.buffer);
@@ -61,14 +61,14 @@ export class LogWriter implements SealableLog {
   readonly #obsolete: ObsoleteSegments;
   readonly #queue = new BatchQueue();
   #paused = false;
-  /** Part of the write that was refused last is still there. */
+  /** True if the last write that ran out of space left partial data on disk. */
   #isTorn = false;
   #commitPending = false;
   #bytesSinceCommit = 0;
   #flushTimer: TimerHandle | undefined;
   readonly #seal: IdleSeal;
   readonly #mark: DurableMark;
-  /** Once the log is durable up to here, that is noted outside of it. */
+  /** The durable mark is updated once the log is synced up to this position. */
   #markFrom = Number.POSITIVE_INFINITY;
 
   /** REQUIRES: the segments are durable, and the last one is the current one. */
@@ -100,7 +100,7 @@ export class LogWriter implements SealableLog {
     return this.#current.endPosition;
   }
 
-  /** Bytes of records that surely fit without new disk space. */
+  /** Record bytes that fit in the preallocated space. */
   get roomBytes(): number {
     if (this.space.refusing) return 0;
     const room = Math.max(this.#current.roomBytes, this.space.spareRoomBytes);
@@ -115,7 +115,7 @@ export class LogWriter implements SealableLog {
     return this.#queue.bytes === 0 || this.#queue.bytes + bytes <= SOFT_QUEUE_BYTES;
   }
 
-  /** The commit index moved and nothing else did: it goes along with what is written next. */
+  /** Records that the commit index changed. It is piggybacked on a later write. */
   noteCommit(): void {
     this.#commitPending = true;
     this.#seal.arm();
@@ -134,14 +134,14 @@ export class LogWriter implements SealableLog {
   }
 
   writeWatermark(): boolean {
-    // The mark must not eat what a full disk has left for hard states.
+    // A watermark must not use the space reserved for hard states.
     if (!this.#mayWriteMark({ kind: KIND_WATERMARK, index: 0, term: 0, data: NO_DATA }, false)) return false;
     this.#markFrom = this.endPosition;
     this.commit.request();
     return true;
   }
 
-  /** Notes outside of the log how far it is durable. Where that fails, so does the log. */
+  /** Writes the synced position to the durable mark. An error fails the log. */
   async markDurable(): Promise<void> {
     this.#markFrom = Number.POSITIVE_INFINITY;
     const position = this.commit.syncedPosition;
@@ -154,7 +154,7 @@ export class LogWriter implements SealableLog {
     }
   }
 
-  /** `hardState`: the state's term or vote changed and must be written. See RaftLog.append for the answer. */
+  /** Submits a batch. `hardState` means that the term or vote changed. Returns as `RaftLog.append`. */
   submit(hardState: boolean, entries: readonly Entry[], mustSync: boolean): MaybePromise<void> {
     const { durability } = this.#options;
     if (durability === 'relaxed' && !hardState) return this.#submitRelaxed(entries);
@@ -172,7 +172,7 @@ export class LogWriter implements SealableLog {
     return this.#enqueue(hardState, entries, undefined, sync);
   }
 
-  /** Writes one entry now; false, and nothing has happened, when something waits or there is no room yet. Throws STORAGE_FAILED. */
+  /** Writes one entry now, or returns false if it would have to wait. Throws STORAGE_FAILED. */
   writeAtOnce(entry: Entry): boolean {
     if (this.failure !== undefined) throw this.failure;
     if (this.#queue.length > 0 || this.#paused) return false;
@@ -180,7 +180,7 @@ export class LogWriter implements SealableLog {
     this.#isTorn = false;
     try {
       if (this.#tryWrite(false, this.#single, undefined, recordBytes(entry.data.byteLength))) return true;
-      // Nobody writes it again, and it might come back with the next start.
+      // No retry overwrites the partial entry, so it could reappear after a restart.
       if (this.#isTorn) throw new Error('the disk is full, and part of an entry cannot be taken back');
       return false;
     } catch (error) {
@@ -215,7 +215,7 @@ export class LogWriter implements SealableLog {
     });
   }
 
-  /** Writes a mark; resolves when it, and so everything before it, is durable. */
+  /** Writes a control record. Resolves when it and all earlier records are durable. */
   mark(mark: Mark): Promise<void> {
     return this.#enqueue(this.#commitPending, NO_ENTRIES, mark, true);
   }
@@ -225,7 +225,7 @@ export class LogWriter implements SealableLog {
     return this.#enqueue(this.#commitPending, NO_ENTRIES, undefined, true);
   }
 
-  /** Writes what waits, as far as there is room. */
+  /** Writes queued batches until the queue is empty or space runs out. */
   drain(): void {
     if (this.failure !== undefined || this.#paused) return;
     try {
@@ -253,7 +253,7 @@ export class LogWriter implements SealableLog {
     else waiter.resolve();
   }
 
-  /** False when there is no room yet; throws what the disk throws. */
+  /** Returns false if there is no space yet. Other disk errors propagate. */
   #tryWrite(hardState: boolean, entries: readonly Entry[], mark: Mark | undefined, bytes: number): boolean {
     if (bytes === 0) return true;
     const withCommit = hardState || (this.#commitPending && this.#bytesSinceCommit >= COMMIT_EVERY_BYTES);
@@ -302,7 +302,7 @@ export class LogWriter implements SealableLog {
     this.#commitPending = false;
   }
 
-  /** Sees to it that `bytes` fit into the current segment, if need be by beginning the next one. */
+  /** Returns true if `bytes` fit in the current segment, rolling to the spare one if needed. */
   #makePlace(bytes: number, mayUseReserve: boolean): boolean {
     const needed = mayUseReserve ? bytes : bytes + this.space.reserveBytes;
     if (this.space.refusing) return false;
@@ -325,7 +325,7 @@ export class LogWriter implements SealableLog {
     return true;
   }
 
-  /** Removes the oldest segments. REQUIRES: a mark that says so is durable. */
+  /** Removes the oldest segments. The cut record that drops them must already be durable. */
   async removeOldest(count: number): Promise<void> {
     try {
       await this.#obsolete.remove(this.segments.splice(0, count));
@@ -335,8 +335,8 @@ export class LogWriter implements SealableLog {
   }
 
   /**
-   * Begins a new log after `start`, in one step that is durable when `adopt` is called; then removes the old segments. What waited to be written
-   * is given up: it belonged to the old log. Throws the disk's error, with nothing changed, when the disk is full.
+   * Atomically starts a new log after `start`, calls `adopt` once it is durable, then removes the old
+   * segments and discards their queued batches. On a full disk, throws the disk error and changes nothing.
    */
   async reset(start: { index: number; term: number }, adopt: (start: LogStart) => void): Promise<void> {
     this.#paused = true;
@@ -371,7 +371,7 @@ export class LogWriter implements SealableLog {
       if (this.failure !== undefined) throw this.failure;
       await this.#obsolete.remove(old);
     } catch (error) {
-      // A header that may or may not be there: nothing can be appended to the old log any more, not even after a full disk.
+      // The new header may be on disk, so the old log is unusable even if the error is NO_SPACE.
       const failure = this.fail(error);
       for (const batch of givenUp) batch.waiter?.reject(failure);
       throw failure;
@@ -386,7 +386,7 @@ export class LogWriter implements SealableLog {
     this.drain();
   }
 
-  /** Poisons the log for good. */
+  /** Fails the log permanently and rejects all pending appends. */
   fail(error: unknown): KvError {
     if (this.failure !== undefined) return this.failure;
     const failure = storageFailed(error);
@@ -405,7 +405,10 @@ export class LogWriter implements SealableLog {
     this.#flushTimer = undefined;
   }
 
-  /** Writes what waits, makes it durable and marks the orderly close; what still has no room then is given up (NO_SPACE). Nothing after a failure. */
+  /**
+   * Drains the queue, syncs and writes a close record, unless the log has failed. Batches that still lack
+   * space reject with NO_SPACE.
+   */
   async finish(): Promise<void> {
     for (this.drain(); this.#queue.length > 0 && !this.space.full; this.drain()) await this.space.settled();
     this.#giveUp(new KvError('NO_SPACE', 'the log was closed before there was room', { maybeApplied: true }));
@@ -417,7 +420,7 @@ export class LogWriter implements SealableLog {
     if (this.failure !== undefined) throw this.failure;
   }
 
-  /** Writes a mark that the log can do without; false when it has no place. */
+  /** Writes an optional control record. Returns false if it does not fit. */
   #mayWriteMark(mark: Mark, mayUseReserve: boolean): boolean {
     const withHardState = this.#commitPending;
     const bytes = sizeOf(withHardState, NO_ENTRIES, mark);
@@ -439,7 +442,7 @@ export class LogWriter implements SealableLog {
     for (const segment of this.segments) await segment.file.close();
   }
 
-  /** Whoever waits for room is told that there will be none. */
+  /** Rejects all queued batches. */
   #giveUp(error: KvError): void {
     for (const batch of this.#queue.takeAll()) batch.waiter?.reject(error);
   }

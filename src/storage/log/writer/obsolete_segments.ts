@@ -1,8 +1,9 @@
 /**
- * Segments that are no longer part of the log, on their way off the disk.
+ * Deletes segments that are no longer part of the log.
  *
- * Invariants: removed oldest first, each removal durable before the next, so that a crash leaves a log without gaps; a disk that takes room to remove a file and has none is
- * asked again with the next removal, or at the next start.
+ * Invariants:
+ * - Segments are removed oldest first, and each removal is durable before the next, so a crash leaves no gap.
+ * - A removal that fails with NO_SPACE is retried with the next removal or at the next start.
  */
 import type { Disk } from '../../disk/disk.ts';
 import { removeFile } from '../recovery/recovery.ts';
@@ -23,7 +24,10 @@ export class ObsoleteSegments {
     this.#space = space;
   }
 
-  /** REQUIRES: what says that the log begins behind these segments is durable. @throws DiskError */
+  /**
+   * REQUIRES: the record or header that makes these segments obsolete is durable.
+   * @throws DiskError
+   */
   async remove(segments: readonly Segment[]): Promise<void> {
     this.#segments.push(...segments);
     try {

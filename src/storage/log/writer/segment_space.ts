@@ -1,10 +1,16 @@
 /**
- * Space ahead of the log: keeps zeros written in the current segment and a next segment ready, in the background.
+ * Preallocates log space in the background: writes zeros ahead in the current segment and prepares a spare
+ * segment.
  *
- * While appends are large, or not synced, and the disk is far from full, zeros are not worth their price: appends then go straight past `zeroedEnd`.
+ * If appends are large or unsynced and the disk has ample space, zeroing costs more than it saves. Appends
+ * then extend the file past `zeroedEnd`.
  *
- * Invariants: zeros are only written beyond `zeroedEnd`, appends only below it or while no zeros are being written, so the two never meet; a spare segment's name is durable before it is
- * used; a full disk is not a failure: it is tried again after a second, until there is room. Any other error is one, and so is a sync that fails for want of room.
+ * Invariants:
+ * - Zeroing never overlaps an append. Zeros go past `zeroedEnd`, and appends go there only while no zeroing
+ *   runs.
+ * - A spare segment's directory entry is durable before the segment is used.
+ * - A full disk is retried every second. Any other error fails the log, as does a sync that fails with
+ *   NO_SPACE.
  */
 import { exponentialBounds, Histogram } from '../../../observability/metrics/instruments.ts';
 import type { Ports, TimerHandle } from '../../../ports.ts';
@@ -14,19 +20,19 @@ import { Segment } from '../segments/segment.ts';
 import { isNoSpace, syncFailed } from '../segments/storage_failure.ts';
 
 const RETRY_MS = 1000;
-/** Whoever waits for room while none is being made (the log is being reset) looks again so often. */
+/** Poll interval for callers that wait for space while no preallocation runs, as during a reset. */
 const IDLE_LOOK_MS = 10;
-/** Zeros written (and synced) in one go: an fdatasync of appended entries waits for at most so many of them. */
+/** Maximum zeros written and synced per step. Bounds the delay that they add to an append's fdatasync. */
 const MAX_STEP_BYTES = 1024 * 1024;
 const ZEROS = new Uint8Array(MAX_STEP_BYTES);
 const RESERVE_BYTES = 64 * 1024;
-/** Appends of this size gain less from zeros written ahead than writing every byte twice costs. */
+/** From this append size on, writing every byte twice costs more than preallocation saves. */
 const LARGE_APPEND_BYTES = 64 * 1024;
-/** A disk with this much left will not be full within the second until it is asked again. */
+/** With this much free space, the disk is assumed not to fill up before the next check a second later. */
 const AMPLE_BYTES = 256 * 1024 * 1024;
-/** So many bytes may be appended without a look at the clock: far fewer than AMPLE_BYTES. */
+/** Bytes that may be appended between clock reads. Must be far below `AMPLE_BYTES`. */
 const UNCLOCKED_BYTES = 1024 * 1024;
-/** From 256 bytes to 16 MiB. */
+/** Histogram buckets from 256 bytes to 16 MiB. */
 const APPEND_BOUNDS = exponentialBounds(256, 4, 9);
 
 export interface SpaceOptions {
@@ -40,7 +46,7 @@ export interface SpaceOptions {
 }
 
 export class SegmentSpace {
-  /** Kept free for hard states: elections go on when there is no room for entries. */
+  /** Space reserved for hard states, so that elections still work when entries no longer fit. */
   readonly reserveBytes: number;
   spare: Segment | undefined;
   #current: Segment;
@@ -50,20 +56,20 @@ export class SegmentSpace {
   #extending: { readonly segment: Segment; readonly ended: Promise<void> } | undefined;
   #stopped = false;
   #full = false;
-  /** The disk takes nothing at the moment, not even in place of zeros: it copies what is overwritten. */
+  /** True while even overwriting zeros fails, as on a full copy-on-write file system. */
   #refusing = false;
   #retryAtMs = 0;
   #retry: TimerHandle | undefined;
   #stepWaiters: (() => void)[] = [];
-  /** As of `#measuredAtMs`; nothing is taken for granted before it was asked for. */
+  /** Free disk space as of `#measuredAtMs`. Zero until the first measurement. */
   #spaceLeftBytes = 0;
   #measuredAtMs = 0;
   #measuring = false;
-  /** What may be appended before the clock is asked whether the measure is old. */
+  /** Bytes left to append before the age of the free space measurement is checked. */
   #unclockedBytes = 0;
-  /** Bytes of single appends. */
+  /** Histogram of append sizes in bytes. */
   readonly appendSizes = new Histogram(APPEND_BOUNDS);
-  /** A moving average of what is appended at once. */
+  /** Moving average of the append size. */
   #appendBytes = 0;
   readonly #largeBytes: number;
   readonly #stepBytes: number;
@@ -84,7 +90,7 @@ export class SegmentSpace {
     this.#onRoom = onRoom;
     this.#onFailure = onFailure;
     this.#stepBytes = Math.max(1024, Math.min(MAX_STEP_BYTES, Math.floor(preallocateBytes / 4)));
-    // Without an fdatasync a append there is nothing to gain from zeros but the certainty of room.
+    // Without an fdatasync per append, zeros only reserve space, so treat every append as large.
     this.#largeBytes = options.syncZeros ? Math.min(LARGE_APPEND_BYTES, preallocateBytes) : 0;
     this.reserveBytes = Math.floor(Math.min(RESERVE_BYTES, preallocateBytes / 4, segmentSizeBytes / 8));
   }
@@ -98,12 +104,15 @@ export class SegmentSpace {
     return this.#full;
   }
 
-  /** True while the zeros that are there are no promise of room. */
+  /** True while writes fail even in preallocated space. */
   get refusing(): boolean {
     return this.#refusing;
   }
 
-  /** The disk had no room for an append, whatever was known of it. `overZeros`: in the place of zeros. Whoever waits writes again once there is room. */
+  /**
+   * Records that an append hit NO_SPACE. `overZeros` means that it was within preallocated space. Queued
+   * writes are retried once space is available.
+   */
   refused(overZeros: boolean): void {
     this.#spaceLeftBytes = 0;
     this.#measuredAtMs = this.#options.ports.clock.monotonicMs();
@@ -129,7 +138,10 @@ export class SegmentSpace {
     this.poke();
   }
 
-  /** True when there was ample room for `bytes` on the disk when it was last asked, about a second or UNCLOCKED_BYTES of appends ago at most. */
+  /**
+   * Returns true if the last measurement showed ample free space beyond `bytes`. Refreshes a measurement
+   * older than a second, checking its age every `UNCLOCKED_BYTES` of appends.
+   */
   likely(bytes: number): boolean {
     if (this.#unclockedBytes <= 0) {
       this.#unclockedBytes = UNCLOCKED_BYTES;
@@ -138,7 +150,7 @@ export class SegmentSpace {
     return !this.#full && this.#spaceLeftBytes > bytes + AMPLE_BYTES;
   }
 
-  /** Asks the disk how much room there is. */
+  /** Refreshes the free disk space measurement. */
   async measure(): Promise<void> {
     if (this.#measuring || this.#stopped) return;
     const { disk, path, ports } = this.#options;
@@ -153,7 +165,7 @@ export class SegmentSpace {
     }
   }
 
-  /** Takes note of an append. */
+  /** Updates the append size statistics. */
   appended(bytes: number): void {
     this.appendSizes.observe(bytes);
     this.#appendBytes += (bytes - this.#appendBytes) / 16;
@@ -164,12 +176,12 @@ export class SegmentSpace {
     return this.#appendBytes >= this.#largeBytes && this.likely(0);
   }
 
-  /** True when so many bytes would be appended past the zeros: nothing has to be made ready for them. */
+  /** Returns true if an append of `bytes` would extend the file and so needs no preallocation. */
   skipsZeros(bytes: number): boolean {
     return this.#appendsAreLarge() && this.likely(bytes);
   }
 
-  /** True when `bytes` may be written to the current segment past its zeros, now. */
+  /** Returns true if `bytes` may be written past the current segment's zeros right now. */
   mayExtend(bytes: number): boolean {
     if (this.#work !== undefined || this.#current.end + bytes > this.#options.segmentSizeBytes) return false;
     if (!this.#appendsAreLarge() || !this.likely(bytes)) return false;
@@ -177,18 +189,18 @@ export class SegmentSpace {
     return true;
   }
 
-  /** An append of so many bytes waits for room. */
+  /** Requests space for a pending append of `bytes`. */
   want(bytes: number): void {
     this.#wantedBytes = Math.max(this.#wantedBytes, bytes);
     this.poke();
   }
 
-  /** Nobody waits any more. */
+  /** Clears the space request once no append is waiting. */
   satisfied(): void {
     this.#wantedBytes = 0;
   }
 
-  /** Makes more space in the background, if there should be more. Cheap when not. */
+  /** Starts background preallocation if any is needed. Otherwise this call is cheap. */
   poke(): void {
     if (this.#work !== undefined || this.#stopped) return;
     if (this.#full && this.#options.ports.clock.monotonicMs() < this.#retryAtMs) return;
@@ -196,7 +208,10 @@ export class SegmentSpace {
     this.#work = this.#run();
   }
 
-  /** Resolves when making room has come a step further, or after a moment where nothing is being made: look again then. */
+  /**
+   * Resolves after the next preallocation step, or after a short delay if none is running. The caller then
+   * checks for space again.
+   */
   madeSome(): Promise<void> {
     if (this.#work === undefined) {
       return new Promise((resolve) => this.#options.ports.timers.after(IDLE_LOOK_MS, resolve));
@@ -208,12 +223,15 @@ export class SegmentSpace {
     for (const resolve of this.#stepWaiters.splice(0)) resolve();
   }
 
-  /** Resolves when the background work has ended (done, or out of room). */
+  /** Resolves when background preallocation has finished or run out of space. */
   async settled(): Promise<void> {
     await this.#work;
   }
 
-  /** The spare becomes the current segment. REQUIRES: there is one. */
+  /**
+   * Makes the spare segment the current one.
+   * REQUIRES: a spare exists.
+   */
   takeSpare(): Segment {
     const spare = this.spare;
     if (spare === undefined) throw new Error('no spare segment');
@@ -222,7 +240,7 @@ export class SegmentSpace {
     return spare;
   }
 
-  /** Work under way is finished, none is begun until `resume`. */
+  /** Waits for the running step and suspends preallocation until `resume`. */
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#retry?.cancel();
@@ -233,13 +251,16 @@ export class SegmentSpace {
   resume(current: Segment): void {
     this.#current = current;
     this.#stopped = false;
-    // What was tried again later is tried now: `stop` has ended the wait, and the segments that went may have made room.
+    // Retry immediately: `stop` cancelled the retry timer, and removed segments may have freed space.
     this.#full = false;
     this.#refusing = false;
     this.poke();
   }
 
-  /** A new segment file with some zeros in it, durable by name. Removes what it began when the disk is full. */
+  /**
+   * Creates a segment file with a durable directory entry and some zeros. Removes it again if the disk is
+   * full.
+   */
   async create(): Promise<Segment> {
     const { disk, path, ports, preallocateBytes, segmentSizeBytes } = this.#options;
     const segment = await createSegmentFile(disk, path, this.#nextSequence, ports);
@@ -250,7 +271,7 @@ export class SegmentSpace {
       if (isNoSpace(error)) {
         await segment.file.close();
         await disk.remove(`${path}/${segment.name}`);
-        // The sequence will be used again: this name must not come back beside it.
+        // The sequence number will be reused, so this file must not reappear after a crash.
         await synced(disk.syncDirectory(path));
       }
       throw error;
@@ -263,12 +284,12 @@ export class SegmentSpace {
     try {
       while (!this.#stopped) {
         await this.measure();
-        // Chosen only now: while the disk was asked, the segments may have moved on.
+        // Choose the step after measuring, because the segments may have changed during the await.
         const step = this.#nextStep();
         if (step === undefined) break;
         await step();
         this.#full = false;
-        // Still this.#work: what the callback appends must not start a second run.
+        // `#work` is still set here, so appends made by the callback cannot start a second run.
         this.#onRoom();
         this.#stepEnded();
       }
@@ -298,7 +319,7 @@ export class SegmentSpace {
       }
       if (segmentSizeBytes - current.end >= preallocateBytes) return undefined;
     }
-    // The current segment is nearly used up, or too small for what waits.
+    // The current segment is nearly full, or too small for the pending append.
     const spare = this.spare;
     if (spare === undefined) return () => this.#createSpare();
     const ahead = this.#appendsAreLarge() ? 0 : Math.min(preallocateBytes, segmentSizeBytes);
@@ -308,7 +329,7 @@ export class SegmentSpace {
     return () => this.#extend(spare, Math.min(step, size - spare.zeroedEnd));
   }
 
-  /** How much to write in one go: what somebody waits for with as few rounds as may be, anything else a little at a time. */
+  /** Returns the size of the next step: large if an append waits for space, otherwise small. */
   #stepOf(missingBytes: number): number {
     return Math.max(this.#stepBytes, Math.min(missingBytes, MAX_STEP_BYTES));
   }
@@ -330,7 +351,7 @@ export class SegmentSpace {
     segment.zeroedEnd += bytes;
   }
 
-  /** Resolves when no zeros are being written to a segment that is no longer the current one: only then may its file be closed. */
+  /** Waits until zeroing of an old segment has finished, so that its file can be closed. */
   async release(segment: Segment): Promise<void> {
     if (this.#extending?.segment === segment) await this.#extending.ended;
   }
@@ -344,10 +365,10 @@ async function synced(sync: Promise<void>): Promise<void> {
   }
 }
 
-/** For whoever waits for an end and leaves the outcome to others. */
+/** Ignores the outcome of a promise whose error is handled elsewhere. */
 function nothing(): void {}
 
-/** An empty file for a segment, under a name that was never used before. */
+/** Creates an empty segment file with a unique, randomly salted name. */
 export async function createSegmentFile(
   disk: Disk,
   path: string,

@@ -1,23 +1,27 @@
 /**
- * Writes to the log that a full disk may refuse although there was room a moment ago.
+ * Handles log writes that unexpectedly hit a full disk.
  *
- * A part of such a write may be there. Zeros that are written behind it later could complete it, so its beginning is blanked.
+ * Such a write may be partly on disk, and zeros preallocated after it could complete it into a valid record.
+ * Its start is therefore overwritten with zeros.
  */
 import type { DiskFile } from '../../disk/disk.ts';
 import { HEADER_BYTES } from '../segments/format.ts';
 import { isNoSpace } from '../segments/storage_failure.ts';
 
-/** A segment's header, and more than a record's. */
+/** Enough zeros to erase a segment header or a record header. */
 const NOTHING = new Uint8Array(HEADER_BYTES);
 
 /**
- * - written: all of it
- * - refused: the disk has no room, and nothing is left that could read as a record or a header
- * - torn: the disk has no room, not even for blanking what is left of the write
+ * - written: the whole write succeeded.
+ * - refused: the disk is full, and nothing remains that could parse as a record or header.
+ * - torn: the disk is full, and the partial write could not be erased.
  */
 export type WriteOutcome = 'written' | 'refused' | 'torn';
 
-/** What was not written is to be written again in the same place, before anything behind it. @throws DiskError */
+/**
+ * Attempts a write. If it does not succeed, the caller must retry at the same offset before writing past it.
+ * @throws DiskError
+ */
 export function writeIfRoom(file: DiskFile, parts: readonly Uint8Array[], offset: number): WriteOutcome {
   try {
     file.writeSync(parts, offset);
@@ -30,10 +34,10 @@ export function writeIfRoom(file: DiskFile, parts: readonly Uint8Array[], offset
 
 function isBlanked(file: DiskFile, offset: number): boolean {
   try {
-    // Takes no new room, but for disks that copy on write.
+    // Overwriting needs no free space, except on copy-on-write file systems.
     file.writeSync([NOTHING], offset);
   } catch (error) {
-    // What matters is what can be read.
+    // Ignore NO_SPACE, because the read below determines the result.
     if (!isNoSpace(error)) throw error;
   }
   const found = new Uint8Array(HEADER_BYTES);

@@ -1,20 +1,24 @@
 /**
- * What to compact next: a pure function of the levels (docs/decisions/0009_leveled_compaction.md argues the choice).
+ * Picks the next compaction as a pure function of the levels (docs/decisions/0009_leveled_compaction.md).
  *
- * Leveled compaction (O'Neil et al., "The log-structured merge-tree", 1996; LevelDB's and RocksDB's form of it). Level 0 is due when it holds `l0Trigger` runs, a
- * deeper level when it is larger than its target. Targets follow the data, as RocksDB's dynamic level sizes do, but share the growth evenly: the tree uses the
- * fewest levels k with levelBaseBytes * growth^k >= its size, and level i < k may hold levelBaseBytes * m^i, where m = (size / levelBaseBytes)^(1/k) <= growth.
- * Expected write amplification for random overwrites: 1 (flush) + (1 + m) for each of the k levels; 1 for a load in key order, whose tables only move. Space: up to
- * 1 + 1/m + what lies in level 0.
+ * This is leveled compaction as in LevelDB and RocksDB (O'Neil et al., "The log-structured merge-tree",
+ * 1996). Level 0 is due at `l0Trigger` runs, and a deeper level when it exceeds its target size. Targets are
+ * dynamic, as in RocksDB, but with an equal ratio between levels. The tree uses the smallest k with
+ * levelBaseBytes * growth^k >= size. Level i < k may hold levelBaseBytes * m^i, where m = (size /
+ * levelBaseBytes)^(1/k) <= growth. Expected write amplification is 1 + k * (1 + m) for random overwrites, and
+ * 1 for a sequential load. Space amplification is up to 1 + 1/m, plus level 0.
  *
- * From a level n >= 1 the table with the least bytes below it per byte of its own is taken (RocksDB's kMinOverlappingRatio, the cheapest choice in its
- * measurements). What has nothing below it moves without being rewritten, unless that would set it over too much of the level after (LevelDB's grandparents).
+ * Below level 0, the picker chooses the table with the lowest overlap ratio (kMinOverlappingRatio, the
+ * cheapest in RocksDB's measurements). A table without overlap moves down without a rewrite, unless it would
+ * overlap too much of the grandparent level.
  *
- * Sizes in order, tables are rewritten whose garbage pays for it: versions superseded, and tombstones, at or below the compact revision, by estimate. It ends: each such
- * compaction moves a table's content down a level, or raises its `cleanedRevision`, which the estimate starts from, or removes all tombstones from it.
+ * If no level is due, it rewrites tables with enough estimated garbage: superseded versions and tombstones at
+ * or below the compact revision. This terminates, because each rewrite moves data down, raises
+ * `cleanedRevision` (the estimate's baseline), or removes all tombstones.
  *
- * Invariants of every answer: no older version of a key stays above a newer one (from level 0 all that overlaps goes together); the span of the inputs holds no
- * table of the output level that is not among them; damaged tables are in none.
+ * Invariants:
+ * - No older version of a key stays above a newer one. Overlapping level 0 tables compact together.
+ * - Every output-level table within the inputs' key span is an input. Damaged tables never are.
  */
 import { compareKeys } from '../../../record.ts';
 import {
@@ -28,10 +32,10 @@ import {
 import { garbageBytes, garbageShare, mayHoldGarbage } from './garbage.ts';
 
 export interface CompactionOptions {
-  /** About the bytes of `l0Trigger` flushes. */
+  /** Approximately the total size of `l0Trigger` flushes. */
   readonly levelBaseBytes: number;
   readonly growth: number;
-  /** Runs in level 0 that make it due. */
+  /** Number of level 0 runs that triggers a compaction. */
   readonly l0Trigger: number;
   readonly tableSizeBytes: number;
 }
@@ -40,7 +44,7 @@ export interface Move {
   readonly kind: 'move';
   readonly tables: readonly PlacedTable[];
   readonly from: number;
-  /** Where they go. */
+  /** The destination level. */
   readonly level: number;
 }
 
@@ -49,30 +53,30 @@ export interface Merge {
   readonly reason: 'runs' | 'size' | 'garbage' | 'fragments' | 'split';
   /** Sorted runs, newest first. */
   readonly inputs: readonly (readonly PlacedTable[])[];
-  /** Where the output goes. */
+  /** The output level. */
   readonly level: number;
-  /** Where something lies below the output: tombstones must stay there. */
+  /** Key spans with older data below the output. Tombstones in them must be kept. */
   readonly below: readonly KeySpan[];
-  /** Outputs are cut near this: smaller where a full table would overlap too much of the level after. */
+  /** Target output size. Reduced if a full table would overlap too much of the next level. */
   readonly tableSizeBytes: number;
-  /** Outputs also end before each of these keys, which ascend. */
+  /** Ascending keys at which a new output table must start. */
   readonly cutBefore?: readonly Uint8Array[];
 }
 
 export type Compaction = Move | Merge;
 
-/** A table that moves may overlap so many tables' bytes two levels down; rewriting it later would cost that much. */
+/** Maximum grandparent overlap of a moved table, in table sizes. Bounds its later compaction cost. */
 const MAX_GRANDPARENT_TABLES = 10;
-/** A compaction takes more tables of its upper level along, where they cost nothing below, up to so many tables' bytes. */
+/** Limit, in table sizes, on a compaction that is expanded with more upper-level tables. */
 const MAX_EXPANDED_TABLES = 25;
-/** Outputs are at least this part of a table. */
+/** The target output size is at least the table size divided by this. */
 const MAX_PIECES = 16;
-/** So many neighbours that fit into one table become one. */
+/** Minimum number of adjacent small tables that are merged into one. */
 const FRAGMENTS = 8;
-/** Garbage pays for a compaction when it is this share of what is read for it. */
+/** Minimum fraction of garbage in the input that justifies a compaction. */
 const GARBAGE_SHARE = 0.25;
 
-/** The bytes that each level may hold; no bound for the last one in use and those below. */
+/** Returns each level's target size. It is Infinity for level 0 and from the last used level down. */
 export function levelTargets(levels: Levels, options: CompactionOptions): number[] {
   const { levelBaseBytes } = options;
   const total = bytesOfTables(levels.all());
@@ -83,7 +87,7 @@ export function levelTargets(levels: Levels, options: CompactionOptions): number
   );
 }
 
-/** How full each level is: at 1 level 0 is due, above 1 the others are. */
+/** Returns each level's compaction score. Level 0 is due at 1, and the others above 1. */
 export function levelScores(levels: Levels, options: CompactionOptions): number[] {
   const targets = levelTargets(levels, options);
   return levels.levels.map((tables, level) =>
@@ -91,7 +95,7 @@ export function levelScores(levels: Levels, options: CompactionOptions): number[
   );
 }
 
-/** About how many bytes must be rewritten until every level is in order. */
+/** Estimates the bytes to rewrite until every level is within its target. */
 export function pendingCompactionBytes(levels: Levels, options: CompactionOptions): number {
   const targets = levelTargets(levels, options);
   const sizes = levels.levels.map(bytesOfTables);
@@ -105,14 +109,14 @@ export function pendingCompactionBytes(levels: Levels, options: CompactionOption
   return pending;
 }
 
-/** The last level that a tree of so many bytes uses. */
+/** Returns the deepest level that a tree of this size uses. */
 export function lastLevelFor(totalBytes: number, options: CompactionOptions): number {
   let last = 1;
   while (last < DEEPEST_LEVEL && options.levelBaseBytes * options.growth ** last < totalBytes) last++;
   return last;
 }
 
-/** The next compaction; undefined when there is nothing to do, or nothing that leaves the damaged tables alone. */
+/** Returns the next compaction, or undefined if none is needed or all would involve damaged tables. */
 export function pickCompaction(
   levels: Levels,
   compactRevision: number,
@@ -122,7 +126,7 @@ export function pickCompaction(
   return new Picker(levels, compactRevision, options, damaged).pick();
 }
 
-/** The compaction that removes the largest share of garbage, whatever else is due; undefined when none is worth it. */
+/** Returns the merge with the highest garbage ratio, ignoring level scores, if any is worthwhile. */
 export function pickGarbage(
   levels: Levels,
   compactRevision: number,
@@ -132,7 +136,10 @@ export function pickGarbage(
   return new Picker(levels, compactRevision, options, damaged).garbage();
 }
 
-/** A merge of sorted runs, newest first, into `level`. REQUIRES: the invariants at the top of this file. */
+/**
+ * Plans a merge of sorted runs (newest first) into `level`.
+ * REQUIRES: the inputs satisfy the invariants at the top of this file.
+ */
 export function planMerge(
   levels: Levels,
   inputs: readonly (readonly PlacedTable[])[],
@@ -157,7 +164,7 @@ export function planMerge(
   };
 }
 
-/** Tables of level 0 that were flushed before these and may hold some of their keys. */
+/** Returns the level 0 tables that overlap `span` and were flushed before all of `tables`. */
 export function olderInLevel0(
   levels: Levels,
   tables: readonly PlacedTable[],
@@ -171,7 +178,7 @@ function keysOf({ smallestKey, largestKey }: KeySpan): KeySpan {
   return { smallestKey, largestKey };
 }
 
-/** The size of outputs with which each overlaps no more of the next level than MAX_GRANDPARENT_TABLES, if they are alike. */
+/** Returns an output size that keeps overlap within `MAX_GRANDPARENT_TABLES`, assuming uniform keys. */
 function cutBytes(
   levels: Levels,
   tables: readonly PlacedTable[],
@@ -254,7 +261,7 @@ class Picker {
     return this.#merge(this.#expand(level, best), level + 1, 'size');
   }
 
-  /** The table with the least bytes below it per byte of its own, and what is below it. */
+  /** Returns the table with the lowest overlap ratio, and the next-level tables that it overlaps. */
   #cheapest(level: number, tables: readonly PlacedTable[]): Pair | undefined {
     let best: Pair | undefined;
     let bestRatio = Number.POSITIVE_INFINITY;
@@ -268,7 +275,7 @@ class Picker {
     return best;
   }
 
-  /** Takes more of the upper level along where that adds nothing to the lower one (as LevelDB does). */
+  /** Adds upper-level tables that require no additional lower-level input, as LevelDB does. */
   #expand(level: number, { upper, lower }: Pair): PlacedTable[][] {
     if (lower.length === 0) return [[...upper], []];
     const hull = spanOf([...upper, ...lower]);
@@ -319,7 +326,7 @@ class Picker {
     return merge !== undefined && this.#isSound(merge.inputs.flat()) ? merge : undefined;
   }
 
-  /** Bytes that a compaction would be rid of, by estimate. */
+  /** Estimates how many bytes a merge would reclaim. */
   #gain(merge: Merge, level: number): number {
     const lower = merge.level > level ? (merge.inputs.at(-1) ?? []) : [];
     const records = lower.reduce((sum, { info }) => sum + info.recordCount, 0);
@@ -331,7 +338,7 @@ class Picker {
     }, 0);
   }
 
-  /** Neighbours that are much smaller than a table becomes. */
+  /** Finds a run of adjacent small tables that can be merged into one. */
   #fragments(): Merge | undefined {
     for (let level = 1; level <= DEEPEST_LEVEL; level++) {
       const tables = this.#levels.level(level);
@@ -358,7 +365,7 @@ class Picker {
     return planMerge(this.#levels, inputs, level, reason, this.#options);
   }
 
-  /** Whether a table with nothing below it in `level` may go there as it is. */
+  /** Returns true if a table that overlaps nothing in `level` may move there without a rewrite. */
   #mayMove(table: PlacedTable, level: number): boolean {
     const isBottom = !this.#levels.liesAbove(level - 1, table.info);
     if (garbageShare(table, this.#compactRevision, isBottom) >= GARBAGE_SHARE) return false;
@@ -377,16 +384,16 @@ interface Pair {
   readonly lower: readonly PlacedTable[];
 }
 
-/** Tables of levels 0 and 1 that hang together by overlapping; at least one of level 0. */
+/** Transitively overlapping tables from levels 0 and 1, with at least one from level 0. */
 interface Group {
-  /** Of level 0, in its order. */
+  /** The level 0 tables, in that level's order. */
   readonly upper: PlacedTable[];
-  /** Of level 1, in its order. */
+  /** The level 1 tables, in key order. */
   readonly lower: PlacedTable[];
   readonly all: PlacedTable[];
 }
 
-/** First the group of most runs, then the one that is cheapest for them. */
+/** Ranks groups by their number of runs. Ties favor the smaller share of level 1 bytes. */
 function weight(group: Group): number {
   const runs = new Set(group.upper.map((table) => table.flushSequence)).size;
   const upperBytes = bytesOfTables(group.upper);

@@ -1,22 +1,24 @@
 /**
- * A part of a compaction for which there is room, where there is none for all of it.
+ * Reduces a compaction to a part that fits in the available disk space.
  *
- * A merge writes its output before its inputs go, so a whole one may need as much room as the store has data. It is done in parts instead:
+ * A merge writes its output before deleting its inputs, so it may need as much free space as the whole store.
+ * The fallbacks are:
  *
- * 1. Of level 0 the oldest runs, as many as fit; of a deeper level a single table; each with what lies below.
- * 2. Where that is too much: the upper tables are rewritten in their place, one at a time, and end where the tables below begin (`split`). From then on each lies over one
- *    table at most, and can be merged with that one alone.
+ * 1. Merge only the oldest level 0 runs that fit, or one table of a deeper level, with the tables they
+ *    overlap.
+ * 2. If that is still too large, split the upper tables one at a time at the boundaries of the tables below
+ *    (`split`). Each piece then overlaps at most one table and can be merged with it alone.
  *
- * So the most that a part needs is room for two tables (docs/decisions/0019_room_to_work_free.md).
+ * A part therefore needs space for at most two tables (docs/decisions/0019_room_to_work_free.md).
  *
- * Invariants: those of compaction_picker.ts; of level 0, runs go down only when no older one that overlaps them stays. It ends: a split leaves tables that are never split
- * again for the same tables below.
+ * The invariants of compaction_picker.ts hold. A level 0 run moves down only if no older overlapping run
+ * stays behind. Splitting terminates, because a piece is never split again over the same lower tables.
  */
 import { compareKeys } from '../../../record.ts';
 import { type Levels, type PlacedTable, spanOf } from '../format/levels.ts';
 import { type Compaction, type CompactionOptions, type Merge, planMerge } from './compaction_picker.ts';
 
-/** Gives `merge` itself where it fits; undefined: no part of it does. */
+/** Returns `merge` if it fits, otherwise a part that fits, or undefined if none does. */
 export function fitToRoom(
   levels: Levels,
   merge: Merge,
@@ -38,7 +40,10 @@ export function fitToRoom(
   return firstSplit(levels, upper, from, options, fits);
 }
 
-/** Runs of level 0, newest first: without the newest one, without the newest two, ... */
+/**
+ * Returns shrinking subsets of the level 0 runs: all but the newest, all but the newest two, and so on. Each
+ * is ordered newest first.
+ */
 function oldestRuns(upper: readonly PlacedTable[]): PlacedTable[][][] {
   const bySequence = new Map<number, PlacedTable[]>();
   for (const table of upper) {

@@ -1,25 +1,29 @@
 /**
- * Estimates of what a rewriting would remove from a table, from the counts in its properties: revisions are taken to be spread evenly over the table's span.
+ * Estimates from a table's property counts how much a rewrite would remove. Revisions are assumed to be
+ * uniformly distributed over the table's revision range.
  *
- * Invariant: the estimate is 0 for a table that was rewritten since there was anything to remove (its `cleanedRevision` is at the compact revision), except for
- * tombstones, which count for as long as a rewriting is certain to remove them or to carry them further down.
+ * Invariant: a table whose `cleanedRevision` has reached the compact revision has no estimated garbage,
+ * except for tombstones that a rewrite is certain to remove or move down.
  */
 import type { PlacedTable } from '../format/levels.ts';
 
-/** The share of revisions in (after, largest] that are at or below `revision`. */
+/** Returns the fraction of revisions in (after, largest] that are at or below `revision`. */
 function passedShare(after: number, largest: number, revision: number): number {
   if (revision <= after) return 0;
   return revision >= largest ? 1 : (revision - after) / (largest - after);
 }
 
-/** Versions that a newer one in the same table supersedes, at or below the compact revision. */
+/** Estimates the number of versions superseded within the table at or below the compact revision. */
 function supersededCount({ info, cleanedRevision }: PlacedTable, compactRevision: number): number {
   if (cleanedRevision >= info.largestRevision) return 0;
   const after = Math.max(cleanedRevision, info.smallestRevision - 1);
   return (info.recordCount - info.keyCount) * passedShare(after, info.largestRevision, compactRevision);
 }
 
-/** Tombstones at or below the compact revision that a rewriting removes (at the bottom) or carries down. */
+/**
+ * Estimates the tombstones at or below the compact revision that a rewrite removes (at the bottom) or moves
+ * down.
+ */
 function tombstoneCount(table: PlacedTable, compactRevision: number, isBottom: boolean): number {
   const { info, cleanedRevision } = table;
   if (compactRevision >= info.largestRevision) return info.tombstoneCount;
@@ -28,21 +32,23 @@ function tombstoneCount(table: PlacedTable, compactRevision: number, isBottom: b
   return info.tombstoneCount * passedShare(after, info.largestRevision, compactRevision);
 }
 
-/** False when there is certainly none: the quick question. */
+/** A cheap precheck. Returns false if the table certainly has no garbage. */
 export function mayHoldGarbage({ info }: PlacedTable, compactRevision: number): boolean {
   return (
     info.smallestRevision <= compactRevision && (info.recordCount > info.keyCount || info.tombstoneCount > 0)
   );
 }
 
-/** The share of a table's records that may go. `isBottom`: nothing lies below it. */
+/**
+ * Estimates the removable fraction of a table's records. `isBottom` means that no deeper table overlaps it.
+ */
 export function garbageShare(table: PlacedTable, compactRevision: number, isBottom: boolean): number {
   if (compactRevision === 0) return 0;
   const count = supersededCount(table, compactRevision) + tombstoneCount(table, compactRevision, isBottom);
   return Math.min(1, count / table.info.recordCount);
 }
 
-/** The same in bytes of the file; each tombstone also takes a version of `hiddenBytes` with it, which lies below. */
+/** Estimates the removable bytes. Each tombstone also frees a version of `hiddenBytes` in a deeper level. */
 export function garbageBytes(
   table: PlacedTable,
   compactRevision: number,

@@ -1,18 +1,21 @@
 /**
- * How fast compaction may go: a token bucket over bytes, driven by the clock and the timers it is given. Flushes are not limited.
+ * Limits compaction throughput with a token bucket over bytes, using the injected clock and timers. Flushes
+ * are not limited.
  *
- * Invariants: whoever takes goes into debt and waits until it is paid, first come first served; a rate that rises is felt at once by those who wait; after
- * `release` nobody waits and nobody ever will.
+ * Invariants:
+ * - A caller may overdraw the bucket. Later callers wait in FIFO order until the debt is repaid.
+ * - A rate increase applies immediately to waiting callers.
+ * - After `release`, no caller ever waits.
  */
 import type { Ports, TimerHandle } from '../../../ports.ts';
 import type { MaybePromise } from '../../../record.ts';
 
-/** What an idle bucket holds, in time: a pause may be made good by so much. */
+/** Bucket capacity, in milliseconds at the current rate. */
 const BURST_MS = 50;
 const MS_PER_SECOND = 1000;
-/** From this urgency on there is no limit. */
+/** At or above this urgency, compaction is not limited. */
 const UNLIMITED_URGENCY = 0.5;
-/** Just below that it is this many times the rate of no urgency. */
+/** Multiplier on the idle rate just below `UNLIMITED_URGENCY`. */
 const MAX_SPEEDUP = 4;
 
 interface Waiter {
@@ -23,7 +26,7 @@ interface Waiter {
 export class RateLimiter {
   readonly #ports: Pick<Ports, 'clock' | 'timers'>;
   #bytesPerSecond = Number.POSITIVE_INFINITY;
-  /** Negative: a debt. */
+  /** Available bytes. Negative while the bucket is overdrawn. */
   #tokens = 0;
   #countedAtMs: number;
   readonly #waiters: Waiter[] = [];
@@ -39,7 +42,7 @@ export class RateLimiter {
     return this.#bytesPerSecond;
   }
 
-  /** Infinity: no limit. */
+  /** Sets the rate. Infinity removes the limit. */
   setRate(bytesPerSecond: number): void {
     if (bytesPerSecond === this.#bytesPerSecond) return;
     this.#count();
@@ -47,7 +50,7 @@ export class RateLimiter {
     if (this.#waiters.length > 0) this.#serve();
   }
 
-  /** Resolves (or answers at once) when so many bytes may be handled. */
+  /** Acquires tokens for `bytes`. Returns a promise only if the caller must wait. */
   take(bytes: number): MaybePromise<void> {
     if (this.#released) return undefined;
     this.#count();
@@ -61,7 +64,7 @@ export class RateLimiter {
     });
   }
 
-  /** Lets everybody through, now and for ever. */
+  /** Wakes all waiters and disables the limit permanently. */
   release(): void {
     this.#released = true;
     this.#timer?.cancel();
@@ -73,7 +76,7 @@ export class RateLimiter {
     if (this.#bytesPerSecond !== Number.POSITIVE_INFINITY) this.#tokens -= bytes;
   }
 
-  /** Adds what the time since the last count has brought. */
+  /** Adds the tokens accrued since the last refill. */
   #count(): void {
     const nowMs = this.#ports.clock.monotonicMs();
     const passedMs = nowMs - this.#countedAtMs;
@@ -106,8 +109,8 @@ export class RateLimiter {
 }
 
 /**
- * The rate for an urgency of 0 (nothing presses) to 1 (writers stand still): slow while there is time, so that reads and writes keep the disk and the processor
- * to themselves; growing with the debt, so that it stays bounded; without limit from halfway on.
+ * Returns the compaction rate for an urgency from 0 (no backlog) to 1 (writes stall). The rate starts low to
+ * leave disk and CPU to foreground work, and rises to keep the backlog bounded. From 0.5 on it is unlimited.
  */
 export function compactionRate(urgency: number, idleBytesPerSecond: number): number {
   if (urgency >= UNLIMITED_URGENCY) return Number.POSITIVE_INFINITY;

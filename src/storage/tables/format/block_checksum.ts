@@ -1,8 +1,11 @@
-/** The CRC-32 of bytes in WebAssembly memory: assembly/crc_fold.ts shortens them, and zlib does the rest. */
+/**
+ * Computes the CRC-32 of bytes in WebAssembly memory. assembly/crc_fold.ts folds them into a short tail, and
+ * zlib checksums that tail.
+ */
 import { crc32 } from '../../crc32.ts';
 import type { WasmExports } from '../../wasm_module.ts';
 
-// assembly/crc_fold.ts
+// Length of the folded tail. Must match assembly/crc_fold.ts.
 const TAIL_BYTES = 304;
 export const CHECKSUM_SCRATCH_BYTES = 3 * TAIL_BYTES + 4096;
 /** Makes zlib start from zero: the tail already holds the initial value. */
@@ -13,7 +16,7 @@ export class BlockChecksum {
   readonly #scratchAt: number;
   readonly #tail: Uint8Array;
 
-  /** `scratchAt`: CHECKSUM_SCRATCH_BYTES within `buffer` that each call may overwrite. */
+  /** @param scratchAt Offset in `buffer` of `CHECKSUM_SCRATCH_BYTES` bytes that any call may overwrite. */
   constructor(wasm: WasmExports, buffer: ArrayBufferLike, scratchAt: number) {
     this.#wasm = wasm;
     this.#scratchAt = scratchAt;

@@ -1,7 +1,9 @@
 /**
- * Where things lie in the structures of assembly/entry.ts and assembly/block_builder.ts, for those who read and write them through views.
+ * Field offsets of the structures in assembly/entry.ts and assembly/block_builder.ts, for access through
+ * typed array views.
  *
- * Invariant: this file and the comments at the top of those two say the same. All offsets are bytes; builders, lists and descriptors are 8-aligned.
+ * Invariant: the layouts match the opening comments of those two files. Offsets are in bytes. Builders, lists
+ * and descriptors are 8-byte aligned.
  */
 
 /** A decoded record: `key` and `value` are addresses. */
@@ -25,9 +27,9 @@ export const BUILDER = {
   outEnd: 8,
   listCount: 20,
   hashCount: 32,
-  /** Where the next entry goes. */
+  /** Write position of the next entry. */
   at: 48,
-  /** 0: no block is open. */
+  /** Start of the open block, or 0 if no block is open. */
   blockStart: 52,
   cutWanted: 104,
 } as const;
@@ -49,31 +51,34 @@ export const BLOCK = {
 } as const;
 export const BLOCK_LIST_BYTES = 64;
 
-/** The longest key of a block: a stored key and what the store's own rows put before it. */
+/** Maximum key length in a block: a stored key plus the prefix that internal rows add. */
 export const MAX_ENTRY_KEY_BYTES = 65536 + 64;
 export const MAX_ENTRY_VALUE_BYTES = 8 * 1024 * 1024;
-/** Varints, shape and lease of one entry at their longest. */
+/** Maximum size of an entry's varints, shape field and lease. */
 export const MAX_ENTRY_HEADER_BYTES = 64;
-/** A payload that holds one entry at its largest, its restart and the count. */
+/** Payload size for one maximum-size entry, its restart point and the restart count. */
 export const MAX_PAYLOAD_BYTES = MAX_ENTRY_HEADER_BYTES + MAX_ENTRY_KEY_BYTES + MAX_ENTRY_VALUE_BYTES + 8;
 export const MAX_BLOCK_ENTRIES = 1024;
-/** Full key lengths of a block's entries, unless it has just one. */
+/** Limit on the total uncompressed key length in a block. A single-entry block may exceed it. */
 export const MAX_BLOCK_KEY_BYTES = 16384;
 export const BUILDER_BYTES = 512 + MAX_ENTRY_KEY_BYTES + 64;
-/** Behind each payload: how it is stored (u8) and its crc (u32). */
+/** The trailer follows each payload: compression type (u8) and CRC (u32). */
 export const TRAILER_BYTES = 5;
-/** Readable bytes that must lie behind whatever WebAssembly reads eight bytes at a time. */
+/** Readable padding required after any data that WebAssembly reads eight bytes at a time. */
 export const SLACK_BYTES = 64;
-/** Scratch of lz4Compress. */
+/** Size of the scratch table for `lz4Compress`. */
 export const LZ4_TABLE_BYTES = 16384;
 
-/** What addEntry answers; flushStep also PAUSED and FLUSHED. */
+/** Result codes of `addEntry`. `flushStep` can also return `PAUSED` and `FLUSHED`. */
 export const ADDED = 0;
-/** Take what is finished, then add the same record again. */
+/** The builder is full. The caller must drain the finished blocks and add the record again. */
 export const FULL = 1;
 /** The region is empty and too small for the record. */
 export const TOO_LARGE = 2;
-/** A cut was wanted and the record's key is another: finish the table, begin the next, add the same record again. */
+/**
+ * A cut was requested and the record starts a new key. The caller must finish the table, start the next one
+ * and add the record again.
+ */
 export const CUT = 3;
 export const PAUSED = 4;
 export const FLUSHED = 5;

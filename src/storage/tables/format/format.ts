@@ -1,17 +1,24 @@
 /**
- * The bytes of a table file that are not blocks (docs/formats/table.md). All integers little-endian.
+ * Encodes and decodes the metadata sections of a table file (docs/formats/table.md). All integers are
+ * little-endian.
  *
  *     table      := block* filter index properties footer
- *     block      := payload compression:u8 crc:u32             crc over payload and compression; the payload: assembly/block_builder.ts
- *     filter     := blocks:u32, 64 B x blocks, crc:u32         assembly/bloom.ts
+ *     block      := payload compression:u8 crc:u32        crc covers payload and compression
+ *     payload    := (assembly/block_builder.ts)
+ *     filter     := blocks:u32, 64 B x blocks, crc:u32    assembly/bloom.ts
  *     index      := (index_section.ts)
- *     properties := recordCount:u32 keyCount:u32 tombstoneCount:u32 blockCount:u32 smallestRevision:f64 largestRevision:f64 dataBytes:f64
+ *     properties := recordCount:u32 keyCount:u32 tombstoneCount:u32 blockCount:u32
+ *                   smallestRevision:f64 largestRevision:f64 dataBytes:f64
  *                   smallestKeyLength:u32 largestKeyLength:u32 smallestKey largestKey crc:u32
- *     footer     := filterOffset:u32 filterLength:u32 indexOffset:u32 indexLength:u32 propertiesOffset:u32 propertiesLength:u32 fileBytes:u32
- *                   fileNumber:f64 formatVersion:u16 (1) reserved:u16 (0) sectionsCrc:u32 0:u64 crc:u32 magic "KVTABLE\n"          64 B
+ *     footer     := filterOffset:u32 filterLength:u32 indexOffset:u32 indexLength:u32
+ *                   propertiesOffset:u32 propertiesLength:u32 fileBytes:u32
+ *                   fileNumber:f64 formatVersion:u16 (1) reserved:u16 (0) sectionsCrc:u32 0:u64
+ *                   crc:u32 magic "KVTABLE\n"             64 B
  *
- * Invariants: a section's crc covers all of it before the crc; `sectionsCrc` covers the three sections' crc fields, so that sections of different files are
- * never taken for one table; decoding believes nothing and answers with a problem in words.
+ * Invariants:
+ * - A section's CRC covers all preceding bytes of the section.
+ * - `sectionsCrc` covers the three section CRCs, so sections from different files never pass as one table.
+ * - Decoders validate all input and return a description of any problem.
  */
 
 import { viewOf } from '../../../foundation/byte_views.ts';
@@ -20,7 +27,7 @@ import { crc32 } from '../../crc32.ts';
 import { isNewer } from '../../newer_format.ts';
 import { MAX_ENTRY_KEY_BYTES } from './block_layout.ts';
 
-/** What the manifest knows of a table. Keys are owned copies. */
+/** Table metadata stored in the manifest. The keys are owned copies. */
 export interface TableInfo {
   readonly fileNumber: number;
   readonly fileBytes: number;
@@ -30,7 +37,7 @@ export interface TableInfo {
   readonly blockCount: number;
   readonly smallestRevision: number;
   readonly largestRevision: number;
-  /** Keys and values. */
+  /** Total size of keys and values. */
   readonly dataBytes: number;
   readonly smallestKey: Uint8Array;
   readonly largestKey: Uint8Array;
@@ -40,13 +47,13 @@ export interface TableOptions {
   readonly blockSizeBytes: number;
   readonly bitsPerKey: number;
   readonly compression: 'none' | 'lz4';
-  /** Outputs are cut near this, between different keys. */
+  /** Target size of an output table. Tables are split only between different keys. */
   readonly tableSizeBytes: number;
-  /** Outputs of a merge also end before each of these keys, which ascend. */
+  /** Ascending keys. A merge also starts a new output table at each of them. */
   readonly cutBefore?: readonly Uint8Array[];
 }
 
-/** What went wrong, in words, or what was read. */
+/** A decoded value, or a description of why decoding failed. */
 export type Decoded<T> =
   | { readonly ok: true; readonly value: T }
   | { readonly ok: false; readonly problem: string; readonly newerVersion?: number };
@@ -58,12 +65,12 @@ export function bad(problem: string): { ok: false; problem: string } {
 export const FORMAT_VERSION = 1;
 export const FOOTER_BYTES = 64;
 export const CRC_BYTES = 4;
-/** The block's bytes are the payload itself. */
+/** The block stores its payload uncompressed. */
 export const STORED_PLAIN = 0;
-/** The block's bytes are the payload's length (u32) and the payload as an LZ4 block. */
+/** The block stores the payload length (u32), followed by the payload in LZ4 block format. */
 export const STORED_LZ4 = 1;
 export const FILTER_BLOCK_BYTES = 64;
-/** Addresses of a table's bytes are below 2 GiB. */
+/** Offsets within a table must stay below 2 GiB. */
 export const MAX_TABLE_BYTES = 2 ** 31 - 1;
 const MAGIC = Uint8Array.from('KVTABLE\n', (character) => character.charCodeAt(0));
 const MAGIC_AT = 56;
@@ -79,17 +86,17 @@ function nameOf(fileNumber: number): string {
   return `t-${String(fileNumber).padStart(10, '0')}`;
 }
 
-/** Where a finished table lies. */
+/** Returns the path of a finished table. */
 export function tablePath(directory: string, fileNumber: number): string {
   return `${directory}/${nameOf(fileNumber)}${SUFFIX}`;
 }
 
-/** Where a table lies that is being written. */
+/** Returns the path of a table that is still being written. */
 export function temporaryTablePath(directory: string, fileNumber: number): string {
   return `${directory}/${nameOf(fileNumber)}${TEMPORARY_SUFFIX}`;
 }
 
-/** The file number of a table's name, finished or being written; undefined for the name of anything else. */
+/** Parses the file name of a finished or temporary table. Returns undefined for any other name. */
 export function parseTableName(name: string): { fileNumber: number; finished: boolean } | undefined {
   const match = /^t-(\d{10,16})(\.kvt|\.kvt\.tmp)$/.exec(name);
   if (match === null) return undefined;
@@ -98,25 +105,28 @@ export function parseTableName(name: string): { fileNumber: number; finished: bo
   return { fileNumber, finished: match[2] === SUFFIX };
 }
 
-/** Writes the crc of all that lies before the last four bytes into them. */
+/** Fills the section's last four bytes with the CRC of the preceding bytes. */
 export function sealSection(section: Uint8Array): Uint8Array {
   const end = section.length - CRC_BYTES;
   viewOf(section).setUint32(end, crc32(section.subarray(0, end)), true);
   return section;
 }
 
-/** Whether a section's crc is right. REQUIRES: at least CRC_BYTES. */
+/**
+ * Returns whether the section's CRC matches.
+ * REQUIRES: the section has at least `CRC_BYTES` bytes.
+ */
 export function isSealed(section: Uint8Array): boolean {
   const end = section.length - CRC_BYTES;
   return crc32(section.subarray(0, end)) === viewOf(section).getUint32(end, true);
 }
 
-/** The crc that a section ends with. */
+/** Returns the CRC stored at the end of a section. */
 export function sectionCrc(section: Uint8Array): number {
   return viewOf(section).getUint32(section.length - CRC_BYTES, true);
 }
 
-/** The footer's `sectionsCrc`. */
+/** Computes the footer's `sectionsCrc` from the three section CRCs. */
 export function sectionsCrc(filter: number, index: number, properties: number): number {
   const bytes = new Uint8Array(12);
   const view = viewOf(bytes);
@@ -126,12 +136,12 @@ export function sectionsCrc(filter: number, index: number, properties: number): 
   return crc32(bytes);
 }
 
-/** Blocks of a filter for so many keys: at least one. */
+/** Returns the number of Bloom filter blocks for `keyCount` keys, at least one. */
 export function filterBlocks(keyCount: number, bitsPerKey: number): number {
   return Math.max(1, Math.ceil((keyCount * bitsPerKey) / FILTER_BLOCK_BITS));
 }
 
-/** The three parts of a filter section. */
+/** Encodes a filter section as three buffers: block count, bits and CRC. */
 export function encodeFilter(bits: Uint8Array): readonly [Uint8Array, Uint8Array, Uint8Array] {
   const head = new Uint8Array(4);
   viewOf(head).setUint32(0, bits.length / FILTER_BLOCK_BYTES, true);
@@ -140,7 +150,7 @@ export function encodeFilter(bits: Uint8Array): readonly [Uint8Array, Uint8Array
   return [head, bits, tail];
 }
 
-/** A filter section: the number of its blocks, whose bits lie behind the first four bytes. */
+/** Decodes a filter section into its block count and a view of its bits, which start at offset 4. */
 export function decodeFilter(section: Uint8Array): Decoded<{ blocks: number; bits: Uint8Array }> {
   if (section.length < 4 + FILTER_BLOCK_BYTES + CRC_BYTES) return bad('the filter is too short');
   if (!isSealed(section)) return bad('the checksum of the filter is wrong');
@@ -150,7 +160,7 @@ export function decodeFilter(section: Uint8Array): Decoded<{ blocks: number; bit
   return { ok: true, value: { blocks, bits: section.subarray(4, section.length - CRC_BYTES) } };
 }
 
-/** What the properties section holds; the rest of a TableInfo stands in the footer. */
+/** Contents of the properties section. The other `TableInfo` fields are in the footer. */
 export type TableProperties = Omit<TableInfo, 'fileNumber' | 'fileBytes'>;
 
 export function encodeProperties(properties: TableProperties): Uint8Array {
@@ -175,7 +185,7 @@ export function isCount(value: number): boolean {
   return Number.isSafeInteger(value) && value >= 0;
 }
 
-/** A properties section. The keys are copies. */
+/** Decodes a properties section. The returned keys are copies. */
 export function decodeProperties(section: Uint8Array): Decoded<TableProperties> {
   if (section.length < PROPERTIES_FIXED_BYTES + CRC_BYTES) return bad('the properties are too short');
   if (!isSealed(section)) return bad('the checksum of the properties is wrong');
@@ -195,7 +205,7 @@ export function decodeProperties(section: Uint8Array): Decoded<TableProperties> 
     smallestRevision: view.getFloat64(16, true),
     largestRevision: view.getFloat64(24, true),
     dataBytes: view.getFloat64(32, true),
-    // Not slice(): of a Buffer that is a view.
+    // Avoid slice(): on a Buffer it returns a view, not a copy.
     smallestKey: new Uint8Array(section.subarray(PROPERTIES_FIXED_BYTES, largestAt)),
     largestKey: new Uint8Array(section.subarray(largestAt, largestAt + largestLength)),
   };
@@ -241,8 +251,7 @@ export function encodeFooter(footer: TableFooter): Uint8Array {
   return bytes;
 }
 
-/** The last FOOTER_BYTES of a file of `fileBytes`: where its sections lie, which follow each other without a gap up to the footer. */
-/** Whether the checksum is that of the footer with another version. */
+/** Returns whether the footer's checksum matches when its version field is set to `version`. */
 function footerHoldsWith(footer: Uint8Array, version: number): boolean {
   const bytes = footer.slice(0, FOOTER_CRC_AT);
   viewOf(bytes).setUint16(VERSION_AT, version, true);

@@ -1,14 +1,17 @@
 /**
- * The index of a table: where each block lies, and which keys come before its end.
+ * The index section of a table: the location and upper key bound of each block.
  *
  *     index := count:u32 keysLength:u32 entry x count  keys  crc:u32
- *     entry := keyOffset:u32 (into keys) keyLength:u32 offset:u32 length:u32 (as stored, with trailer) largestRevision:f64 blockCrc:u32
- *              rawLength:u32 (of the payload) 0:u32 0:u32                                          40 B
+ *     entry := keyOffset:u32 (into keys) keyLength:u32 offset:u32 length:u32 (as stored, with trailer)
+ *              largestRevision:f64 blockCrc:u32 rawLength:u32 (of the payload) 0:u32 0:u32      40 B
  *
- * The key of an entry is a separator: not below any key of its block, and below every key of the next one; where the versions of a key go on in the next
- * block, it is that key. The last two words are for a cache, in memory; in the file they are zero.
+ * An entry's key is a separator: >= every key of its block and < every key of the next block. If a key's
+ * versions continue in the next block, the separator is that key. The block cache uses the last two words in
+ * memory. They are zero in the file.
  *
- * Invariants of a decoded section: blocks follow each other from offset 0 to the filter without a gap; keys lie in `keys` one behind the other and never fall.
+ * Invariants of a decoded section:
+ * - Blocks are contiguous from offset 0 to the filter.
+ * - Separators are contiguous in `keys` and never decrease.
  */
 import { viewOf } from '../../../foundation/byte_views.ts';
 import { compareKeys } from '../../../record.ts';
@@ -25,22 +28,23 @@ export const INDEX_ENTRY = {
   largestRevision: 16,
   blockCrc: 24,
   rawLength: 28,
-  /** In memory only. */
+  /** Used by the block cache in memory. Zero in the file. */
   cacheFrame: 32,
   cacheWord: 36,
 } as const;
-/** The least that a block's payload can take: one entry, one restart, their count. */
+/** Minimum payload size: one entry, one restart point and the restart count. */
 const MIN_PAYLOAD_BYTES = 16;
 
 /**
- * A short key s with lastKey <= s < nextFirstKey; lastKey itself when the keys are the same.
- * REQUIRES: lastKey <= nextFirstKey. The answer may be a view of either.
+ * Returns a short key s with lastKey <= s < nextFirstKey, or `lastKey` if the two are equal. The result may
+ * be a view of either argument.
+ * REQUIRES: lastKey <= nextFirstKey.
  */
 export function shortSeparator(lastKey: Uint8Array, nextFirstKey: Uint8Array): Uint8Array {
   const most = Math.min(lastKey.length, nextFirstKey.length);
   let common = 0;
   while (common < most && lastKey[common] === nextFirstKey[common]) common++;
-  // A prefix of the next key, or too short to be shortened.
+  // `lastKey` is a prefix of the next key, or cannot be shortened.
   if (common + 1 >= lastKey.length || common === nextFirstKey.length) return lastKey;
   if (lastKey[common]! + 1 < nextFirstKey[common]!) return raised(lastKey, common);
   if (nextFirstKey.length > common + 1) return nextFirstKey.subarray(0, common + 1);
@@ -49,7 +53,7 @@ export function shortSeparator(lastKey: Uint8Array, nextFirstKey: Uint8Array): U
   return lastKey;
 }
 
-/** The key up to `at`, with the byte there one higher. */
+/** Returns a copy of the key up to and including `at`, with that last byte incremented. */
 function raised(key: Uint8Array, at: number): Uint8Array {
   const result = new Uint8Array(key.subarray(0, at + 1));
   result[at] = result[at]! + 1;
@@ -63,7 +67,10 @@ export class IndexBuilder {
   #keys = new Uint8Array(8192);
   #keysLength = 0;
 
-  /** Blocks are added in order. `offset` and `length` are where the block lies as stored, trailer included. */
+  /**
+   * Adds the next block in file order. `offset` and `length` describe the stored block, including its
+   * trailer.
+   */
   add(
     separator: Uint8Array,
     offset: number,
@@ -97,7 +104,6 @@ export class IndexBuilder {
     this.count++;
   }
 
-  /** The section. */
   encode(): Uint8Array {
     const entriesBytes = this.count * INDEX_ENTRY_BYTES;
     const section = new Uint8Array(INDEX_HEADER_BYTES + entriesBytes + this.#keysLength + CRC_BYTES);
@@ -110,15 +116,15 @@ export class IndexBuilder {
   }
 }
 
-/** A decoded index: reads fields where they lie. */
+/** Reads the fields of a validated index section in place. */
 export class IndexView {
   readonly count: number;
-  /** Where the keys begin in the section. */
+  /** Offset of the keys within the section. */
   readonly keysAt: number;
   readonly #section: Uint8Array;
   readonly #view: DataView;
 
-  /** REQUIRES: a section that decodeIndex found right. */
+  /** REQUIRES: `decodeIndex` has validated the section. */
   constructor(section: Uint8Array) {
     this.#section = section;
     this.#view = viewOf(section);
@@ -130,7 +136,7 @@ export class IndexView {
     return this.#view.getUint32(INDEX_HEADER_BYTES + block * INDEX_ENTRY_BYTES + field, true);
   }
 
-  /** A view. */
+  /** Returns a view into the section, not a copy. */
   separator(block: number): Uint8Array {
     const start = this.keysAt + this.#word(block, INDEX_ENTRY.keyOffset);
     return this.#section.subarray(start, start + this.#word(block, INDEX_ENTRY.keyLength));
@@ -139,7 +145,7 @@ export class IndexView {
   offset(block: number): number {
     return this.#word(block, INDEX_ENTRY.offset);
   }
-  /** As stored, with its trailer. */
+  /** Returns the block's stored length, including its trailer. */
   length(block: number): number {
     return this.#word(block, INDEX_ENTRY.length);
   }

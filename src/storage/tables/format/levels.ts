@@ -1,25 +1,33 @@
 /**
- * Which tables make up the tree, and where: an immutable value. Every change gives a new one.
+ * The tables of the LSM tree, by level. The value is immutable: every change returns a new one.
  *
- * Invariants, checked by `Levels.of`, whoever builds it (a flush, a compaction, a manifest read from disk):
- * - level 0 holds flushes, newest first by flush sequence; the tables of one flush are disjoint and in key order;
- * - the tables of a deeper level are disjoint and in key order (so all versions of a key in a level lie in one table);
- * - a file number occurs once.
- * What cannot be checked here and is kept by the compaction picker: what a table holds of a key is newer than what lies below it.
+ * Invariants, checked by `Levels.of` after each flush, compaction and manifest read:
+ * - Level 0 holds flushes, newest first by flush sequence. The tables of one flush are disjoint and in key
+ *   order.
+ * - The tables of a deeper level are disjoint and in key order, so all of a key's versions in that level are
+ *   in one table.
+ * - File numbers are unique.
+ *
+ * The compaction picker maintains one invariant that cannot be checked here: a key's versions in a table are
+ * newer than those in the tables below it.
  */
 import { compareKeys } from '../../../record.ts';
 import type { TableInfo } from './format.ts';
 
-/** Level 0 and six sorted ones: at a growth of 10 that is more than any disk. */
+/** Level 0 plus six sorted levels. With a growth factor of 10, their capacity exceeds any disk. */
 export const LEVEL_COUNT = 7;
 export const DEEPEST_LEVEL = LEVEL_COUNT - 1;
 
-/** A table in its place. */
+/** A table together with its flush and compaction metadata. */
 export interface PlacedTable {
   readonly info: TableInfo;
-  /** The flush that wrote it; for the output of a compaction, the newest flush that went into it. */
+  /**
+   * Sequence number of the flush that wrote the table. A compaction output takes the newest of its inputs.
+   */
   readonly flushSequence: number;
-  /** The compact revision that held when it was written: versions superseded at or below it are gone from it. */
+  /**
+   * The compact revision when the table was written. The table holds no versions superseded at or below it.
+   */
   readonly cleanedRevision: number;
 }
 
@@ -32,19 +40,19 @@ export interface KeySpan {
 export interface LevelsChange {
   readonly removed: readonly PlacedTable[];
   readonly added: readonly PlacedTable[];
-  /** Where the added ones go. */
+  /** Target level of the added tables. */
   readonly level: number;
 }
 
-/** What is wrong with a list of levels. */
+/** Thrown when a list of levels violates an invariant. */
 export class LevelsError extends Error {
   override readonly name = 'LevelsError';
 }
 
 export class Levels {
-  /** LEVEL_COUNT lists. */
+  /** One list of tables for each of the `LEVEL_COUNT` levels. */
   readonly levels: readonly (readonly PlacedTable[])[];
-  /** The last flush; 0 before the first. */
+  /** Sequence number of the latest flush, or 0 before the first. */
   readonly flushSequence: number;
 
   private constructor(levels: readonly (readonly PlacedTable[])[], flushSequence: number) {
@@ -80,7 +88,7 @@ export class Levels {
     return this.levels.flat();
   }
 
-  /** What TableSet.publish takes. */
+  /** Returns the file numbers by level, as `TableSet.publish` expects them. */
   fileNumbers(): number[][] {
     return this.levels.map((tables) => tables.map((table) => table.info.fileNumber));
   }
@@ -106,13 +114,13 @@ export class Levels {
     return count;
   }
 
-  /** The deepest level that holds anything; 0 when none below level 0 does. */
+  /** Returns the deepest non-empty level, or 0 if all sorted levels are empty. */
   deepest(): number {
     for (let level = DEEPEST_LEVEL; level > 0; level--) if (this.level(level).length > 0) return level;
     return 0;
   }
 
-  /** Tables of a level whose keys may lie in a span, in the level's order. */
+  /** Returns the level's tables that overlap `span`, in level order. */
   overlapping(level: number, span: KeySpan): PlacedTable[] {
     const tables = this.level(level);
     if (level === 0) return tables.filter(({ info }) => overlaps(info, span));
@@ -132,14 +140,20 @@ export class Levels {
     return false;
   }
 
-  /** After a flush of `tables` (disjoint, in key order; none when nothing was in it). */
+  /**
+   * Returns the levels after a flush. `tables` must be disjoint and in key order, and is empty for an empty
+   * memtable.
+   */
   withFlush(tables: readonly TableInfo[], compactRevision: number): Levels {
     const flushSequence = this.flushSequence + 1;
     const run = tables.map((info) => ({ info, flushSequence, cleanedRevision: compactRevision }));
     return Levels.of([[...run, ...this.level(0)], ...this.levels.slice(1)], flushSequence);
   }
 
-  /** After a compaction or a move. @throws LevelsError when a removed table is not there. */
+  /**
+   * Returns the levels after a merge or a move.
+   * @throws LevelsError if a removed table is not in the tree.
+   */
   withChange(change: LevelsChange): Levels {
     const gone = new Set(change.removed.map((table) => table.info.fileNumber));
     let found = 0;
@@ -153,7 +167,7 @@ export class Levels {
   }
 }
 
-/** The bytes of files. */
+/** Returns the total file size of the tables. */
 export function bytesOfTables(tables: readonly PlacedTable[]): number {
   return tables.reduce((sum, table) => sum + table.info.fileBytes, 0);
 }
@@ -162,7 +176,10 @@ export function overlaps(a: KeySpan, b: KeySpan): boolean {
   return compareKeys(a.smallestKey, b.largestKey) <= 0 && compareKeys(b.smallestKey, a.largestKey) <= 0;
 }
 
-/** The smallest span that holds all of them. REQUIRES: at least one. */
+/**
+ * Returns the smallest key span that covers all the tables.
+ * REQUIRES: at least one table.
+ */
 export function spanOf(tables: readonly PlacedTable[]): KeySpan {
   let { smallestKey, largestKey } = tables[0]!.info;
   for (const { info } of tables) {
@@ -172,7 +189,9 @@ export function spanOf(tables: readonly PlacedTable[]): KeySpan {
   return { smallestKey, largestKey };
 }
 
-/** Position of the first of sorted, disjoint tables that ends at or behind a key. */
+/**
+ * Returns the index of the first table whose largest key is >= `key`. The tables must be sorted and disjoint.
+ */
 function firstReaching(tables: readonly PlacedTable[], key: Uint8Array): number {
   let low = 0;
   let high = tables.length;

@@ -1,15 +1,22 @@
 /**
- * The manifest: which tables are the tree, and the applied state up to which they hold everything (docs/formats/manifest.md). One file, replaced whole (docs/decisions/0008_one_manifest_replaced_whole.md).
+ * The manifest lists the tree's tables and the applied state that they cover (docs/formats/manifest.md). It
+ * is a single file, replaced atomically (docs/decisions/0008_one_manifest_replaced_whole.md).
  *
- *     manifest := header state table* crc:u32                      crc = CRC-32 of all before it. Integers little-endian; a u64 is at most 2^53 - 1.
- *     header (80 B) := magic "KVMANIF\n"  version:u16 (1)  reserved:u16 (0)  hasApplied:u32 (0 or 1)  sequence:u64  nextFileNumber:u64  compactRevision:u64
- *                  flushSequence:u64  appliedIndex:u64  appliedTerm:u64  fileBytes:u64  stateLength:u32  tableCount:u32
- *     table (112 B and keys) := level:u32  blockCount:u32  smallestKeyLength:u32  largestKeyLength:u32  fileNumber:u64  fileBytes:u64  flushSequence:u64
- *                  cleanedRevision:u64  smallestRevision:u64  largestRevision:u64  recordCount:u64  keyCount:u64  tombstoneCount:u64  dataBytes:u64
- *                  reserved:u64 x 2 (0)  smallestKey  largestKey
+ *     manifest := header state table* crc:u32
+ *     header (80 B) := magic "KVMANIF\n"  version:u16 (1)  reserved:u16 (0)  hasApplied:u32 (0 or 1)
+ *                  sequence:u64  nextFileNumber:u64  compactRevision:u64  flushSequence:u64
+ *                  appliedIndex:u64  appliedTerm:u64  fileBytes:u64  stateLength:u32  tableCount:u32
+ *     table (112 B and keys) := level:u32  blockCount:u32  smallestKeyLength:u32  largestKeyLength:u32
+ *                  fileNumber:u64  fileBytes:u64  flushSequence:u64  cleanedRevision:u64
+ *                  smallestRevision:u64  largestRevision:u64  recordCount:u64  keyCount:u64
+ *                  tombstoneCount:u64  dataBytes:u64  reserved:u64 x 2 (0)  smallestKey  largestKey
  *
- * Invariants: tables come level by level, in the level's order (levels.ts); nothing is written that could not be read back; after a crash at any point of a
- * replacement the old or the new manifest is there, whole.
+ * `crc` is the CRC-32 of all preceding bytes. Integers are little-endian, and a u64 is at most 2^53 - 1.
+ *
+ * Invariants:
+ * - Tables are listed level by level, in level order (levels.ts).
+ * - A manifest is written only if it can be decoded.
+ * - A crash during replacement leaves either the old or the new manifest intact.
  */
 import { crc32 } from 'node:zlib';
 import { isError, KvError, messageOf } from '../../../errors.ts';
@@ -31,9 +38,9 @@ const TABLE_FIXED_BYTES = 112;
 const CRC_BYTES = 4;
 
 export interface Manifest {
-  /** One more with every replacement, from 1. */
+  /** Starts at 1 and increases by one with each replacement. */
   readonly sequence: number;
-  /** No file with this number or a larger one was ever named by a manifest. */
+  /** No manifest has ever referenced this file number or a larger one. */
   readonly nextFileNumber: number;
   readonly applied: AppliedState | undefined;
   readonly compactRevision: number;
@@ -47,7 +54,7 @@ function setNumbers(view: DataView, start: number, values: readonly number[]): v
   }
 }
 
-/** @throws KvError INTERNAL for one that could not be read back. */
+/** @throws KvError INTERNAL if the encoded manifest cannot be decoded. */
 export function encodeManifest(manifest: Manifest): Uint8Array {
   const { applied } = manifest;
   const tables = manifest.levels.all();
@@ -116,7 +123,7 @@ function encodeTable(
   return keysAt + info.smallestKey.length + info.largestKey.length;
 }
 
-/** What would be refused at the next start must fail now, while the old manifest still stands. */
+/** Rejects a manifest that would fail at the next startup, while the old one is still in place. */
 function checkReadable(bytes: Uint8Array): void {
   try {
     decodeManifest(bytes, MANIFEST_NAME);
@@ -126,17 +133,20 @@ function checkReadable(bytes: Uint8Array): void {
   }
 }
 
-/** @throws KvError CORRUPT with `file`, `offset` and `problem`; UNSUPPORTED_VERSION for one of a later release. */
+/**
+ * @throws KvError CORRUPT with `file`, `offset` and `problem`, or UNSUPPORTED_VERSION for a manifest from a
+ * newer release.
+ */
 export function decodeManifest(bytes: Uint8Array, file: string): Manifest {
   return new ManifestReader(bytes, file).read();
 }
 
-/** Takes a manifest apart; believes no length and no number. */
+/** Parses a manifest, validating every length and number. */
 class ManifestReader {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
   readonly #file: string;
-  /** Where the checksum stands. */
+  /** Offset of the trailing checksum. */
   readonly #end: number;
   #at = 0;
 
@@ -193,7 +203,7 @@ class ManifestReader {
       throw this.#corrupt(this.#end, 'the checksum is wrong');
   }
 
-  /** Whether the checksum is that of the file with another version. */
+  /** Returns whether the file's checksum matches when its version field is set to `version`. */
   #holdsWith(version: number): boolean {
     const bytes = this.#bytes.slice(0, this.#end);
     new DataView(bytes.buffer).setUint16(8, version, true);
@@ -255,7 +265,7 @@ class ManifestReader {
     return { info, flushSequence: this.#u64(at + 32), cleanedRevision: this.#u64(at + 40) };
   }
 
-  /** A key that goes to another thread as a view would take the whole file with it. */
+  /** Returns a copy, because posting a view to another thread would clone the whole file buffer. */
   #copy(start: number, end: number): Uint8Array {
     return new Uint8Array(this.#bytes.subarray(start, end));
   }
@@ -276,7 +286,7 @@ class ManifestReader {
 }
 
 /**
- * The manifest of a directory; undefined when there is none.
+ * Reads the directory's manifest. Returns undefined if there is none.
  * @throws KvError CORRUPT, UNSUPPORTED_VERSION
  */
 export async function readManifest(disk: Disk, directory: string): Promise<Manifest | undefined> {
@@ -292,9 +302,11 @@ export async function readManifest(disk: Disk, directory: string): Promise<Manif
 }
 
 /**
- * Replaces the manifest: written beside the old one, synced, renamed over it, and the directory synced.
- * @throws DiskError while the old one certainly still stands (NO_SPACE among them: it may be tried again); KvError STORAGE_FAILED when which of the two a
- *   crash would leave is unknown, or a sync failed (known failure 1): nothing may be written after that.
+ * Replaces the manifest atomically: writes and syncs a temporary file, renames it, then syncs the directory.
+ * @throws DiskError (including NO_SPACE) if the old manifest is certainly still in place. The caller may
+ * retry.
+ * @throws KvError STORAGE_FAILED if it is unknown which manifest would survive a crash, or if a sync failed
+ * (a retried sync can succeed although the data is lost). The caller must stop writing.
  */
 export async function replaceManifest(disk: Disk, directory: string, manifest: Manifest): Promise<void> {
   const bytes = encodeManifest(manifest);
@@ -323,7 +335,7 @@ export async function replaceManifest(disk: Disk, directory: string, manifest: M
   }
 }
 
-/** Gives the space back. A failure of that must not hide why the manifest could not be replaced. */
+/** Deletes the temporary file to free its space. A failure here must not mask the original error. */
 async function removeTemporary(disk: Disk, temporary: string, cause: unknown): Promise<void> {
   try {
     if (await disk.exists(temporary)) await disk.remove(temporary);
@@ -340,7 +352,7 @@ async function writeTemporary(
 ): Promise<void> {
   const file = await disk.open(temporary, 'open');
   try {
-    // What an earlier attempt left there goes first.
+    // Discard data left by an earlier attempt.
     if (file.sizeBytes() > 0) await file.truncate(0);
     await file.write([bytes], 0);
     beforeSync();

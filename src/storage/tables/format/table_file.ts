@@ -1,15 +1,15 @@
 /**
- * A table's file as its readers see it: a read that the disk refuses is damage at that place.
+ * Wraps a table file so that a failed read is reported as corruption at that offset.
  *
- * To whoever needs the bytes it makes no difference whether they are wrong or do not come at all (a sector that cannot be read any more), and the cure is the same:
- * another node has them. So this is the one place where a failed read of a table becomes a KvError.
+ * An unreadable sector and corrupt bytes have the same effect on the reader and the same remedy: repair from
+ * another node. This is the only place where a failed table read becomes a KvError.
  *
- * Invariant: no DiskError leaves a read.
+ * Invariant: reads never throw DiskError.
  */
 import { KvError } from '../../../errors.ts';
 import { DiskError, type DiskFile } from '../../disk/disk.ts';
 
-/** What readers of a table use of its file. */
+/** The subset of `DiskFile` that table readers use. */
 export type ReadableFile = Pick<DiskFile, 'path' | 'readSync' | 'read' | 'sizeBytes' | 'close'>;
 
 export class TableFile implements ReadableFile {
@@ -30,7 +30,7 @@ export class TableFile implements ReadableFile {
     }
   }
 
-  /** As `readSync`. */
+  /** Throws the same errors as `readSync`. */
   async read(target: Uint8Array, offset: number): Promise<number> {
     try {
       return await this.#file.read(target, offset);
@@ -48,7 +48,7 @@ export class TableFile implements ReadableFile {
   }
 }
 
-/** A failed read as the KvError that it is told by; what is no DiskError as it is. */
+/** Converts the DiskError of a failed read to KvError CORRUPT. Returns other errors unchanged. */
 export function unreadable(error: unknown, file: string, offset: number): unknown {
   if (!(error instanceof DiskError)) return error;
   const problem = `cannot be read: ${error.message}`;

@@ -1,11 +1,15 @@
 /**
- * Writes a frozen memtable into tables, straight from its memory (assembly/flush.ts): no value passes through the JavaScript heap.
+ * Writes a frozen memtable to tables directly from its memory (assembly/flush.ts). Values do not pass through
+ * the JavaScript heap.
  *
  *     0                         top                                            memory end
- *     | the memtable, as it is  | SLACK | cursor | block builder (and growth)  |
+ *     | memtable (unchanged)    | SLACK | cursor | block builder (and growth)  |
  *
- * Invariants: nothing below `top` is written, nor `top` itself, as other threads go on reading the memtable; all that a flush needs lies behind it, in
- * an instance of its own. A memtable whose memory is at its maximum is written by way of the heap instead.
+ * Invariants:
+ * - The flush modifies neither `top` nor the memory below it, because other threads still read the memtable.
+ * - The flush uses its own WebAssembly instance and keeps its working state above `top`.
+ *
+ * If the memory cannot grow any further, the flush falls back to copying records through the heap.
  */
 import { KvError } from '../../../errors.ts';
 import { instantiateWasm, type WasmBuild, type WasmMemory } from '../../wasm_module.ts';
@@ -18,21 +22,25 @@ import { checkTableOptions } from '../writer/table_writer.ts';
 import { frozenRecords, memtableTop } from './frozen_records.ts';
 
 export interface FlushOptions extends TableOutputOptions {
-  /** Of a memtable that nobody writes to until the flush has ended. */
+  /** The memtable's memory. The memtable must not be modified until the flush ends. */
   readonly memory: WasmMemory;
-  /** Of the versions of a key at or below it, only the newest is written. 0: all are. */
+  /**
+   * Only a key's newest version at or below this revision is written, plus all later ones. 0 keeps every
+   * version.
+   */
   readonly compactRevision: number;
   readonly build?: WasmBuild;
 }
 
-/** Keys and values packed by one call. */
+/** Key and value bytes packed per `flushStep` call. */
 const STEP_BYTES = 256 * 1024;
 const CURSOR_DESCRIPTOR = 16;
 const CURSOR_BYTES = CURSOR_DESCRIPTOR + DESCRIPTOR_BYTES;
 
 /**
- * Writes all of a memtable into tables, cut between keys near `tableSizeBytes`. Gives none for an empty memtable. The caller syncs the directory.
- * @throws KvError CONFIG_INVALID, UNAVAILABLE (no memory); DiskError; what `pace` throws. No table stays then, if the disk lets it.
+ * Writes a memtable to tables, split between keys near `tableSizeBytes`. Returns no tables for an empty
+ * memtable. The caller syncs the directory. On failure, outputs are deleted on a best-effort basis.
+ * @throws KvError CONFIG_INVALID or UNAVAILABLE (out of memory), DiskError, or any error from `pace`.
  */
 export async function runFlush(job: FlushOptions): Promise<TableInfo[]> {
   checkTableOptions(job.options);
@@ -64,7 +72,7 @@ async function packMemtable(job: FlushOptions): Promise<TableInfo[]> {
       if (answer === FLUSHED) break;
       if (answer === CUT) await output.cut();
       else if (answer === TOO_LARGE) builder.makeRoomFor(cursor + CURSOR_DESCRIPTOR);
-      // A builder that has grown holds more than should be written at once.
+      // Limit the write size: an enlarged builder can hold too much for one write.
       else if (answer === FULL || builder.pendingBytes >= STEP_BYTES) await output.write();
     }
     return await output.finish();
@@ -74,7 +82,7 @@ async function packMemtable(job: FlushOptions): Promise<TableInfo[]> {
   }
 }
 
-/** File numbers that a second attempt may use again. */
+/** Remembers allocated file numbers so that a retry can reuse them. */
 class ReusedNumbers {
   readonly #source: () => number;
   readonly #given: number[] = [];

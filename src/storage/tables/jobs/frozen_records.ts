@@ -1,7 +1,11 @@
 /**
- * The records of a frozen memtable, read through views alone: for a memory that has no room left for anything else (docs/formats/memtable.md).
+ * Reads a frozen memtable's records using only views. Used when its memory has no space left for flush state
+ * (docs/formats/memtable.md).
  *
- * Invariants: nothing is written; records come in record order, and of a key's versions at or below the compact revision only the newest.
+ * Invariants:
+ * - The memory is never written.
+ * - Records are returned in record order.
+ * - Among a key's versions at or below the compact revision, only the newest is returned.
  */
 
 import type { StoredRecord } from '../../../record.ts';
@@ -27,12 +31,12 @@ import {
 } from '../../memtable/memtable_layout.ts';
 import type { WasmMemory } from '../../wasm_module.ts';
 
-/** Keys and values of a page. */
+/** Target size of the keys and values in one page. */
 const PAGE_BYTES = 256 * 1024;
 
-/** The first byte that a memtable does not use. */
+/** Returns the address of the first byte past the memtable. */
 export function memtableTop(memory: WasmMemory): number {
-  // Growing by nothing shows this thread what another has grown the memory by.
+  // grow(0) refreshes this thread's buffer after another thread has grown the memory.
   memory.grow(0);
   return new Uint32Array(memory.buffer, HEADER, 1)[0]!;
 }

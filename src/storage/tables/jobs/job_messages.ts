@@ -1,7 +1,9 @@
 /**
- * What the thread that writes tables and the one that orders them say to each other (worker_runner.ts, job_worker.ts), and how errors cross.
+ * Messages between the job runner (worker_runner.ts) and its worker threads (job_worker.ts), and error
+ * serialization.
  *
- * Invariant: an error arrives with its class (KvError, DiskError), code, message and details; of anything else message, code and stack arrive.
+ * Invariant: KvError and DiskError keep their class, code, message and details across threads. Other errors
+ * keep their message, code and stack.
  */
 import { ERROR_CODES, type ErrorCode, isError, KvError } from '../../../errors.ts';
 import { DiskError, type DiskErrorCode } from '../../disk/disk.ts';
@@ -11,13 +13,13 @@ import type { FlushJob, MergeJob } from './job_runner.ts';
 export type ToWorker =
   | { readonly type: 'flush'; readonly id: number; readonly job: FlushJob }
   | { readonly type: 'merge'; readonly id: number; readonly job: MergeJob }
-  /** The bytes that a merge asked for may be handled. */
+  /** The rate limiter has granted the bytes that a merge requested. */
   | { readonly type: 'granted'; readonly id: number }
   | { readonly type: 'cancel'; readonly id: number }
   | { readonly type: 'close' };
 
 export type FromWorker =
-  /** The thread has its code and takes jobs. */
+  /** The worker has loaded its code and accepts jobs. */
   | { readonly type: 'ready' }
   | { readonly type: 'take'; readonly id: number; readonly bytes: number }
   | { readonly type: 'done'; readonly id: number; readonly tables: readonly TableInfo[] }
@@ -47,7 +49,7 @@ export type PlainError =
       readonly stack: string | undefined;
     };
 
-/** Chains of causes are followed so far. */
+/** Maximum depth of a serialized `cause` chain. */
 const MAX_CAUSES = 4;
 
 export function plainError(error: unknown, causes = MAX_CAUSES): PlainError {

@@ -1,8 +1,11 @@
 /**
- * Where the heavy work of a tree is done: flushes and merges as jobs. Here: on this thread, in pieces. worker_runner.ts: on a thread of its own.
+ * Defines flush and merge jobs and runs them in steps on the current thread. worker_runner.ts runs them on a
+ * worker thread instead.
  *
- * Invariants: a job writes only files whose numbers it was given; a merge under way waits while a flush is under way; what a job was given (tables, the
- * memtable's memory) stays as it is until the job has ended.
+ * Invariants:
+ * - A job writes only the file numbers reserved for it.
+ * - A running merge pauses while a flush runs.
+ * - A job's inputs (tables, memtable memory) stay unchanged until the job ends.
  */
 import { KvError } from '../../../errors.ts';
 import type { Ports } from '../../../ports.ts';
@@ -16,7 +19,9 @@ import { MergeMemoryPool } from '../merge/merge_memory.ts';
 import { runFlush } from './flush_job.ts';
 import { runMerge } from './merge_job.ts';
 
-/** Of memory between merges: one merge of many runs, unless its values are very large. */
+/**
+ * Memory kept for reuse between merges. Enough for one merge of many runs, unless its values are very large.
+ */
 const MAX_POOLED_BYTES = 64 * 1024 * 1024;
 
 /** File numbers that a job may use: [first, first + count). */
@@ -26,13 +31,13 @@ export interface FileNumbers {
 }
 
 interface JobFiles {
-  /** Where tables lie. */
+  /** Directory of the table files. */
   readonly directory: string;
   readonly options: TableOptions;
   readonly numbers: FileNumbers;
 }
 
-/** Everything in a job can be sent to another thread. */
+/** All job fields must be safe to post to a worker thread. */
 export interface FlushJob extends JobFiles {
   readonly memory: WasmMemory;
   readonly compactRevision: number;
@@ -42,28 +47,34 @@ export interface MergeJob extends JobFiles {
   /** Sorted runs, newest first. */
   readonly inputs: readonly (readonly TableInfo[])[];
   readonly compactRevision: number;
-  /** Where tombstones must stay. */
+  /** Key spans that may hold older data. Tombstones in them must be kept. */
   readonly below: readonly KeySpan[];
 }
 
-/** How the one who ordered a merge holds its reins. */
+/** Lets the caller throttle and cancel a merge. */
 export interface MergeControl {
-  /** Asked before so many bytes are handled; may wait. */
+  /** Called before the merge processes `bytes` more bytes. May delay the merge. */
   take(bytes: number): MaybePromise<void>;
-  /** The merge is to end with CANCELLED. */
+  /** When true, the merge aborts with CANCELLED. */
   readonly cancelled: boolean;
 }
 
 export interface JobRunner {
-  /** Tables written, synced and named; the directory is not synced. @throws DiskError, KvError; files may be left over then */
+  /**
+   * Returns the output tables, synced and renamed to their final names. Does not sync the directory.
+   * @throws DiskError, KvError. A failed job may leave files behind.
+   */
   flush(job: FlushJob): Promise<TableInfo[]>;
-  /** The same. @throws also KvError CANCELLED, CORRUPT with the file of an input */
+  /**
+   * Same contract as `flush`.
+   * @throws Also KvError CANCELLED, or CORRUPT naming an input file.
+   */
   merge(job: MergeJob, control: MergeControl): Promise<TableInfo[]>;
-  /** REQUIRES: no job is under way, or is about to end. */
+  /** REQUIRES: every job has ended or is about to end. */
   close(): Promise<void>;
 }
 
-/** Hands out the numbers of a job. */
+/** Returns a function that allocates the job's reserved file numbers in order. */
 export function numberSource({ first, count }: FileNumbers): () => number {
   let next = first;
   return () => {
@@ -75,11 +86,14 @@ export function numberSource({ first, count }: FileNumbers): () => number {
 
 export interface InlineRunnerOptions {
   readonly disk: Disk;
-  /** Called about every 256 KiB of work: lets others have the thread. Nothing when nobody else needs it. */
+  /**
+   * Called after about every 256 KiB of work to yield to the event loop. Returns undefined if no yield is
+   * needed.
+   */
   readonly rest?: () => MaybePromise<void>;
-  /** Reads and writes block: for a thread without an event loop to protect. */
+  /** Use synchronous I/O. Only for threads whose event loop may block. */
   readonly blocking?: boolean;
-  /** For merges. */
+  /** Pool of WebAssembly memories for merges. */
   readonly memories?: MergeMemoryPool;
 }
 
@@ -98,7 +112,7 @@ export class InlineRunner implements JobRunner {
     this.#memories = options.memories ?? new MergeMemoryPool(MAX_POOLED_BYTES);
   }
 
-  /** For the thread that serves requests: rests when a slice of time is over. */
+  /** Creates a runner for the request-serving thread. It yields after each time slice. */
   static inSlices(disk: Disk, ports: Ports): InlineRunner {
     const slice = new TimeSlice(ports);
     return new InlineRunner({ disk, rest: () => (slice.isOver() ? slice.rest() : undefined) });

@@ -1,8 +1,11 @@
 /**
- * The thread that flushes and merges (started by worker_runner.ts): the inline runner with a disk of its own that it may block on.
+ * Worker thread for flushes and merges, started by worker_runner.ts. Runs an `InlineRunner` with its own disk
+ * and synchronous I/O.
  *
- * Invariants: jobs answer once, with tables or with an error; a merge asks for leave before every portion of work, which is also when this thread hears of
- * flushes that wait and of a cancellation.
+ * Invariants:
+ * - Each job sends exactly one response: its tables or an error.
+ * - A merge requests a byte grant before each chunk of work. While it waits, this thread receives pending
+ *   flushes and cancellations.
  */
 import './thread_output.ts';
 import { parentPort } from 'node:worker_threads';
@@ -13,10 +16,10 @@ import type { TableInfo } from '../format/format.ts';
 import { type FromWorker, plainError, type ToWorker } from './job_messages.ts';
 import { InlineRunner, type MergeControl } from './job_runner.ts';
 
-/** Leave is asked for in portions: a message for every step would cost more than the step. */
+/** Minimum size of a byte grant. One message per step would cost more than the step itself. */
 const PORTION_BYTES = 1024 * 1024;
 
-/** A merge here, as the other thread steers it. */
+/** Worker-side proxy for the parent thread's `MergeControl`. */
 class RemoteControl implements MergeControl {
   cancelled = false;
   readonly #ask: (bytes: number) => void;

@@ -1,11 +1,14 @@
 /**
- * Compaction: merges sorted runs of tables into new tables, leaving out what may go.
+ * Compaction job: merges sorted runs into new tables and drops obsolete records.
  *
- * A version goes when a newer one of its key at or below the compact revision is among the inputs; a tombstone at or below it goes when nothing that is older than the
- * inputs may hold its key (`below`).
+ * A version is dropped if the inputs hold a newer version of its key at or below the compact revision. A
+ * tombstone at or below the compact revision is dropped if no older table may hold its key (`below`).
  *
- * Invariants: all versions of a key lie in one output (a table is cut between different keys only); outputs are disjoint and in key order; when the job fails or is
- * cancelled, everything that it wrote is removed. Files are synced and named; the directory is not synced.
+ * Invariants:
+ * - All versions of a key go to one output: tables are split only between different keys.
+ * - Outputs are disjoint and in key order.
+ * - A failed or cancelled job deletes everything it wrote.
+ * - Outputs are synced and renamed to their final names. The directory is not synced.
  */
 import { KvError } from '../../../errors.ts';
 import { compareKeys, type MaybePromise } from '../../../record.ts';
@@ -17,17 +20,17 @@ import type { MergeMemory, MergeMemoryPool } from '../merge/merge_memory.ts';
 import { BlockBuilder } from '../writer/block_builder.ts';
 import { TableWriter } from '../writer/table_writer.ts';
 
-/** Bytes merged between two steps of the pace. */
+/** Bytes merged between calls to `pace.step`. */
 const STEP_BYTES = 256 * 1024;
 const WINDOW_BYTES = 256 * 1024;
 const RANGE_BYTES = 16;
 
 export interface MergePace {
-  /** Called about every 256 KiB with the bytes gone through since; may wait. */
+  /** Called about every 256 KiB with the bytes processed since the last call. May delay the merge. */
   step(bytes: number): MaybePromise<void>;
 }
 
-/** Keys from one to another, both included. */
+/** An inclusive key range. */
 export interface KeyBounds {
   readonly smallestKey: Uint8Array;
   readonly largestKey: Uint8Array;
@@ -39,22 +42,24 @@ export interface MergeJobOptions {
   /** Sorted runs of disjoint tables, newest first. */
   readonly inputs: readonly (readonly TableInfo[])[];
   readonly compactRevision: number;
-  /** What is older than the inputs and may hold their keys: there tombstones stay. In any order. */
+  /** Key ranges of data older than the inputs, in any order. Tombstones in these ranges are kept. */
   readonly below: readonly KeyBounds[];
   readonly options: TableOptions;
   readonly nextFileNumber: () => number;
   readonly pace: MergePace;
-  /** Asked after every step of the pace: true ends the job. */
+  /** Polled after each `pace.step`. Returning true aborts the job. */
   readonly cancelled: () => boolean;
-  /** Reads and writes block: for a thread without an event loop to protect. Default false. */
+  /** Use synchronous I/O. Only for threads whose event loop may block. Default false. */
   readonly sync?: boolean;
-  /** Where the memory to merge in comes from and goes back to. */
+  /** Pool from which the merge borrows its working memory. */
   readonly memories: MergeMemoryPool;
 }
 
 /**
- * Runs a compaction. Gives the tables written, in key order; none when everything was dropped.
- * @throws KvError CANCELLED; CORRUPT with the `file` of an input, `offset` and `problem`; UNAVAILABLE (no memory); DiskError
+ * Runs a compaction. Returns the output tables in key order, or none if every record was dropped.
+ * @throws KvError CANCELLED, UNAVAILABLE (out of memory), or CORRUPT with an input's `file`, `offset` and
+ * `problem`.
+ * @throws DiskError
  */
 export async function runMerge(job: MergeJobOptions): Promise<TableInfo[]> {
   const outputs: TableInfo[] = [];
@@ -68,7 +73,7 @@ export async function runMerge(job: MergeJobOptions): Promise<TableInfo[]> {
   }
 }
 
-/** The keys from `from` on, up to but without `to`. */
+/** The half-open key range [from, to). */
 interface KeyRange {
   readonly from: Uint8Array | undefined;
   readonly to: Uint8Array | undefined;
@@ -82,7 +87,7 @@ async function removeTables(
   { disk, directory }: MergeJobOptions,
   tables: readonly TableInfo[],
 ): Promise<void> {
-  // What a failing disk keeps is removed by the next start: no manifest names it.
+  // Ignore failures: no manifest references these files, so the next startup deletes them.
   await Promise.allSettled(tables.map(({ fileNumber }) => disk.remove(tablePath(directory, fileNumber))));
 }
 
@@ -90,7 +95,7 @@ async function mergeRange(job: MergeJobOptions, range: KeyRange): Promise<TableI
   const merge = new MergeJob(job, range);
   try {
     const tables = await merge.run();
-    // Only now: of a job that failed, a read or a write may still be under way.
+    // Reuse the memory only on success. A failed job may still have I/O in flight on it.
     merge.giveBack();
     return tables;
   } catch (error) {
@@ -134,7 +139,7 @@ class MergeJob {
     );
     this.#setRangesBelow();
     const { blockSizeBytes } = job.options;
-    // Not from the memory's end: there, it would lengthen the memory with every job.
+    // Use the allocator. Placing the builder at the end of the memory would grow it with every job.
     const allocate = (bytes: number): number => memory.allocate(bytes);
     const builderAt = allocate(BlockBuilder.sizeBytes({ blockSizeBytes }));
     this.#builder = new BlockBuilder(memory.memory, memory.exports, builderAt, { blockSizeBytes, allocate });
@@ -167,7 +172,6 @@ class MergeJob {
     }
   }
 
-  /** Removes all that was written. */
   async removeOutputs(): Promise<void> {
     await this.#writer?.abandon();
     await removeTables(this.#job, this.#outputs);
@@ -177,12 +181,15 @@ class MergeJob {
     this.#cursor.close();
   }
 
-  /** REQUIRES: the job has ended well. */
+  /**
+   * Returns the working memory to the pool.
+   * REQUIRES: the job succeeded.
+   */
   giveBack(): void {
     this.#job.memories.give(this.#memory);
   }
 
-  /** How far to merge before looking at the pace and at the table's size. */
+  /** Returns how many bytes to merge before the next pacing or table size check. */
   #bytesToStep(): number {
     const toPace = STEP_BYTES - this.#mergedBytes;
     const toCut = this.#cutWanted ? toPace : this.#job.options.tableSizeBytes - this.#tableBytes();
@@ -218,7 +225,7 @@ class MergeJob {
     this.#cutWanted = false;
   }
 
-  /** Lists the ranges below, sorted and joined where they overlap, for WebAssembly. */
+  /** Sorts and coalesces the `below` ranges and passes them to WebAssembly. */
   #setRangesBelow(): void {
     const memory = this.#memory;
     const ranges = joinRanges(this.#job.below);

@@ -1,6 +1,8 @@
 /**
- * What the thread prints: straight to the process's stderr. Through streams of the process it would keep that process going for as long as the thread lives, and
- * would switch the program's stdout to writes that do not wait, for everybody who shares it.
+ * Redirects the worker thread's output directly to the stderr file descriptor.
+ *
+ * Using the process's streams would keep the process alive as long as the thread runs. It would also make
+ * stdout non-blocking for every process that shares it.
  */
 import { writeSync } from 'node:fs';
 
@@ -11,7 +13,7 @@ function write(chunk: Uint8Array | string, ...more: unknown[]): boolean {
     if (typeof chunk === 'string') writeSync(STDERR, chunk);
     else writeSync(STDERR, chunk);
   } catch {
-    // Nobody reads it any more, or not now: a thread has no other way to say anything.
+    // stderr is closed or full. Drop the output, since there is nowhere else to report it.
   }
   const done = more.at(-1);
   if (typeof done === 'function') process.nextTick(done);

@@ -1,10 +1,15 @@
 /**
- * Runs jobs on one thread of its own (job_worker.ts), so that flushes and merges take nothing from the thread that serves requests. The memtable's memory is
- * shared with it, not copied. For the real disk only: the other thread has a disk of its own.
+ * Runs flushes and merges on one worker thread (job_worker.ts), off the request-serving thread. Memtable
+ * memory is shared, not copied. Works only with the real file system, because the worker creates its own
+ * `NodeDisk`.
  *
- * Invariants: the thread begins with the first job and ends with `close`; a thread that dies fails its jobs and all later ones, with STORAGE_FAILED: it is never
- * replaced in silence, as nobody knows what it left half done; where no thread can be started, jobs run on this one, and the next job tries again; an idle thread does not keep the process alive, a job and a closing do; the program's stdout is left alone, its stderr is only
- * touched when the thread has something to say (warnings of Node).
+ * Invariants:
+ * - The worker starts with the first job and stops on `close`.
+ * - If the worker dies, its jobs and all later ones fail with STORAGE_FAILED. It is not restarted, because
+ *   the state of its work is unknown.
+ * - If the worker cannot start, jobs run on this thread, and the next job retries the start.
+ * - Running jobs and `close` keep the process alive. An idle worker does not.
+ * - The worker never touches stdout, and touches stderr only when it has output, such as Node warnings.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
@@ -22,9 +27,9 @@ import {
 } from './job_runner.ts';
 
 export interface WorkerRunnerOptions {
-  /** The script of the thread, where it is not job_worker.ts. */
+  /** Overrides the worker script. Default: job_worker.ts. */
   readonly script?: URL;
-  /** Whether the process goes on until merges are done. Default true. */
+  /** Whether running merges keep the process alive. Default true. */
   readonly mergesKeepProcessAlive?: boolean;
 }
 
@@ -39,13 +44,13 @@ interface PendingJob {
 let bundledCode: string | undefined;
 
 export class WorkerRunner implements JobRunner {
-  /** undefined: the program was bundled. */
+  /** Undefined in a bundled application, which uses the embedded worker code instead. */
   readonly #script: URL | undefined;
   readonly #mergesKeepProcessAlive: boolean;
-  /** For jobs that no thread could be started for. */
+  /** Fallback for jobs when the worker cannot start. */
   readonly #here = new InlineRunner({ disk: new NodeDisk(), rest: () => nextTurn() });
   #worker: Worker | undefined;
-  /** The thread has told something, so it has its code. */
+  /** Set by the worker's first message, which proves that its code has loaded. */
   #hasStarted = false;
   #ended: Promise<void> | undefined;
   #death: KvError | undefined;
@@ -109,10 +114,11 @@ export class WorkerRunner implements JobRunner {
     const worker = new Worker(this.#script ?? bundledCode ?? '', {
       eval: this.#script === undefined,
       name: 'kvorum tables',
-      // The program's flags are for its own code: --input-type keeps a file from being run, and what --require names may not be found from where the program is by now.
+      // Do not inherit the application's flags. --input-type prevents running a file, and a --require path
+      // may no longer resolve from the current directory.
       execArgv: [],
       env: withoutNodeOptions(),
-      // With streams of its own, which nobody reads: thread_output.ts.
+      // Detach the worker's streams from the parent's. They are never read: see thread_output.ts.
       stdout: true,
       stderr: true,
     });
@@ -123,7 +129,7 @@ export class WorkerRunner implements JobRunner {
       this.#receive(message);
     });
     worker.on('error', (error: unknown) => {
-      // Node and the system give their errors a code; a job has none before the thread has started.
+      // Before the first message, an error with a `code` is a Node or OS startup failure, not a job failure.
       const hasCode = typeof error === 'object' && error !== null && 'code' in error;
       if (!this.#hasStarted && hasCode) this.#takeBack(error);
       else this.#die(error);
@@ -138,7 +144,7 @@ export class WorkerRunner implements JobRunner {
     return worker;
   }
 
-  /** The thread could not start: its jobs were not begun. */
+  /** Runs the pending jobs on this thread after the worker failed to start. None of them has begun. */
   #takeBack(error: unknown): void {
     warnOf(error);
     this.#worker = undefined;

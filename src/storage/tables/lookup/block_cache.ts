@@ -1,14 +1,22 @@
 /**
- * The block cache: payloads of blocks in frames of table memory. A block's index entry says where its frame is; there is no other map.
+ * The block cache stores block payloads in frames of table memory. A block's index entry points to its frame,
+ * so there is no separate map.
  *
- * Admission: while there is room, every block that a point read wanted. When the cache is full, only a block that was wanted before within the last so many
- * misses as the cache has frames; the entry's recency word remembers that miss, so that reading much data once does not push out what is read often.
- * Eviction: CLOCK over the frames in the order of their addresses, with counts up to three that readers raise (Yang et al., SOSP 2023, "FIFO queues are all
- * you need for cache eviction", show that such counts and a filter at the door are as good as an LRU).
+ * Admission: while the cache has capacity, it admits every block that a point read loads. A full cache admits
+ * a block only if it also missed within the last N misses, where N is the frame count. This keeps one-off
+ * reads from evicting hot blocks.
  *
- * Invariants: the frames' bytes never pass the limit; a frame's payload is complete before its entry points to it; an entry points to no frame before the
- * frame is retired. A word of recency counts reads while the block is cached, and is a time in misses (0: never) while it is not; readers of other threads may
- * spoil a time, which costs a needless admission.
+ * Eviction: CLOCK over the frames in address order, with reference counts that readers increment up to three.
+ * Such counts plus an admission filter perform as well as LRU (Yang et al., SOSP 2023, "FIFO queues are all
+ * you need for cache eviction").
+ *
+ * Invariants:
+ * - The total frame size never exceeds the limit.
+ * - A frame is fully written before its entry points to it.
+ * - Eviction clears the entry's pointer before it retires the frame.
+ * - An entry's recency word holds the reference count while the block is cached. Otherwise it holds the miss
+ *   counter at the block's last miss (0: never). Reader threads may race on that value, which at worst causes
+ *   a needless admission.
  */
 import { type TableMemory, UNIT_BYTES } from './table_memory.ts';
 
@@ -18,15 +26,21 @@ const RECENCY = 36;
 export const ENTRY_BYTES = 40;
 /** Larger blocks are never admitted. */
 export const MAX_CACHED_BLOCK_BYTES = 256 * 1024;
-/** Counts that one eviction may lower before it takes what it finds. */
+/** Maximum reference counts that one eviction decrements before it evicts the next frame regardless. */
 const PATIENCE = 64;
 const MIN_WINDOW = 16;
-/** Free memory that fits no frame: so much and a quarter of the limit may lie about before frames make way for each other. */
+/**
+ * Tolerated fragmentation. When free memory exceeds this plus a quarter of the capacity, the cache evicts
+ * frames instead of growing the memory.
+ */
 const FRAGMENTATION_BYTES = 4 * 1024 * 1024;
 const EVICTIONS_FOR_A_FIT = 32;
-/** The size of an automatic cache before it has grown. */
+/** Initial capacity of an automatically sized cache. */
 const FIRST_CAPACITY_BYTES = 64 * 1024 * 1024;
-/** The cache asks `mayGrow` once for each step, and after a refusal once in so many misses. */
+/**
+ * The cache calls `mayGrow` before each growth step. If denied, it waits `MISSES_BETWEEN_ASKING` misses
+ * before calling again.
+ */
 const GROWTH_STEP_BYTES = 32 * 1024 * 1024;
 const MISSES_BETWEEN_ASKING = 8192;
 
@@ -37,14 +51,14 @@ export class BlockCache {
   admissions = 0;
   evictions = 0;
   readonly #memory: TableMemory;
-  /** By the number of a frame's first unit: the entry that points to it, 0 where no frame begins. */
+  /** Maps a frame's first unit number to the index entry that owns the frame. 0 where no frame starts. */
   #owners = new Uint32Array(0);
   #hand = 0;
-  /** Misses so far, as far as admission counts them. */
+  /** Logical clock: the number of misses seen by the admission filter. */
   #time = 1;
 
   readonly #mayGrow: (() => boolean) | undefined;
-  /** The size that the cache may have now, and the size that it may grow to beside filters and indexes. */
+  /** Current capacity, and the maximum capacity that leaves space for filters and indexes. */
   #capacityBytes: number;
   #maxCapacityBytes: number;
   #missesUntilAsking = 0;
@@ -70,13 +84,14 @@ export class BlockCache {
     while (this.usedBytes > this.#capacityBytes) this.#evict();
   }
 
-  /** The frame of an entry's block, 0 when it is not cached. */
+  /** Returns the frame address of an entry's block, or 0 if the block is not cached. */
   frameOf(entry: number): number {
     return this.#memory.u32[(entry + FRAME) >>> 2]!;
   }
 
   /**
-   * A frame for the block of an entry, which was just read; 0 when it is not to be cached. The caller fills the frame, then calls `show`, or `cancel`.
+   * Allocates a frame for a block that was just read. Returns 0 if the block is not admitted. The caller
+   * fills the frame and then calls `show` or `cancel`.
    * REQUIRES: the entry has no frame.
    */
   admit(entry: number): number {
@@ -85,7 +100,7 @@ export class BlockCache {
     if (bytes > MAX_CACHED_BLOCK_BYTES || bytes > this.#capacityBytes) return 0;
     if (this.usedBytes + bytes > this.#capacityBytes) {
       if (!this.#wantedBefore((entry + RECENCY) >>> 2)) return 0;
-      // Frames that readers still look at are memory too.
+      // Retired frames use memory until readers release them, so limit how many accumulate.
       if (this.#memory.retiredBytes > this.#capacityBytes >>> 3) return 0;
       while (this.usedBytes + bytes > this.#capacityBytes) this.#evict();
     }
@@ -100,20 +115,20 @@ export class BlockCache {
     return frame;
   }
 
-  /** Lets readers find a frame that was filled. */
+  /** Makes a filled frame visible to readers. */
   show(entry: number, frame: number): void {
     const { u32 } = this.#memory;
     Atomics.store(u32, (entry + RECENCY) >>> 2, 0);
     Atomics.store(u32, (entry + FRAME) >>> 2, frame);
   }
 
-  /** Gives back a frame that was never shown. */
+  /** Frees a frame that was never published. */
   cancel(entry: number, frame: number): void {
     const bytes = this.#forget(entry, this.#memory.unitOf(frame));
     this.#memory.free(frame, bytes);
   }
 
-  /** Gives up the frames of a table that is read no more, but for readers who came before that: they still find them. */
+  /** Retires all frames of a closed table. Reads already in progress can still use them. */
   drop(entries: number, count: number): void {
     for (let i = 0, entry = entries; i < count; i++, entry += ENTRY_BYTES) {
       const frame = this.frameOf(entry);
@@ -121,7 +136,7 @@ export class BlockCache {
     }
   }
 
-  /** Enlarges a full cache. Only reads call it: a write replaces the version that it has looked up. */
+  /** Grows a full cache. Only reads call this, because a write supersedes the version that it looks up. */
   growIfFull(): void {
     if (this.usedBytes + MAX_CACHED_BLOCK_BYTES <= this.#capacityBytes) return;
     if (this.#capacityBytes === this.#maxCapacityBytes || this.#missesUntilAsking-- > 0) return;
@@ -140,7 +155,7 @@ export class BlockCache {
     return false;
   }
 
-  /** REQUIRES: there is a frame. */
+  /** REQUIRES: the cache is not empty. */
   #evict(): void {
     const { u32 } = this.#memory;
     const owners = this.#owners;
@@ -165,7 +180,7 @@ export class BlockCache {
     }
   }
 
-  /** REQUIRES: nothing leads to the frame any more. */
+  /** REQUIRES: new readers can no longer reach the frame. */
   #retire(entry: number, frame: number): void {
     this.#memory.retire(frame, this.#forget(entry, this.#memory.unitOf(frame)));
   }

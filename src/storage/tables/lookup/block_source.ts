@@ -1,8 +1,12 @@
 /**
- * Brings blocks of tables from their files into table memory: at once or through the thread pool, checked, decompressed, and into the cache when it takes them.
+ * Loads table blocks into table memory, synchronously or through the thread pool. Each block is verified,
+ * decompressed and offered to the cache.
  *
- * Invariants: the payload of a block that is handed out has the checksum that both its trailer and the index name (so that a misdirected or stale block shows),
- * and the length that the index names. A frame outside of the cache is valid until the next block is brought, or `release`.
+ * Invariants:
+ * - A returned block matches the checksum in both its trailer and the index, which detects misdirected or
+ *   stale blocks.
+ * - Its payload has the length recorded in the index.
+ * - An uncached payload is valid until the next block is loaded or `release` is called.
  */
 
 import { crc32 } from '../../crc32.ts';
@@ -18,7 +22,7 @@ import { SCRATCH_BLOCK_BYTES, SCRATCH_FRAME, SCRATCH_STORED, type TableMemory } 
 const RAW_LENGTH_BYTES = 4;
 
 export class BlockSource {
-  /** Reads on this thread, and through the thread pool. */
+  /** Counts of synchronous reads and of thread pool reads. */
   readsNow = 0;
   readsLater = 0;
   readonly #memory: TableMemory;
@@ -26,9 +30,9 @@ export class BlockSource {
   readonly #cache: BlockCache;
   readonly #checksum: BlockChecksum;
   readonly #budget: ReadBudget;
-  /** Memory of blocks that are too large for the scratch: address, bytes. */
+  /** (address, bytes) pairs allocated for blocks too large for the scratch area. */
   #borrowed: number[] = [];
-  /** By index entry: the block as it is stored, on its way from the file. */
+  /** In-flight block reads, keyed by index entry address. */
   readonly #coming = new Map<number, Promise<Uint8Array>>();
 
   constructor(memory: TableMemory, scratch: number, cache: BlockCache, budget: ReadBudget) {
@@ -39,7 +43,10 @@ export class BlockSource {
     this.#budget = budget;
   }
 
-  /** Reads the block of an index entry on this thread: the address of its payload. @throws KvError CORRUPT */
+  /**
+   * Reads an index entry's block synchronously and returns its payload address.
+   * @throws KvError CORRUPT
+   */
   readNow(table: OpenTable, entry: number): number {
     this.release();
     const length = this.#field(entry, INDEX_ENTRY.length);
@@ -54,8 +61,10 @@ export class BlockSource {
   }
 
   /**
-   * Reads the block of an index entry through the thread pool, as it is stored, checked. Those who want a block at the same time share one read.
-   * REQUIRES: the caller keeps the table open. @throws KvError CORRUPT
+   * Reads an index entry's block through the thread pool and returns its verified on-disk bytes. Concurrent
+   * callers share one read.
+   * REQUIRES: the caller keeps the table open.
+   * @throws KvError CORRUPT
    */
   readLater(table: OpenTable, entry: number): Promise<Uint8Array> {
     const known = this.#coming.get(entry);
@@ -73,10 +82,10 @@ export class BlockSource {
     return stored;
   }
 
-  /** Brings a block that readLater gave into memory: the address of its payload. */
+  /** Copies a block returned by `readLater` into table memory and returns its payload address. */
   place(table: OpenTable, entry: number, stored: Uint8Array): number {
     this.release();
-    // Somebody else who waited may have been quicker.
+    // Another caller that shared the read may have cached the block already.
     const frame = this.#cache.frameOf(entry);
     if (frame !== 0) return frame;
     const place = this.#room(SCRATCH_STORED, stored.length);
@@ -84,7 +93,7 @@ export class BlockSource {
     return this.#unpack(table, entry, place, stored.length);
   }
 
-  /** The last block that was brought is not looked at any more. */
+  /** Frees the temporary memory of the most recently loaded block. */
   release(): void {
     if (this.#borrowed.length === 0) return;
     for (let i = 0; i < this.#borrowed.length; i += 2)
@@ -96,7 +105,9 @@ export class BlockSource {
     return this.#memory.u32[(entry + field) >>> 2]!;
   }
 
-  /** Room for a block in a part of the scratch, or in memory of its own when it is too large for that. */
+  /**
+   * Returns a buffer address for a block: in the scratch area if it fits, otherwise a temporary allocation.
+   */
   #room(part: number, bytes: number): number {
     if (bytes <= SCRATCH_BLOCK_BYTES) return this.#scratch + part;
     const address = this.#memory.mustAllocate(bytes);
@@ -115,7 +126,7 @@ export class BlockSource {
       throw this.#damage(table, entry, 'a block is not the one that the index names');
   }
 
-  /** Turns a stored block in memory into a payload, in the cache if it takes it. */
+  /** Decompresses a stored block if needed, caches it if admitted, and returns its payload address. */
   #unpack(table: OpenTable, entry: number, place: number, length: number): number {
     const rawLength = this.#field(entry, INDEX_ENTRY.rawLength);
     const compression = this.#memory.u8[place + length - TRAILER_BYTES]!;

@@ -1,10 +1,15 @@
 /**
- * A buddy allocator (Knowlton 1965) over numbered units, with its books on this side: the memory that it manages is never touched.
+ * A buddy allocator (Knowlton 1965) over numbered units. Its metadata is in separate arrays, so it never
+ * touches the managed memory.
  *
- * Free runs are blocks of 2^k units, aligned to their size; a block and its buddy that are both free are one block of the next order. An allocation takes
- * the first units of a block and gives the rest of it back at once, so that nothing is rounded up to a power of two.
+ * Free blocks have 2^k units and are aligned to their size. Two free buddies coalesce into one block of the
+ * next order. An allocation takes the start of a block and frees the remainder, so sizes are not rounded up
+ * to a power of two.
  *
- * Invariants: every unit is in exactly one allocation or one free block; no two free blocks are buddies. The caller remembers the size of what it holds.
+ * Invariants:
+ * - Every unit belongs to exactly one allocation or free block.
+ * - No two free blocks are buddies.
+ * - The caller tracks the size of each allocation.
  */
 
 const ORDERS = 21;
@@ -12,22 +17,22 @@ const NONE = -1;
 const NOT_A_FREE_BLOCK = -1;
 
 export class BuddyAllocator {
-  /** Units under management. */
+  /** Total number of units, allocated or free. */
   units = 0;
   freeUnits = 0;
-  // Of the first unit of a free block: its order and its neighbours in the list of that order.
+  // Each free block's order and free-list links, indexed by its first unit.
   #order = new Int8Array(0);
   #next = new Int32Array(0);
   #previous = new Int32Array(0);
   readonly #heads = new Int32Array(ORDERS).fill(NONE);
 
-  /** So many units must be added at least for a block that holds `count`. */
+  /** Returns the minimum number of units to add to get a new aligned block that holds `count` units. */
   unitsForBlock(count: number): number {
     const size = 2 ** orderFor(count);
     return Math.ceil(this.units / size) * size + size - this.units;
   }
 
-  /** Adds `count` units behind the present ones; the first `taken` of them are allocated at once. Gives the first. */
+  /** Appends `count` units and allocates the first `taken` of them. Returns the first new unit. */
   extend(count: number, taken: number): number {
     const first = this.units;
     const units = first + count;
@@ -51,7 +56,10 @@ export class BuddyAllocator {
     this.#previous = previous;
   }
 
-  /** The first of `count` (from 1) units in a row, or -1 when there is no such run. */
+  /**
+   * Allocates `count` (at least 1) contiguous units. Returns the first unit, or -1 if no free block is large
+   * enough.
+   */
   allocate(count: number): number {
     const wanted = orderFor(count);
     let order = wanted;
@@ -65,7 +73,10 @@ export class BuddyAllocator {
     return block;
   }
 
-  /** Gives `count` units from `first` on back. REQUIRES: they are allocated; any part of an allocation may be given back. */
+  /**
+   * Frees `count` units starting at `first`. They may be any part of an allocation.
+   * REQUIRES: the units are allocated.
+   */
   free(first: number, count: number): void {
     this.freeUnits += count;
     let at = first;
@@ -107,7 +118,7 @@ export class BuddyAllocator {
   }
 }
 
-/** The order of the smallest block that holds so many units. */
+/** Returns the order of the smallest block that holds `count` units. */
 function orderFor(count: number): number {
   return count <= 1 ? 0 : 32 - Math.clz32(count - 1);
 }

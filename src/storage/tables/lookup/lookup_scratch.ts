@@ -1,15 +1,20 @@
 /**
- * One thread's place to look things up in tables: the staged key, the state of a look-up, the record that it found (assembly/table_lookup.ts says what lies
- * where). The main thread has one, and every reader thread another.
+ * Per-thread scratch area for table lookups. It holds the search key, the lookup state and the record found
+ * (layout: assembly/table_lookup.ts). The main thread and each reader thread have their own.
  *
- * Invariants: one look-up at a time; what it found is copied out before the thread reads again or leaves its epoch.
+ * Invariants:
+ * - One lookup runs at a time.
+ * - The result is copied out before the thread reads again or leaves its epoch.
  */
 
 import type { StoredRecord } from '../../../record.ts';
 import { ValueCopier } from '../../value_copier.ts';
 import { SCRATCH_KEY, type TableViews } from './table_memory.ts';
 
-/** Nothing at or below the revision; a record; `entry`'s block is wanted; `entry`'s block makes no sense. */
+/**
+ * Lookup statuses, in order: no record at or below the revision, record found, the block of `entry` must be
+ * loaded, the block of `entry` is malformed.
+ */
 export const MISSING = 0;
 export const FOUND = 1;
 export const NEED_BLOCK = 2;
@@ -20,12 +25,12 @@ const STATE_WORDS = 10;
 const TABLE = 76;
 const ENTRY = 80;
 const HITS = 104;
-/** Up to here a loop beats the call of a built-in. */
+/** Up to this length, a loop is faster than a built-in copy. */
 const SHORT_COPY_BYTES = 16;
-/** Free once a look-up has ended. */
+/** Offset of a buffer that can be reused once a lookup has ended. */
 const KEY_BUFFER = 73728;
 
-/** A look-up that was put aside; its key must be staged again before it goes on. */
+/** State of a suspended lookup. The caller must stage the key again before resuming. */
 export type SavedLookup = Uint32Array;
 
 export class LookupScratch {
@@ -46,12 +51,15 @@ export class LookupScratch {
     return this.#address;
   }
 
-  /** Blocks of the cache that look-ups of this thread went into. */
+  /** Number of block cache hits on this thread. */
   get cacheHits(): number {
     return this.#views.f64[(this.#address + HITS) >>> 3]!;
   }
 
-  /** After NEED_BLOCK or DAMAGED: the address of the table, and of the index entry of the block. */
+  /**
+   * After `NEED_BLOCK` or `DAMAGED`, `table` and `entry` are the addresses of the table and of the block's
+   * index entry.
+   */
   get table(): number {
     return this.#views.u32[(this.#address + TABLE) >>> 2]!;
   }
@@ -59,7 +67,10 @@ export class LookupScratch {
     return this.#views.u32[(this.#address + ENTRY) >>> 2]!;
   }
 
-  /** Writes the key to look for. REQUIRES: at most MAX_KEY_BYTES. */
+  /**
+   * Copies the search key into the scratch area.
+   * REQUIRES: the key has at most `MAX_KEY_BYTES` bytes.
+   */
   stage(key: Uint8Array): void {
     const { u8 } = this.#views;
     const at = this.#address + SCRATCH_KEY;
@@ -76,7 +87,7 @@ export class LookupScratch {
     return this.#views.wasm.lookup(this.#address, version, keyLength, revision);
   }
 
-  /** Goes on after NEED_BLOCK with the address of the block's payload. */
+  /** Resumes a lookup after `NEED_BLOCK`. `frame` is the address of the block's payload. */
   resume(frame: number): number {
     return this.#views.wasm.resume(this.#address, frame);
   }
@@ -86,7 +97,10 @@ export class LookupScratch {
     return this.#views.wasm.mayHold(this.#address, version, keyLength) !== 0;
   }
 
-  /** The number of the first block of a table whose separator is at or after the staged key; the count of blocks when there is none. */
+  /**
+   * Returns the table's first block whose separator is >= the staged key, or the block count if there is
+   * none.
+   */
   seekIndex(table: number, keyLength: number): number {
     return this.#views.wasm.seekIndex(this.#address, table, keyLength);
   }
@@ -100,12 +114,12 @@ export class LookupScratch {
     this.#views.u32.set(saved, this.#word + STATE_FIRST);
   }
 
-  /** After FOUND: where the record's value ends. */
+  /** End address of the record's value. Valid after `FOUND`. */
   get recordEnd(): number {
     return this.#views.u32[this.#word + 2]! + this.#views.u32[this.#word + 3]!;
   }
 
-  /** After FOUND: the record, with a value of its own, and `key` as its key. */
+  /** Returns the record after `FOUND`. The value is a copy, and `key` becomes the record's key. */
   record(key: Uint8Array): StoredRecord {
     const views = this.#views;
     const { u32, f64 } = views;

@@ -1,12 +1,13 @@
 /**
- * A table that is open for reading: its file, and in table memory what look-ups need of it.
+ * A table open for reading: its file, plus lookup metadata in a single allocation of table memory.
  *
- *   | table words | filter section | index section | smallest key | largest key | prefixes |      one allocation
+ *     | header words | filter section | index section | smallest key | largest key | prefixes |
  *
- * The sections lie there as in the file; the words are described in assembly/table_lookup.ts.
+ * The sections keep their file format. assembly/table_lookup.ts describes the header words.
  *
- * Invariants: all of it was checked when the table was opened (checksums, lengths, every entry of the index), so that look-ups may trust it; a table whose file
- * is not the one that the manifest means does not open.
+ * Invariants:
+ * - Opening validates checksums, lengths and every index entry, so lookups can trust the metadata.
+ * - Opening fails if the file does not match its manifest entry.
  */
 import { corruptFile, KvError } from '../../../errors.ts';
 import { compareKeys } from '../../../record.ts';
@@ -33,7 +34,7 @@ import type { TableMemory } from './table_memory.ts';
 
 const TABLE_WORDS_BYTES = 128;
 const FILTER_HEADER_BYTES = 4;
-/** Room behind the last byte, for eight-byte loads, and for alignment. */
+/** Trailing padding for eight-byte loads and alignment. */
 const SLACK_BYTES = 16;
 const INDEX_PROBLEMS = [
   '',
@@ -53,7 +54,7 @@ export interface TableDamage {
   readonly problem: string;
 }
 
-/** Where the parts of a table lie in memory. */
+/** Offsets of a table's parts within its allocation. */
 interface Layout {
   readonly filter: number;
   readonly index: number;
@@ -66,11 +67,11 @@ interface Layout {
 export class OpenTable {
   readonly info: TableInfo;
   readonly file: ReadableFile;
-  /** Of the table's words. */
+  /** Address of the table's header words in table memory. */
   readonly address: number;
   readonly bytes: number;
   readonly index: IndexView;
-  /** Versions that name the table. */
+  /** Number of versions that reference the table. */
   uses = 0;
   readonly #onDamage: (damage: TableDamage) => void;
 
@@ -89,7 +90,7 @@ export class OpenTable {
     this.#onDamage = onDamage;
   }
 
-  /** Tells of damage, and gives the error to throw. */
+  /** Reports damage to `onDamage` and returns the error to throw. */
   damage(offset: number, problem: string): KvError {
     const file = this.file.path;
     this.#onDamage({ file, fileNumber: this.info.fileNumber, offset, problem });
@@ -98,8 +99,9 @@ export class OpenTable {
 }
 
 /**
- * Opens a table. `info` is what the manifest says; it must be what the file says.
- * @throws KvError CORRUPT (told to onDamage too), UNAVAILABLE when there is no memory; DiskError when the file cannot be opened
+ * Opens a table and checks that the file matches `info`, its manifest entry.
+ * @throws KvError CORRUPT (also reported to `onDamage`), or UNAVAILABLE if out of memory.
+ * @throws DiskError if the file cannot be opened.
  */
 export async function openTable(
   disk: Disk,
@@ -173,7 +175,7 @@ async function loadTable(
     }
     return new OpenTable({ ...info, ...properties }, file, { address, bytes: layout.bytes }, view, onDamage);
   } catch (error) {
-    // Nobody has seen it.
+    // The allocation was never published, so it can be freed immediately.
     memory.free(address, layout.bytes);
     throw error;
   }
@@ -202,14 +204,14 @@ function checked<T>(file: ReadableFile, offset: number, decoded: Decoded<T>): T 
   return decodedOrThrow(file.path, offset, decoded);
 }
 
-/** Bytes of the separators, -1 when the section has no such length. */
+/** Returns the total length of the separators, or -1 if the header disagrees with the section length. */
 function indexKeysLength(section: Uint8Array, count: number): number {
   const keysLength = section.length - INDEX_HEADER_BYTES - count * INDEX_ENTRY_BYTES - CRC_BYTES;
   const named = (section[4]! | (section[5]! << 8) | (section[6]! << 16) | (section[7]! << 24)) >>> 0;
   return keysLength === named ? keysLength : -1;
 }
 
-/** What the manifest says and the file does not, in words. */
+/** Names the first property that differs between the manifest and the file, if any. */
 function differenceOf(info: TableInfo, properties: TableProperties): string | undefined {
   if (compareKeys(info.smallestKey, properties.smallestKey) !== 0) return 'smallest key';
   if (compareKeys(info.largestKey, properties.largestKey) !== 0) return 'largest key';
@@ -219,7 +221,7 @@ function differenceOf(info: TableInfo, properties: TableProperties): string | un
 }
 
 function layoutOf(footer: TableFooter, properties: TableProperties): Layout {
-  // The blocks of the filter on lines of the processor's cache, the entries of the index on eight bytes.
+  // Align filter blocks to CPU cache lines and index entries to eight bytes.
   const filter = TABLE_WORDS_BYTES + 64 - FILTER_HEADER_BYTES;
   const index = align8(filter + footer.filterLength);
   const smallestKey = align8(index + footer.indexLength + SLACK_BYTES);

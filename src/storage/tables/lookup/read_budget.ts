@@ -1,21 +1,22 @@
 /**
- * Whether blocks should be read on this thread or through the thread pool: a read that the page cache serves takes one to two microseconds, a hop to the
- * pool and back tens of them, but a read from the disk holds up everything else.
+ * Decides whether to read blocks synchronously or through the thread pool. A page cache hit takes 1-2
+ * microseconds and a pool round trip takes tens, but a synchronous disk read blocks the event loop.
  *
- * Reads on this thread are timed. When MANY of the last WINDOW were slow, the files are cold: reads go to the pool, but for one probe now and then, and one
- * quick probe after the other makes them warm again. A single slow read says nothing: the thread may have been put aside by the system.
+ * Synchronous reads are timed. If `MANY` of the last `WINDOW` reads were slow, the files count as cold and
+ * reads use the pool, apart from occasional probes. A series of fast probes marks the files warm again. One
+ * slow read is not enough, because the OS may have preempted the thread.
  *
- * Invariant: while files are cold, slow reads on this thread take at most about one part in PAUSE_FACTOR of the time.
+ * Invariant: while files are cold, slow synchronous reads take at most about 1 / `PAUSE_FACTOR` of the time.
  */
 import type { Clock } from '../../../ports.ts';
 
-/** Of a block of a few KiB; the page cache takes a fiftieth of this. */
+/** Slow-read threshold for a block of a few KiB. A page cache hit takes about 1/50 of this. */
 const SLOW_MS = 0.06;
-/** What more a larger read may take: bytes a millisecond, well below what memory does. */
+/** Scales the threshold for larger reads. Set well below memory bandwidth. */
 const COPY_BYTES_PER_MS = 500_000;
 const WINDOW = 8;
 const MANY = 3;
-/** Of files that nothing was read from yet, the first slow read is believed. */
+/** Initial read history, seeded so that a slow first read already marks the files cold. */
 const FIRST = (1 << (MANY - 1)) - 1;
 const PAUSE_FACTOR = 30;
 const MIN_PAUSE_MS = 10;
@@ -23,7 +24,7 @@ const MAX_PAUSE_MS = 1_000;
 
 export class ReadBudget {
   readonly #clock: Clock;
-  /** One bit per read, the newest lowest: 1 for a slow one. */
+  /** History of recent reads, with the newest in the lowest bit. A 1 marks a slow read. */
   #recent = FIRST;
   #slow = MANY - 1;
   #coldUntilMs = 0;
@@ -32,17 +33,17 @@ export class ReadBudget {
     this.#clock = clock;
   }
 
-  /** Whether the next read should be made on this thread. */
+  /** Whether the next read should be synchronous. */
   get warm(): boolean {
     return this.#slow < MANY || this.#clock.monotonicMs() >= this.#coldUntilMs;
   }
 
-  /** To be called before a read on this thread. */
+  /** Returns the start timestamp. Call before a synchronous read. */
   startMs(): number {
     return this.#clock.monotonicMs();
   }
 
-  /** A read of so many bytes on this thread, begun at `startMs`, has ended. */
+  /** Records a finished synchronous read of `bytes` bytes that began at `startMs`. */
   ended(startMs: number, bytes = 0): void {
     const nowMs = this.#clock.monotonicMs();
     const tookMs = nowMs - startMs;

@@ -1,6 +1,7 @@
 /**
- * What a tree of tables gives to threads that read it beside the tree's own: a place in its memory each (table_memory.ts), and where its files lie. Blocks that those
- * threads read from files are brought into the cache here, a few at a time.
+ * Shares a tree's tables with reader threads. Each reader gets a slot in table memory (table_memory.ts) and
+ * the table directory. The tree's thread loads the blocks that readers missed into the cache, in small
+ * batches.
  */
 import type { TimerHandle, Timers } from '../../../ports.ts';
 import type { SharedTree, SharedTreePlace } from '../../tree.ts';
@@ -8,12 +9,12 @@ import { type ReaderPlace, SCRATCH_WISHES, WISHES } from './table_memory.ts';
 import type { TableSet } from './table_set.ts';
 
 const WISHES_MS = 10;
-/** Blocks brought in one go: well below a millisecond of this thread's time. */
+/** Blocks loaded per batch. A batch takes well under a millisecond. */
 const MAX_BROUGHT = 128;
 
 interface Reader {
   readonly place: ReaderPlace;
-  /** Wishes looked at. */
+  /** Number of this reader's cache fill requests consumed so far. */
   seen: number;
 }
 
@@ -49,7 +50,7 @@ export class SharedTables implements SharedTree {
     if (this.#readers.size === 0) this.close();
   }
 
-  /** No more blocks are brought. */
+  /** Stops polling for cache fill requests. */
   close(): void {
     this.#timer?.cancel();
     this.#timer = undefined;
@@ -64,14 +65,15 @@ export class SharedTables implements SharedTree {
     let left = MAX_BROUGHT;
     for (const reader of this.#readers.values()) {
       const wishes = this.#wishes(reader.place);
-      // What was overwritten is wished for again, if it is read again.
+      // Skip requests that the ring has overwritten. The reader repeats them on its next miss.
       let waiting = Math.min((wishes - reader.seen) >>> 0, WISHES);
       const ring = ((reader.place.scratch + SCRATCH_WISHES) >>> 2) + 1;
       for (; waiting > 0 && left > 0; waiting--, left--)
         this.#set.bring(Atomics.load(this.#set.memory.u32, ring + (((wishes - waiting) >>> 0) % WISHES)));
       reader.seen = (wishes - waiting) >>> 0;
     }
-    // A cold cache fills without pauses. A full one gains little, and would keep this thread busy.
+    // Fill a cold cache without waiting for the timer. For a full cache, that would keep this thread busy for
+    // little gain.
     this.#continues = left === 0 && this.#set.stats().cachedBlocks - cachedBlocks > MAX_BROUGHT / 2;
     if (this.#continues) this.#timers.afterIo(() => this.#bring());
   }

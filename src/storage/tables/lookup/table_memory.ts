@@ -1,17 +1,21 @@
 /**
- * The memory that point reads of tables work in: one shared WebAssembly memory per tree, with what readers need of every open table, the cached blocks, and
- * a scratch per thread (docs/formats/table_memory.md). Read by any thread (TableViews), written by one (TableMemory).
+ * Shared WebAssembly memory for point reads, one per tree. It holds the metadata of open tables, the cached
+ * blocks and one scratch area per thread (docs/formats/table_memory.md). Any thread reads it through
+ * `TableViews`. One thread writes it through `TableMemory`.
  *
- *   0         65536    69632                                        end
- *   | statics | header | arena: units of 4 KiB under a buddy allocator |
+ *     0         65536    69632                                           end
+ *     | statics | header | arena: units of 4 KiB under a buddy allocator |
  *
- *   header   the words of shared/epochs.ts, and in their first line: +4 u32 version (published)
+ * The header holds the epoch words (shared/epochs.ts). The published version is the u32 at header offset 4.
  *
- * Reclamation is by epochs (shared/epochs.ts): a reader enters, then takes the published version; what the writer has made unreachable is reused only when no
- * reader can see it any more. The writer itself frees only between its own reads, so it is none of the readers.
+ * Reclamation is epoch-based. A reader enters an epoch and then loads the published version. Retired memory
+ * is reused only when no reader can still see it. The writer frees memory only between its own reads, so it
+ * needs no epoch.
  *
- * Invariants: views are made here alone; growth gives a shared memory a new buffer object, while views of the old one stay valid for what they cover; at least
- * one page behind the arena is inside the memory, so that eight-byte loads may pass its end.
+ * Invariants:
+ * - Only this file creates the whole-memory views.
+ * - Growing the memory creates a new buffer object. Old views stay valid for the range they cover.
+ * - At least one page follows the arena, so eight-byte loads may run past its end.
  */
 import { KvError } from '../../../errors.ts';
 import { EpochReader, Epochs, epochWords } from '../../shared/epochs.ts';
@@ -35,22 +39,28 @@ const GROWTH_UNITS = (4 * 1024 * 1024) / UNIT_BYTES;
 /** Addresses stay below 2 GiB, so that they never turn negative. */
 const ADDRESS_LIMIT = 2 ** 31 - WASM_PAGE_BYTES;
 
-/** A thread's scratch, as assembly/table_lookup.ts wants it, and behind it what JavaScript puts there. */
-/** A count of blocks that the thread read from files, and behind it a ring of their index entries: wishes for the cache. */
+/**
+ * Layout of a thread's scratch area: the part that assembly/table_lookup.ts defines, followed by buffers that
+ * JavaScript fills.
+ */
+/**
+ * Cache fill requests: a count of the blocks that the thread read from files, followed by a ring of their
+ * index entry addresses.
+ */
 export const SCRATCH_WISHES = 1024;
 export const WISHES = 256;
 export const SCRATCH_KEY = 4096;
-/** The longest key that can be looked for; no record has a longer one. */
+/** Maximum length of a search key. No stored key is longer. */
 export const MAX_KEY_BYTES = 65536 + 64;
-/** A block that is not in the cache. */
+/** Buffer for the payload of an uncached block. */
 export const SCRATCH_FRAME = 143360;
-/** A block as it is stored. */
+/** Buffer for a block's on-disk bytes. */
 export const SCRATCH_STORED = 225280;
-/** Of each of the two. */
+/** Capacity of each of the two block buffers. */
 export const SCRATCH_BLOCK_BYTES = 81920 - 64;
 export const SCRATCH_BYTES = 307200;
 
-/** One thread's views of the memory, and its instance of the code. */
+/** One thread's typed array views and WebAssembly instance for the table memory. */
 export class TableViews {
   readonly memory: WasmMemory;
   readonly wasm: WasmExports;
@@ -71,7 +81,10 @@ export class TableViews {
     this.i64 = new BigInt64Array(buffer);
   }
 
-  /** Makes the views cover all of the memory. To be called when an address lies behind them; another thread may have grown it. */
+  /**
+   * Recreates the views if the memory has grown, possibly on another thread. Call when an address is past
+   * their end.
+   */
   refresh(): void {
     const { buffer } = this.memory;
     if (buffer.byteLength === this.u8.byteLength) return;
@@ -82,12 +95,18 @@ export class TableViews {
     this.i64 = new BigInt64Array(buffer);
   }
 
-  /** The version to read from, 0 when nothing was published. Other threads than the writer call it inside of an epoch. */
+  /**
+   * Returns the address of the published version, or 0 if there is none. Reader threads must be inside an
+   * epoch.
+   */
   publishedVersion(): number {
     return Atomics.load(this.u32, VERSION_WORD);
   }
 
-  /** Between its enter and its leave, nothing that can be reached from the published version is reused. */
+  /**
+   * Returns a reader's epoch guard. Memory reachable from the published version is not reused between its
+   * `enter` and `leave`.
+   */
   epochOf(reader: number): EpochReader {
     return new EpochReader(this.epochWords(), reader);
   }
@@ -97,11 +116,11 @@ export class TableViews {
   }
 }
 
-/** What another thread needs to read. */
+/** The resources assigned to one reader thread. */
 export interface ReaderPlace {
-  /** The number of its epoch word. */
+  /** Index of the thread's epoch word. */
   readonly reader: number;
-  /** The address of its scratch. */
+  /** Address of the thread's scratch area. */
   readonly scratch: number;
 }
 
@@ -112,7 +131,7 @@ export class TableMemory extends TableViews {
   /** Frees some memory for an allocation that must not fail. Returns false if nothing is left to free. */
   onShortage: () => boolean = () => false;
   readonly #epochs: Epochs;
-  /** Runs of units that wait for readers: first, count, stamp. In the order in which they were retired. */
+  /** (first unit, count, epoch stamp) triples that await reclamation, oldest first. */
   #retired: number[] = [];
   #retiredUnits = 0;
   readonly #readers: (ReaderPlace | undefined)[] = [];
@@ -124,18 +143,18 @@ export class TableMemory extends TableViews {
     this.#epochs = new Epochs(this.epochWords(), MAX_READERS, 0);
   }
 
-  /** Bytes under management: those that are in use, free or retired. */
+  /** Total arena size: allocated, free and retired bytes. */
   get arenaBytes(): number {
     return this.#units.units * UNIT_BYTES;
   }
   get freeBytes(): number {
     return this.#units.freeUnits * UNIT_BYTES;
   }
-  /** Bytes that wait for readers of other threads. */
+  /** Retired bytes that reader threads may still access. */
   get retiredBytes(): number {
     return this.#retiredUnits * UNIT_BYTES;
   }
-  /** One more than the largest number that unitOf gives. */
+  /** Exclusive upper bound on the results of `unitOf`. */
   get unitCount(): number {
     return this.#units.units;
   }
@@ -144,18 +163,24 @@ export class TableMemory extends TableViews {
     return (address - ARENA) >>> UNIT_SHIFT;
   }
 
-  /** The address of so many bytes (from 1) in a row, 0 when no such run is free. */
+  /**
+   * Allocates `bytes` (at least 1) without growing the memory. Returns the address, or 0 if no free block
+   * fits.
+   */
   allocateHere(bytes: number): number {
     const unit = this.#units.allocate(unitsOf(bytes));
     return unit < 0 ? 0 : ARENA + unit * UNIT_BYTES;
   }
 
-  /** Like allocateHere, but grows the memory if need be. 0: it cannot grow so far. */
+  /** Like `allocateHere`, but grows the memory if needed. Returns 0 if it cannot grow enough. */
   allocate(bytes: number): number {
     return this.allocateHere(bytes) || this.#grow(bytes);
   }
 
-  /** Like allocate. @throws KvError UNAVAILABLE when there is no more memory. */
+  /**
+   * Like `allocate`, but calls `onShortage` to free memory if needed.
+   * @throws KvError UNAVAILABLE if out of memory.
+   */
   mustAllocate(bytes: number): number {
     let address = this.allocate(bytes);
     while (address === 0 && this.onShortage()) address = this.allocateHere(bytes);
@@ -169,12 +194,12 @@ export class TableMemory extends TableViews {
     );
   }
 
-  /** Gives back what nobody else has seen, or can see any more. */
+  /** Frees memory immediately. No other thread may be able to access it. */
   free(address: number, bytes: number): void {
     this.#units.free(this.unitOf(address), unitsOf(bytes));
   }
 
-  /** Gives back what readers of other threads may still look at, though nothing leads to it any more. */
+  /** Frees unreachable memory once no reader thread can still be accessing it. */
   retire(address: number, bytes: number): void {
     if (this.#retired.length === 0 && !this.#epochs.anyInside()) {
       this.free(address, bytes);
@@ -186,7 +211,7 @@ export class TableMemory extends TableViews {
     this.reclaim();
   }
 
-  /** Frees what no reader can look at any more. */
+  /** Frees retired memory whose epoch has ended. */
   reclaim(): void {
     const retired = this.#retired;
     let taken = 0;
@@ -198,12 +223,15 @@ export class TableMemory extends TableViews {
     if (taken > 0) this.#retired = retired.slice(taken);
   }
 
-  /** Lets readers see a version from now on. */
+  /** Makes a version visible to readers. */
   publish(version: number): void {
     Atomics.store(this.u32, VERSION_WORD, version);
   }
 
-  /** A place for one more thread to read. @throws KvError UNAVAILABLE when there are MAX_READERS, or no memory. */
+  /**
+   * Allocates a slot for a new reader thread.
+   * @throws KvError UNAVAILABLE if `MAX_READERS` is reached or memory is exhausted.
+   */
   addReader(): ReaderPlace {
     let reader = 0;
     while (this.#readers[reader] !== undefined) reader++;
@@ -216,7 +244,7 @@ export class TableMemory extends TableViews {
     return place;
   }
 
-  /** The thread is gone, or reads no more. */
+  /** Frees the slot of a thread that has exited or stopped reading. */
   removeReader(place: ReaderPlace): void {
     if (this.#readers[place.reader] !== place) return;
     this.#readers[place.reader] = undefined;
@@ -225,13 +253,16 @@ export class TableMemory extends TableViews {
     this.reclaim();
   }
 
-  /** New memory for so many bytes: a few megabytes at a time, and at least a whole block, which is found again when it is free. 0: there is none. */
+  /**
+   * Grows the arena and allocates `bytes`. Returns 0 on failure. Adds a few megabytes and at least one whole
+   * buddy block, so that the space is reusable once freed.
+   */
   #grow(bytes: number): number {
     const units = this.#units;
     const count = unitsOf(bytes);
     const block = units.unitsForBlock(count);
     const added = Math.max(block, GROWTH_UNITS);
-    // Near the maximum, only what is needed.
+    // Near the memory limit, fall back to smaller growth steps.
     return (
       this.#growBy(added, count, false) ||
       this.#growBy(block, count, false) ||
@@ -245,7 +276,7 @@ export class TableMemory extends TableViews {
     try {
       this.memory.grow(pages);
     } catch (error) {
-      // The system has no room for it.
+      // The system is out of memory.
       if (error instanceof RangeError) return 0;
       throw error;
     }

@@ -1,13 +1,17 @@
 /**
- * Point reads of tables in a thread that is not the tree's: over the same memory (docs/formats/table_memory.md), with a scratch and an epoch word of its own.
+ * Serves table point reads on a reader thread. It uses the shared table memory (docs/formats/table_memory.md)
+ * with its own scratch area and epoch word.
  *
- * A block that is not in the cache is read from the file into the scratch, checked, and searched there; only the tree's thread fills the cache, with blocks that
- * readers wish for among others. Whatever this
- * thread cannot do by itself, it leaves to that one: blocks too large for the scratch, files that are gone (the tables were replaced meanwhile), and damage,
- * which has to be told there.
+ * On a cache miss, the reader loads the block into its scratch area, verifies it and searches it there. Only
+ * the tree's thread fills the cache, so the reader posts a fill request.
  *
- * Invariants: everything between entering and leaving an epoch is synchronous; answers own their bytes; file descriptors of tables that the present version does
- * not name are closed at the first read of that version.
+ * The reader defers to the tree's thread if a block exceeds the scratch area, if a table file has been
+ * deleted, or if it finds damage, which that thread must report.
+ *
+ * Invariants:
+ * - All code inside an epoch is synchronous.
+ * - Returned records own their bytes.
+ * - The first read of a new version closes the files that the version no longer references.
  */
 
 import { closeSync, openSync, readSync } from 'node:fs';
@@ -30,7 +34,7 @@ import {
   WISHES,
 } from './table_memory.ts';
 
-/** The tree's thread has to be asked. */
+/** Returned when the tree's thread must serve the read instead. */
 export const ASK = Symbol('ask');
 
 const FILE_NUMBER = 48;
@@ -38,18 +42,18 @@ const LEVELS_AT = 8;
 const SLOT_BYTES = 16;
 const RAW_LENGTH_BYTES = 4;
 const MAX_OPEN_FILES = 64;
-/** How often a thread looks whether its memory object has noticed a growth, which it does between turns of a loop. */
+/** Maximum polls for memory growth made by another thread. Growth becomes visible between loop iterations. */
 const GROWTH_LOOKS = 100_000;
 
 export class TableReader {
-  /** Blocks that were read from files. */
+  /** Number of blocks read from files. */
   blocksRead = 0;
   readonly #views: TableViews;
   readonly #place: SharedTreePlace;
   readonly #scratch: LookupScratch;
   readonly #checksum: BlockChecksum;
   readonly #epoch: EpochReader;
-  /** Descriptors by file number. */
+  /** Open file descriptors, keyed by table file number. */
   readonly #files = new Map<number, number>();
   #version = 0;
 
@@ -65,14 +69,14 @@ export class TableReader {
     this.#epoch = this.#views.epochOf(place.reader);
   }
 
-  /** Blocks that were found in the cache. */
   get cacheHits(): number {
     return this.#scratch.cacheHits;
   }
 
   /**
-   * The newest record of a key at or below a revision in the tables as they are now; undefined: none. `key` becomes the record's.
-   * REQUIRES: compaction did not pass the revision, which the caller makes sure of afterwards.
+   * Returns the key's newest record at or below `revision` in the current tables, or undefined if there is
+   * none. The record uses `key` without copying it.
+   * REQUIRES: the revision is not compacted. The caller verifies this after the read.
    */
   get(key: Uint8Array, revision: number): StoredRecord | undefined | typeof ASK {
     if (key.length > MAX_KEY_BYTES) return undefined;
@@ -101,7 +105,10 @@ export class TableReader {
     this.#files.clear();
   }
 
-  /** Another version than at the last read: files of tables that went are closed. False: it cannot be read. */
+  /**
+   * Switches to a new version and closes the files of removed tables. Returns false if the version cannot be
+   * read.
+   */
   #changed(version: number): boolean {
     if (this.#files.size > 0) {
       const named = this.#fileNumbers(version);
@@ -137,7 +144,10 @@ export class TableReader {
     return this.#covers(address + 4) ? this.#views.u32[address >>> 2] : undefined;
   }
 
-  /** Makes the views reach up to an address: the tree's thread may have grown the memory. */
+  /**
+   * Refreshes the views until they reach `end`, since the tree's thread may have grown the memory. Returns
+   * false if they never do.
+   */
   #covers(end: number): boolean {
     const views = this.#views;
     for (let look = 0; end > views.u8.length; look++) {
@@ -147,7 +157,7 @@ export class TableReader {
     return true;
   }
 
-  /** The address of a block's payload, 0: the tree's thread has to do it. */
+  /** Reads a block and returns its payload address. Returns 0 if the tree's thread must serve the read. */
   #readBlock(table: number, entry: number): number {
     const views = this.#views;
     if (!this.#covers(entry + 40) || !this.#covers(table + FILE_NUMBER + 8)) return 0;
@@ -170,7 +180,7 @@ export class TableReader {
     return this.#unpack(stored, place, rawLength);
   }
 
-  /** Lets the tree's thread know that the block of an entry is wanted in the cache. Older wishes that it has not looked at are overwritten. */
+  /** Asks the tree's thread to cache an entry's block. Overwrites the oldest request if the ring is full. */
   #wish(entry: number): void {
     const { u32 } = this.#views;
     const count = (this.#place.scratch + SCRATCH_WISHES) >>> 2;
@@ -193,7 +203,7 @@ export class TableReader {
       : 0;
   }
 
-  /** The descriptor of a table's file, negative when it cannot be opened. */
+  /** Returns the table's file descriptor, or -1 if the file cannot be opened. */
   #file(fileNumber: number): number {
     const known = this.#files.get(fileNumber);
     if (known !== undefined) return known;
@@ -201,7 +211,8 @@ export class TableReader {
     try {
       file = openSync(tablePath(this.#place.directory, fileNumber), 'r');
     } catch {
-      // The table was replaced since its version was published, or the process has too many files: the tree's thread knows better.
+      // The table was deleted after this version was published, or the process is out of file descriptors.
+      // Defer to the tree's thread.
       return -1;
     }
     if (this.#files.size >= MAX_OPEN_FILES) {
@@ -214,7 +225,7 @@ export class TableReader {
   }
 }
 
-/** The bytes that were read; fewer when the file ends, or the disk fails. */
+/** Returns the number of bytes read, which is short at end of file. Returns -1 on an I/O error. */
 function readWhole(file: number, target: Uint8Array, offset: number): number {
   let got = 0;
   try {
@@ -224,7 +235,7 @@ function readWhole(file: number, target: Uint8Array, offset: number): number {
       got += bytes;
     }
   } catch {
-    // Whatever the disk's trouble is, the tree's thread meets it too, and tells of it.
+    // The tree's thread repeats the read and reports the error.
     return -1;
   }
   return got;

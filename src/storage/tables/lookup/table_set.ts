@@ -1,9 +1,11 @@
 /**
- * The open tables of a tree, level by level, and point reads of them. The tree tells it of every change of the levels; merges and scans take files and
- * indexes from it.
+ * Holds a tree's open tables by level and serves point reads. The tree publishes each change of the levels
+ * here. Merges and scans get files and indexes from the set.
  *
- * Invariants: readers see one version of the levels, the old one or the new one; a file stays open while a version that names it is the present one, is pinned, or
- * has a look-up waiting for a block; answers own their values. A look-up that waits goes on in the version that it began in.
+ * Invariants:
+ * - A lookup sees one version of the levels, even if it waits for a block.
+ * - A file stays open while a version that references it is current, pinned or used by a pending lookup.
+ * - Returned records own their values.
  */
 import { KvError } from '../../../errors.ts';
 import type { Ports } from '../../../ports.ts';
@@ -23,10 +25,10 @@ import { TableVersion } from './table_version.ts';
 
 export interface TableSetOptions {
   readonly disk: Disk;
-  /** Where the table files lie. */
+  /** Directory of the table files. */
   readonly directory: string;
   readonly ports: Ports;
-  /** Bytes of blocks that are kept in memory. 0: none. */
+  /** Block cache capacity. 0 disables the cache. */
   readonly cacheBytes: number;
   readonly cacheMayGrow?: (() => boolean) | undefined;
   readonly build?: WasmBuild;
@@ -34,7 +36,7 @@ export interface TableSetOptions {
 
 /** A version of the levels whose files stay readable until it is released. */
 export interface PinnedTables {
-  /** Of open tables: level 0 newest first, the others in key order. The same object for all pins of a version. */
+  /** Level 0 is newest first, other levels are in key order. All pins of a version share this array. */
   readonly levels: readonly (readonly TableInfo[])[];
   /** May be called more than once. */
   release(): void;
@@ -42,27 +44,27 @@ export interface PinnedTables {
 
 export interface TableSetStats {
   readonly openTables: number;
-  /** Filters, indexes and bounds of open tables. */
+  /** Memory used by the filters, indexes and key bounds of open tables. */
   readonly metaBytes: number;
   readonly cacheBytes: number;
   readonly cachedBlocks: number;
-  /** Blocks that look-ups of this thread found in the cache. */
+  /** Block cache hits on this thread. */
   readonly cacheHits: number;
-  /** Blocks that were read from files: on this thread, and through the thread pool. */
+  /** Blocks read from files, synchronously or through the thread pool. */
   readonly cacheMisses: number;
   readonly readsNow: number;
   readonly readsLater: number;
   readonly evictions: number;
-  /** Of the WebAssembly memory: in use, free, or waiting for readers. */
+  /** WebAssembly arena size: allocated, free and retired bytes. */
   readonly memoryBytes: number;
 }
 
 export class TableSet {
-  /** Called for every damage that a read or an open found, before the error is thrown. */
+  /** Called when a read or an open finds damage, before the error is thrown. */
   onDamage: (damage: TableDamage) => void = () => {};
-  /** Called when the file of a table that no version names any more was closed: it may be removed. */
+  /** Called after an unreferenced table is closed. Its file can now be deleted. */
   onClosed: (fileNumber: number) => void = () => {};
-  /** For reader threads. */
+  /** Shared with reader threads. */
   readonly memory: TableMemory;
   readonly #disk: Disk;
   readonly #directory: string;
@@ -76,7 +78,7 @@ export class TableSet {
   #current: TableVersion;
   #metaBytes = 0;
   #closed = false;
-  /** What `close` waits for: opens, look-ups, pins, files that are being closed. */
+  /** Number of pending opens, lookups, pins and file closes. `close` waits for them. */
   #busy = 0;
   #whenIdle: (() => void) | undefined;
 
@@ -93,14 +95,18 @@ export class TableSet {
     this.memory.publish(this.#current.address);
   }
 
-  /** A set without tables. @throws KvError UNAVAILABLE when there is no memory */
+  /**
+   * Creates an empty set.
+   * @throws KvError UNAVAILABLE if out of memory.
+   */
   static create(options: TableSetOptions): TableSet {
     return new TableSet(options);
   }
 
   /**
-   * Opens a table, so that it can be published. One that never is stays open until `discard` or `close`.
-   * @throws KvError CORRUPT when the file is damaged or is not what `info` says, CLOSED; DiskError when it cannot be opened
+   * Opens a table for publishing. An unpublished table stays open until `discard` or `close`.
+   * @throws KvError CLOSED, or CORRUPT if the file is damaged or does not match `info`.
+   * @throws DiskError if the file cannot be opened.
    */
   async openTable(info: TableInfo): Promise<void> {
     this.#checkOpen();
@@ -126,7 +132,7 @@ export class TableSet {
     this.#checkOpen();
   }
 
-  /** Closes a table that was opened, and is not published after all. */
+  /** Closes a table that was opened but will not be published. */
   discard(fileNumber: number): void {
     const table = this.#table(fileNumber);
     if (table.uses > 0) throw new KvError('INTERNAL', `table ${fileNumber} is in use`);
@@ -134,8 +140,8 @@ export class TableSet {
   }
 
   /**
-   * Makes these tables the levels that are read from now on: level 0 newest first, the others in key order, disjoint. Tables that are named no more are closed
-   * when nobody reads them.
+   * Installs a new version of the levels. Level 0 must be newest first, other levels disjoint and in key
+   * order. Removed tables are closed once their last reader finishes.
    */
   publish(levels: readonly (readonly number[])[]): void {
     this.#checkOpen();
@@ -163,8 +169,9 @@ export class TableSet {
   }
 
   /**
-   * The newest record of a key at or below a revision, tombstones included; at once while files are warm. The record's key is the caller's (a copy, if it comes
-   * later). @throws KvError CORRUPT, CLOSED
+   * Returns the key's newest record or tombstone at or below `revision`, synchronously while files are warm.
+   * The record uses the caller's key, or a copy if the read is asynchronous.
+   * @throws KvError CORRUPT, CLOSED
    */
   get(key: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined> {
     const { length } = key;
@@ -177,7 +184,7 @@ export class TableSet {
     return status === NEED_BLOCK ? this.#readOn(key) : this.#answer(status, key);
   }
 
-  /** Like get, but always at once, and may hold up this thread for the disk. */
+  /** Like `get`, but always synchronous, so it may block on the disk. */
   getNow(key: Uint8Array, revision: number): StoredRecord | undefined {
     const { length } = key;
     if (this.#closed) throw closedError();
@@ -190,7 +197,7 @@ export class TableSet {
     return this.#answer(status, key);
   }
 
-  /** Brings a block that another thread reads from its file into the cache; nothing happens where `entry` is no index entry, or reads are slow. */
+  /** Caches a block that a reader thread missed. Does nothing if `entry` is invalid or reads are slow. */
   bring(entry: number): void {
     const table = this.#closed || !this.#budget.warm ? undefined : this.#tableOf(entry);
     if (table === undefined || this.#cache.frameOf(entry) !== 0) return;
@@ -198,7 +205,7 @@ export class TableSet {
     try {
       this.#source.readNow(table, entry);
     } catch (error) {
-      // Whoever needs the block is told.
+      // Best effort: a read that needs this block gets the error itself.
       if (!(error instanceof KvError)) throw error;
     } finally {
       this.#source.release();
@@ -216,12 +223,12 @@ export class TableSet {
     return undefined;
   }
 
-  /** Whether a look-up that misses the cache would read on this thread: reads have been quick lately. */
+  /** True if recent reads were fast, so a cache miss is read synchronously. */
   get warm(): boolean {
     return this.#budget.warm;
   }
 
-  /** Keeps the present version's files readable. */
+  /** Keeps the current version's files open until the pin is released. */
   pin(): PinnedTables {
     this.#checkOpen();
     const version = this.#current;
@@ -239,26 +246,26 @@ export class TableSet {
     };
   }
 
-  /** The file of an open table; for those who hold a pin. */
+  /** Returns an open table's file. The caller must hold a pin. */
   file(fileNumber: number): ReadableFile {
     return this.#table(fileNumber).file;
   }
 
-  /** The index of an open table; for those who hold a pin. */
+  /** Returns an open table's index. The caller must hold a pin. */
   index(fileNumber: number): IndexView {
     return this.#table(fileNumber).index;
   }
 
-  /** The first block of an open table that may hold keys at or after `key`; the count of its blocks when there is none. */
+  /** Returns the first block that may hold keys >= `key`, or the block count if there is none. */
   seekBlock(fileNumber: number, key: Uint8Array): number {
     const table = this.#table(fileNumber);
-    // Longer than any record's key: where its first bytes would be.
+    // No stored key is this long, so seek to the truncated key.
     const staged = key.length > MAX_KEY_BYTES ? key.subarray(0, MAX_KEY_BYTES) : key;
     this.#scratch.stage(staged);
     return this.#scratch.seekIndex(table.address, staged.length);
   }
 
-  /** Tells of damage that another reader of a table's file found, and gives the error to throw. */
+  /** Reports damage found by another reader of the table, and returns the error to throw. */
   damage(fileNumber: number, offset: number, problem: string): KvError {
     return this.#table(fileNumber).damage(offset, problem);
   }
@@ -279,7 +286,7 @@ export class TableSet {
     };
   }
 
-  /** Closes all files, when the look-ups that wait have been answered and every pin was released. */
+  /** Closes all files once pending lookups have finished and all pins are released. */
   async close(): Promise<void> {
     if (!this.#closed) {
       this.#closed = true;
@@ -328,7 +335,7 @@ export class TableSet {
     return this.#wantedTable().damage(offset, 'a block makes no sense, though its checksum is right');
   }
 
-  /** Reads the block that the look-up wants, and goes on with it. */
+  /** Reads the block that the lookup needs and resumes the lookup. */
   #readBlock(): number {
     const scratch = this.#scratch;
     return scratch.resume(this.#source.readNow(this.#wantedTable(), scratch.entry));
@@ -356,7 +363,7 @@ export class TableSet {
         const { entry } = scratch;
         const table = this.#wantedTable();
         const stored = await this.#source.readLater(table, entry);
-        // Others have used the scratch meanwhile.
+        // Other lookups may have overwritten the scratch area during the await.
         scratch.stage(key);
         scratch.restore(saved);
         status = scratch.resume(this.#source.place(table, entry, stored));
@@ -387,7 +394,7 @@ export class TableSet {
       this.onClosed(fileNumber);
       this.#done();
     };
-    // The descriptor is gone in either case, and nothing was written through it.
+    // Ignore close errors: the file is read-only, and the descriptor is released either way.
     table.file.close().then(closed, closed);
   }
 

@@ -1,8 +1,10 @@
 /**
- * One state of the levels, as look-ups see it: a record in table memory that names the open tables of each level (assembly/table_lookup.ts).
+ * A version of the levels for lookups: a structure in table memory that lists each level's open tables
+ * (assembly/table_lookup.ts).
  *
- * Invariants: a version never changes; its tables stay open while anybody holds it. Tables of level 0 stand newest first and may overlap; those of a deeper
- * level are disjoint and in key order.
+ * Invariants:
+ * - A version is immutable. Its tables stay open while it is referenced.
+ * - Level 0 tables are newest first and may overlap. Tables of deeper levels are disjoint and in key order.
  */
 import { KvError } from '../../../errors.ts';
 import { compareKeys } from '../../../record.ts';
@@ -16,10 +18,12 @@ const SLOT_BYTES = 16;
 
 export class TableVersion {
   readonly levels: readonly (readonly OpenTable[])[];
-  /** What is known of the tables, level by level. */
+  /** Table metadata by level. */
   readonly infos: readonly (readonly TableInfo[])[];
   readonly address: number;
-  /** The set itself while this is the present version, pins, and look-ups that wait for a block. */
+  /**
+   * Reference count: one while this is the current version, plus one per pin and per lookup awaiting a block.
+   */
   holders = 1;
   readonly #memory: TableMemory;
   readonly #bytes: number;
@@ -57,7 +61,10 @@ export class TableVersion {
     }
   }
 
-  /** Gives the record back. REQUIRES: nobody holds the version, and it is not the published one. */
+  /**
+   * Retires the version's table memory.
+   * REQUIRES: the version is unreferenced and no longer published.
+   */
   retire(): void {
     this.#memory.retire(this.address, this.#bytes);
   }

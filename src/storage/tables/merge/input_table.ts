@@ -1,7 +1,9 @@
 /**
- * A table that a compaction reads: opened when the merge comes to it, closed when it is past it.
+ * An input table of a compaction. It is open only while the merge reads it.
  *
- * Invariant: the file is what its TableInfo says, or it is damaged; its index is decoded and checked before any block is read.
+ * Invariants:
+ * - A file that does not match its `TableInfo` is reported as corrupt.
+ * - The index is validated before any block is read.
  */
 import { corruptFile } from '../../../errors.ts';
 import type { Disk } from '../../disk/disk.ts';
@@ -48,7 +50,7 @@ export class InputTable implements TableSource {
   close(): void {
     const file = this.#file;
     this.#file = undefined;
-    // Nothing was written through it, and the descriptor is gone in either case.
+    // Ignore close errors: the file is read-only, and the descriptor is released either way.
     file?.close().then(undefined, () => undefined);
   }
 

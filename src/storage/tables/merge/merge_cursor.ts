@@ -1,9 +1,11 @@
 /**
- * A merge of several runs of tables under way: runs a consumer of assembly/merge.ts, gives the inputs their windows when they need them, and makes records of
- * what was gathered.
+ * Drives a merge of several sorted runs. It calls a consumer from assembly/merge.ts, refills input windows on
+ * demand and converts the collected output to records.
  *
- * Invariants: records own their bytes: those of one batch share one allocation; whatever is damaged is thrown as KvError CORRUPT that names file and
- * offset; after `close` the memory belongs to whoever gave it.
+ * Invariants:
+ * - Returned records own their bytes. Records of one batch share an allocation.
+ * - Damage is thrown as KvError CORRUPT with the file and offset.
+ * - After `close`, the caller owns the memory again.
  */
 
 import { KvError } from '../../../errors.ts';
@@ -13,7 +15,7 @@ import { DESCRIPTOR_BYTES, MAX_ENTRY_KEY_BYTES } from '../format/block_layout.ts
 import { INPUT_BYTES, type MergeBounds, MergeInput, type TableSource } from './merge_input.ts';
 import type { MergeMemory } from './merge_memory.ts';
 
-// assembly/merge.ts
+// Status codes. Must match assembly/merge.ts.
 export const DONE = 0;
 const NEED_WINDOW = 1;
 const DAMAGED = 2;
@@ -26,7 +28,7 @@ export const CUT = 7;
 const LIST_CAPACITY = 2048;
 const NO_BYTES = new Uint8Array(0);
 
-/** How an input gets its next window. */
+/** Reads an input's next window of blocks. */
 export type FillInput = (input: MergeInput) => MaybePromise<void>;
 
 export class MergeCursor {
@@ -37,7 +39,11 @@ export class MergeCursor {
   #regionBytes = 0;
   #list = 0;
 
-  /** `runs`: newest first. REQUIRES: the memory has no other merge. @throws KvError UNAVAILABLE (no memory) */
+  /**
+   * @param runs Sorted runs, newest first.
+   * REQUIRES: no other merge is using `memory`.
+   * @throws KvError UNAVAILABLE if out of memory.
+   */
   constructor(
     memory: MergeMemory,
     runs: readonly (readonly TableSource[])[],
@@ -69,7 +75,7 @@ export class MergeCursor {
     );
   }
 
-  /** Makes room for records that are to be gathered. */
+  /** Allocates the output region for collected records. */
   gatherInto(regionBytes: number): void {
     const { memory } = this;
     if (this.#list === 0) this.#list = memory.allocate(LIST_CAPACITY * DESCRIPTOR_BYTES);
@@ -78,16 +84,17 @@ export class MergeCursor {
     memory.exports.collectInto(this.#region, regionBytes, this.#list, LIST_CAPACITY);
   }
 
-  /** Reads the first window of every input off the event loop, all at the same time. */
+  /** Reads the first window of every input asynchronously and in parallel. */
   async prefetch(): Promise<void> {
-    // All of them, so that nothing is read into the memory any more when one has failed.
+    // Wait for all reads, so that none is still writing to the memory when an error is thrown.
     const results = await Promise.allSettled(this.inputs.map((input) => input.fillLater()));
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
   /**
-   * Runs a consumer until it has an answer other than that it needs a window.
-   * @throws KvError CORRUPT with `file`, `offset` and `problem`; DiskError when a table cannot be opened
+   * Calls `consumer` and refills input windows until it returns a status other than `NEED_WINDOW`.
+   * @throws KvError CORRUPT with `file`, `offset` and `problem`.
+   * @throws DiskError if a table cannot be opened.
    */
   run(consumer: () => number): MaybePromise<number> {
     for (;;) {
@@ -104,7 +111,10 @@ export class MergeCursor {
     }
   }
 
-  /** The same for consumers that gather: DONE or MORE ends it, OUT_FULL is for the caller to take records and go on. */
+  /**
+   * Like `run`, for consumers that collect records. `DONE` and `MORE` end the page. On `OUT_FULL`, the caller
+   * must `take` the records and call again.
+   */
   gather(consumer: () => number): MaybePromise<number> {
     const status = this.run(consumer);
     if (status instanceof Promise) return status.then((answer) => this.#gathered(consumer, answer));
@@ -117,13 +127,13 @@ export class MergeCursor {
     return this.gather(consumer);
   }
 
-  /** Takes what was gathered. Gives the bytes of keys and values. */
+  /** Appends the collected records to `records`. Returns the total size of their keys and values. */
   take(records: StoredRecord[]): number {
     const { exports } = this.memory;
     const count = exports.collectedCount();
     if (count === 0) return 0;
     const length = exports.collectedEnd() - this.#region;
-    // Not from a pool, and not zeroed first: filled at once.
+    // An unpooled buffer. It needs no zeroing because it is overwritten immediately.
     const slab = Buffer.allocUnsafeSlow(length);
     copyBytes(this.memory.bytes.subarray(this.#region, this.#region + length), slab, 0);
     const { buffer } = slab;

@@ -1,11 +1,14 @@
 /**
- * One input of a merge: a sorted run of tables, read a window of blocks at a time into merge memory.
+ * One input of a merge: a sorted run of tables, read into merge memory one window of blocks at a time.
  *
- * Every block is checked before WebAssembly sees it: the index must place it within the file, the read must be whole, and its checksum must be the one behind it and the
- * one in the index. Blocks and tables that hold nothing between the wanted revisions are not read.
+ * Each block is validated before WebAssembly sees it. It must lie within the file, be read completely, and
+ * match the checksums in its trailer and in the index. Blocks and tables with no records in the requested
+ * revision range are skipped.
  *
- * Invariants: windows begin small and grow to the largest size, so that a short page reads little and a long scan reads in large pieces; a window holds
- * consecutive blocks of one table, at least one whatever its size; it is only refilled when WebAssembly has used it up.
+ * Invariants:
+ * - Windows start small and grow to a maximum, so short pages read little and long scans use large reads.
+ * - A window holds consecutive blocks of one table, and at least one block regardless of size.
+ * - A window is refilled only after WebAssembly has consumed it.
  */
 
 import { corruptFile } from '../../../errors.ts';
@@ -15,26 +18,28 @@ import { STORED_LZ4, STORED_PLAIN } from '../format/format.ts';
 import type { ReadableFile } from '../format/table_file.ts';
 import type { MergeMemory } from './merge_memory.ts';
 
-/** What a merge needs of a table's index. */
+/** The part of a table's index that a merge uses. */
 export interface BlockIndex {
   readonly count: number;
   offset(block: number): number;
-  /** As stored, with trailer. */
+  /** Returns the block's stored length, including its trailer. */
   length(block: number): number;
   blockCrc(block: number): number;
   rawLength(block: number): number;
   largestRevision(block: number): number;
-  /** Not below any key of the block; may be a view. */
+  /** Returns a key >= every key of the block. The result may be a view. */
   separator(block: number): Uint8Array;
 }
 
-/** A table that is open. */
 export interface ReadableTable {
   readonly file: ReadableFile;
   readonly index: BlockIndex;
-  /** The first block whose separator is at or above the key; `count` when none is. Default: searched through `index`. */
+  /**
+   * Returns the first block whose separator is >= `key`, or `count` if there is none. Defaults to a binary
+   * search of `index`.
+   */
   seekBlock?(key: Uint8Array): number;
-  /** Tells whoever must know of damage, and gives the error to throw. */
+  /** Reports damage to the table's owner and returns the error to throw. */
   damage?(offset: number, problem: string): Error;
 }
 
@@ -46,20 +51,23 @@ export interface TableBounds {
   readonly largestRevision: number;
 }
 
-/** A table that a merge comes to in its turn. */
+/** A table that the merge opens when it reaches it. */
 export interface TableSource {
   readonly info: TableBounds;
   open(): MaybePromise<ReadableTable>;
-  /** The merge is past it. */
+  /** Called when the merge has finished with the table. */
   close?(): void;
 }
 
-/** Where a merge begins and ends, and which revisions it wants. */
+/** The key range and revision range of a merge. */
 export interface MergeBounds {
   readonly reverse: boolean;
-  /** Forward: begin at the first record at or after this place in record order. In reverse: at the last one before it. */
+  /**
+   * Start position in record order. A forward merge starts at the first record at or after it, a reverse
+   * merge at the last record before it.
+   */
   readonly seek: { readonly key: Uint8Array; readonly revision: number } | undefined;
-  /** Forward: end before this key. In reverse: end with this key. */
+  /** End key: exclusive for a forward merge, inclusive for a reverse merge. */
   readonly stop: Uint8Array | undefined;
   readonly smallestRevision: number;
   readonly largestRevision: number;
@@ -72,7 +80,7 @@ const WINDOW_BLOCKS = 512;
 const WINDOW_GROWTH = 2;
 const MIN_RAW_BYTES = 16 * 1024;
 
-// assembly/merge.ts
+// Layout of an input's state. Must match assembly/merge.ts.
 export const INPUT_BYTES = 64;
 const BLOCK_BYTES = 16;
 const DESCRIPTORS_BYTES = 1024 * 64;
@@ -98,17 +106,16 @@ export class MergeInput {
   /** The table being read, or the next one to open. */
   #tableAt: number;
   #table: ReadableTable | undefined;
-  /** The next block to read of it, and the last one wanted, in the direction of the merge. */
+  /** The current table's next and last block to read, in merge direction. */
   #block = 0;
   #lastBlock = 0;
-  /** What is being read, or was read last: blocks [from, to] of this table. */
+  /** Source of the current or most recent window: blocks [from, to] of this table. */
   #read: ReadableTable | undefined;
   #from = 0;
   #to = 0;
-  /** Bytes read so far. */
   readBytes = 0;
 
-  /** `address`: INPUT_BYTES for the input's state. */
+  /** @param address Start of the `INPUT_BYTES` bytes reserved for the input's state. */
   constructor(
     memory: MergeMemory,
     address: number,
@@ -137,14 +144,14 @@ export class MergeInput {
     this.#tableAt = this.#firstTable();
   }
 
-  /** Reads the next window at once. A promise only where a table must first be opened. */
+  /** Reads the next window synchronously. Returns a promise only if a table must be opened first. */
   fillNow(): MaybePromise<void> {
     const planned = this.#plan();
     if (planned instanceof Promise) return planned.then((more) => this.#readNow(more));
     this.#readNow(planned);
   }
 
-  /** Reads the next window off the event loop. */
+  /** Reads the next window asynchronously. */
   async fillLater(): Promise<void> {
     if (!(await this.#plan())) {
       this.#end();
@@ -154,13 +161,13 @@ export class MergeInput {
     this.#deliver(await file.read(this.#target(), index.offset(this.#from)));
   }
 
-  /** The block that WebAssembly took last is damaged. */
+  /** Reports the block that WebAssembly consumed last as corrupt, and returns the error to throw. */
   damaged(problem: string): Error {
     const taken = this.#memory.words[(this.#address + NEXT_BLOCK) >>> 2]! - 1;
     return this.#corrupt(this.#bounds.reverse ? this.#to - taken : this.#from + taken, problem);
   }
 
-  /** Lets go of what is open. */
+  /** Closes the current table, if any. */
   close(): void {
     if (this.#table !== undefined) this.#run[this.#tableAt]?.close?.();
     this.#table = undefined;
@@ -213,7 +220,10 @@ export class MergeInput {
     }
   }
 
-  /** Moves on to a table that has something of what is wanted; false when there is none. */
+  /**
+   * Advances to the next table that overlaps the requested keys and revisions. Returns false if there is
+   * none.
+   */
   #nextTable(): boolean {
     const { reverse, stop, smallestRevision, largestRevision } = this.#bounds;
     for (; ; this.#tableAt += reverse ? -1 : 1) {
@@ -251,7 +261,7 @@ export class MergeInput {
     }
   }
 
-  /** The next consecutive blocks up to the window's size; false at the end of the table. */
+  /** Selects the next consecutive blocks that fit the window. Returns false at the end of the table. */
   #chooseBlocks(index: BlockIndex): boolean {
     const { reverse, smallestRevision } = this.#bounds;
     const step = reverse ? -1 : 1;
@@ -296,7 +306,7 @@ export class MergeInput {
     return length;
   }
 
-  /** Where the chosen blocks are read to. */
+  /** Returns the destination buffer for the selected blocks. */
   #target(): Uint8Array {
     const index = this.#read!.index;
     const length = index.offset(this.#to) + index.length(this.#to) - index.offset(this.#from);
@@ -342,7 +352,7 @@ export class MergeInput {
     this.readBytes += readBytes;
   }
 
-  /** Compressed blocks need a place to lie as they were. */
+  /** Ensures that the decompression buffer holds at least `length` bytes. */
   #makeRoomForRaw(length: number): void {
     if (length > MAX_PAYLOAD_BYTES) throw this.#corrupt(this.#from, 'the index names a block that cannot be');
     if (length <= this.#rawCapacity) return;
@@ -359,7 +369,7 @@ export class MergeInput {
   }
 }
 
-/** The first block whose separator is at or above the key; `count` when none is. */
+/** Returns the first block whose separator is >= `key`, or `count` if there is none. */
 function seekBlock(table: ReadableTable, key: Uint8Array): number {
   if (table.seekBlock !== undefined) return table.seekBlock(key);
   const { index } = table;
@@ -373,7 +383,10 @@ function seekBlock(table: ReadableTable, key: Uint8Array): number {
   return low;
 }
 
-/** How many at the start of a sorted list fulfil a condition that never comes back once it is gone. */
+/**
+ * Returns the number of leading items that satisfy the predicate, by binary search. Once false, the predicate
+ * must stay false.
+ */
 function countWhile<Item>(list: readonly Item[], holds: (item: Item) => boolean): number {
   let low = 0;
   let high = list.length;

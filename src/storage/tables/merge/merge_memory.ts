@@ -1,11 +1,15 @@
 /**
- * A WebAssembly memory in which tables are merged (assembly/merge.ts): windows of table bytes, decoded blocks, and what comes out.
+ * WebAssembly memory for merging tables (assembly/merge.ts). It holds input windows, decoded blocks and the
+ * output.
  *
- * Invariants: addresses are given out in order and all taken back at once (`reset`); the memory only grows; views are made anew when it grows, so nobody keeps
- * `bytes` over a call that may allocate. Nobody else grows the memory.
+ * Invariants:
+ * - Allocation bumps a pointer, and `reset` frees everything at once.
+ * - The memory never shrinks, and only this class grows it.
+ * - Growth replaces the views, so callers must not keep `bytes` across a call that may allocate.
  *
- * Memories are used again, as V8 does not count shared WebAssembly memories among what a collection would free: dropped ones stay until something else makes it
- * collect its old generation, hundreds of them in a thread with a small heap. The pool's bound is one of bytes, since what is dropped costs bytes.
+ * Memories are pooled because V8 does not count shared WebAssembly memory towards GC pressure. Unreferenced
+ * memories survive until something else triggers a major GC, so hundreds can accumulate in a thread with a
+ * small heap. The cost is their size, so the pool is limited by bytes rather than by count.
  */
 
 import { KvError } from '../../../errors.ts';
@@ -23,9 +27,9 @@ const FIRST_ADDRESS = WASM_PAGE_BYTES;
 const INITIAL_BYTES = 2 * 1024 * 1024;
 const MAX_BYTES = 1024 * 1024 * 1024;
 const GROWTH_PAGES = 32;
-/** Readable and writable bytes behind whatever is allocated: eight bytes are copied at a time. */
+/** Readable and writable padding after each allocation, because copies move eight bytes at a time. */
 const SLACK = 64;
-/** Larger ones are not held by a scan that only waits. */
+/** An idle scan does not keep a memory larger than this. */
 const LARGE_BYTES = 16 * 1024 * 1024;
 
 export class MergeMemory {
@@ -39,7 +43,7 @@ export class MergeMemory {
   #top = FIRST_ADDRESS;
   #end = 0;
 
-  /** @throws KvError UNAVAILABLE when the system has no room for it. */
+  /** @throws KvError UNAVAILABLE if the system is out of memory. */
   constructor(build: WasmBuild = 'release') {
     this.memory = createWasmMemory(INITIAL_BYTES, MAX_BYTES);
     this.exports = instantiateWasm(this.memory, build);
@@ -55,14 +59,14 @@ export class MergeMemory {
     return this.memory.buffer.byteLength;
   }
 
-  /** Too large to be held by someone who only waits. */
+  /** Whether the memory is too large for an idle scan to keep. */
   get isLarge(): boolean {
     return this.sizeBytes > LARGE_BYTES;
   }
 
   /**
-   * The address of `length` free bytes and slack, a multiple of 64.
-   * @throws KvError UNAVAILABLE when the memory cannot grow so far
+   * Allocates `length` bytes plus padding and returns the 64-byte aligned address.
+   * @throws KvError UNAVAILABLE if the memory cannot grow enough.
    */
   allocate(length: number): number {
     const taken = Math.ceil((length + SLACK) / 64) * 64;
@@ -72,14 +76,14 @@ export class MergeMemory {
     return address;
   }
 
-  /** Copies bytes to a place of their own. */
+  /** Copies `bytes` into a new allocation and returns its address. */
   put(bytes: Uint8Array): number {
     const address = this.allocate(bytes.length);
     this.bytes.set(bytes, address);
     return address;
   }
 
-  /** Takes everything back. */
+  /** Frees all allocations. */
   reset(): void {
     this.#top = FIRST_ADDRESS;
     this.#look();
@@ -106,7 +110,7 @@ export class MergeMemory {
   }
 }
 
-/** Memories that wait for their next merge: as many as there is room for, the largest go first. */
+/** Pool of idle merge memories. When it exceeds its byte limit, it drops the largest first. */
 export class MergeMemoryPool {
   readonly #build: WasmBuild;
   readonly #maxIdleBytes: number;
@@ -126,12 +130,12 @@ export class MergeMemoryPool {
   get idleBytes(): number {
     return this.#idleBytes;
   }
-  /** Memories made so far: what was not used again is memory that V8 may keep for long. */
+  /** Number of memories created so far. V8 may be slow to free those that are not reused. */
   get made(): number {
     return this.#made;
   }
 
-  /** @throws KvError UNAVAILABLE when the system has no room for it. */
+  /** @throws KvError UNAVAILABLE if the system is out of memory. */
   take(): MergeMemory {
     const last = this.#idle.pop();
     if (last !== undefined) {
@@ -142,7 +146,10 @@ export class MergeMemoryPool {
     return new MergeMemory(this.#build);
   }
 
-  /** REQUIRES: nothing reads or writes it any more. */
+  /**
+   * Returns a memory to the pool.
+   * REQUIRES: the memory is no longer read or written.
+   */
   give(memory: MergeMemory): void {
     memory.reset();
     this.#idle.push(memory);
@@ -155,7 +162,7 @@ export class MergeMemoryPool {
     this.#idleBytes = 0;
   }
 
-  /** REQUIRES: there is one. */
+  /** REQUIRES: the pool is not empty. */
   #dropLargest(): void {
     const sizes = this.#idle.map(({ sizeBytes }) => sizeBytes);
     const largest = Math.max(...sizes);

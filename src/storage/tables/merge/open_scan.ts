@@ -1,8 +1,12 @@
 /**
- * One scan, or one walk over versions, under way over pinned tables: gives its pages one after the other and remembers where it stands.
+ * An open range scan or version scan over pinned tables. It returns consecutive pages and keeps its position
+ * between them.
  *
- * Invariants: what was given last is kept (a small page whole, else its last batch), so that a page that begins anywhere within it can be served: what the engine
- * merges with memtables does not always use all of a page. `more` is exact: a page ends as full only when a record that would be shown follows.
+ * Invariants:
+ * - The scan retains its last page, or only the last batch of a large page, so the next page can start
+ *   anywhere within those records. The engine may consume only part of a page when it merges it with
+ *   memtables.
+ * - `more` is exact: it is true only if another visible record follows.
  */
 import { compareKeys, type MaybePromise, type ScanPage, type StoredRecord } from '../../../record.ts';
 import { type FillInput, MergeCursor, MORE, OUT_FULL } from './merge_cursor.ts';
@@ -10,37 +14,40 @@ import type { TableSource } from './merge_input.ts';
 import type { MergeMemory } from './merge_memory.ts';
 
 const REGION_BYTES = 256 * 1024;
-/** A page up to this size is kept whole, else its last batch. */
+/** A page within these limits is retained whole. For a larger page, only the last batch is retained. */
 const MAX_KEPT_BYTES = REGION_BYTES;
 const MAX_KEPT_RECORDS = 2048;
 const MAX_LIMIT = 0x7fffffff;
 const WINDOW_BYTES = 256 * 1024;
 const MIN_FIRST_WINDOW_BYTES = 4 * 1024;
 const MAX_FIRST_WINDOW_BYTES = 64 * 1024;
-/** What a record is guessed to take, to choose the first window. */
+/** Estimated record size, used to size the first window. */
 const GUESSED_RECORD_BYTES = 512;
 
-/** A place in record order: from (key, revision) on; in reverse, all before it. */
+/**
+ * A position in record order. A forward scan starts at (key, revision). A reverse scan covers everything
+ * before it.
+ */
 export interface Place {
   readonly key: Uint8Array;
   readonly revision: number;
 }
 
-/** All of a request but where it begins and how much it wants. */
+/** The parameters of a scan request, except its start position and page limits. */
 export interface ScanShape {
   readonly kind: 'newest' | 'versions';
   readonly reverse: boolean;
   readonly tombstones: boolean;
   readonly keysOnly: boolean;
-  /** `newest`: 0 and the revision to show. `versions`: the versions wanted. */
+  /** For `newest`: 0 and the read revision. For `versions`: the requested revision range. */
   readonly smallestRevision: number;
   readonly largestRevision: number;
-  /** Where it ends: before this key, in reverse with this key. */
+  /** End key: exclusive for a forward scan, inclusive for a reverse scan. */
   readonly stop: Uint8Array | undefined;
 }
 
 export interface PinnedRuns {
-  /** Newest first. */
+  /** Sorted runs, newest first. */
   readonly runs: readonly (readonly TableSource[])[];
   release(): void;
 }
@@ -49,28 +56,31 @@ export class OpenScan {
   readonly shape: ScanShape;
   readonly memory: MergeMemory;
   readonly cursor: MergeCursor;
-  /** The set's version that it reads. */
+  /** Version of the table set that this scan reads. */
   readonly version: number;
   idleSinceMs = 0;
-  /** Reads on this thread until it must make way for others; for whoever fills the inputs. */
+  /** Bytes that the scan may still read synchronously before it yields. Maintained by the fill callback. */
   budgetBytes = 0;
-  /** Never wait. */
+  /** Whether the page must be returned synchronously. */
   atOnce = false;
-  /** The last page given, or its last batch, which ends where the merge stands. */
+  /** The last page returned, or its last batch. It ends at the cursor's position. */
   #kept: StoredRecord[] = [];
   /** The record that precedes the current page. */
   #beforePage: StoredRecord | undefined;
   readonly #pinned: PinnedRuns;
   readonly #consume: () => number;
   #records: StoredRecord[] = [];
-  /** Where the last batch begins in `#records`, and whether this page has any batch. */
+  /** Index of the last batch in `#records`, and whether the cursor produced any batch for this page. */
   #batchStart = 0;
   #isFresh = false;
   #limitLeft = 0;
   #bytesLeft = 0;
   #maxBytes = 0;
 
-  /** Takes over the pin. @throws KvError UNAVAILABLE (no memory) */
+  /**
+   * Takes ownership of `pinned`.
+   * @throws KvError UNAVAILABLE if out of memory.
+   */
   constructor(
     memory: MergeMemory,
     pinned: PinnedRuns,
@@ -109,7 +119,7 @@ export class OpenScan {
         : () => exports.collectVersions(smallestRevision, largestRevision, this.#limitLeft, this.#bytesLeft);
   }
 
-  /** Whether a page from a place on can come from what is kept and what follows. */
+  /** Returns whether the retained records and the cursor can serve a page that starts at `from`. */
   reaches(from: Place | undefined): boolean {
     const first = this.#kept[0];
     const last = this.#kept.at(-1);
@@ -122,7 +132,10 @@ export class OpenScan {
     return toLast < 0 || (toLast === 0 && from.revision >= last.modRevision - 1);
   }
 
-  /** The next page. `from` is undefined right after opening. @throws KvError CORRUPT */
+  /**
+   * Returns the next page. `from` is undefined for the first page.
+   * @throws KvError CORRUPT
+   */
   page(from: Place | undefined, limit: number, maxBytes: number): MaybePromise<ScanPage> {
     this.#records = [];
     this.#batchStart = 0;
@@ -143,7 +156,7 @@ export class OpenScan {
     return this.#gather();
   }
 
-  /** Gives the tables back; the memory is the caller's again. */
+  /** Unpins the tables. The caller owns the memory again. */
   close(): void {
     this.cursor.close();
     this.#pinned.release();
@@ -166,7 +179,7 @@ export class OpenScan {
     }
   }
 
-  /** Takes what was gathered; true when there is more to gather for this page. */
+  /** Appends the collected batch to the page. Returns true if the page needs another batch. */
   #took(status: number): boolean {
     const before = this.#records.length;
     this.#bytesLeft -= this.cursor.take(this.#records);
@@ -182,7 +195,7 @@ export class OpenScan {
   #end(more: boolean): ScanPage {
     const records = this.#records;
     this.#records = [];
-    // Without anything new, what is kept still ends where the merge stands.
+    // If the cursor did not advance, the retained records still end at its position.
     if (more && this.#isFresh) {
       const isSmall =
         this.#maxBytes - this.#bytesLeft <= MAX_KEPT_BYTES && records.length <= MAX_KEPT_RECORDS;

@@ -1,7 +1,8 @@
 /**
- * The tables of a set as the sorted runs that a merge reads, newest first.
+ * Presents a table set as sorted runs for a merge, newest first.
  *
- * Invariant: neighbours of level 0 that are disjoint and in key order (the tables of one flush) make one run; a deeper level is one run.
+ * Invariant: adjacent level 0 tables that are disjoint and in key order, such as those of one flush, form one
+ * run. Each deeper level is one run.
  */
 import { compareKeys } from '../../../record.ts';
 import type { TableInfo } from '../format/format.ts';
@@ -11,7 +12,7 @@ import type { PinnedRuns } from './open_scan.ts';
 
 type Levels = readonly (readonly TableInfo[])[];
 
-/** Pins sets as runs; the runs of a version of the levels are put together once. */
+/** Pins a table set and returns its sorted runs. The runs are cached per version. */
 export class RunPins {
   readonly #tables: TableSet;
   readonly #runs = new WeakMap<Levels, TableSource[][]>();
@@ -24,7 +25,10 @@ export class RunPins {
     return this.#tables.warm;
   }
 
-  /** The tables as they are now; they stay readable until released. @throws KvError CLOSED */
+  /**
+   * Pins the current tables. They stay readable until released.
+   * @throws KvError CLOSED
+   */
   pinRuns(): PinnedRuns {
     const pin = this.#tables.pin();
     let runs = this.#runs.get(pin.levels);
@@ -39,7 +43,7 @@ export class RunPins {
   }
 }
 
-/** Cuts a list of tables, newest first, into runs of tables that follow each other. */
+/** Splits a newest-first list of tables into runs of disjoint tables in key order. */
 export function runsOf(level: readonly TableInfo[]): TableInfo[][] {
   const runs: TableInfo[][] = [];
   for (const info of level) {

@@ -1,11 +1,16 @@
 /**
- * Pages of scans and of versions over the tables of a set.
+ * Serves paginated range scans and version scans over a table set.
  *
- * A page that is full leaves its scan open for a while, so that the page after it goes on where it stands instead of seeking and decoding anew.
+ * After a full page, the scan stays open for a while, so that the next page resumes without seeking and
+ * decoding again.
  *
- * Invariants: a page is read from the tables that were published when its scan was opened; an open scan that waits is dropped when other tables are published, after
- * IDLE_MS, and when too many wait. Pages answer at once while the set is warm, up to SLICE_BYTES read; then they make way for other work between slices. When the set is
- * not warm everything is read off the event loop. Memory is bounded: scans under way beyond MAX_ACTIVE wait their turn. The cache of blocks is not used.
+ * Invariants:
+ * - A page is read from the tables that were current when its scan was opened.
+ * - An idle scan is closed when new tables are published, after `IDLE_MS`, or when too many scans are idle.
+ * - While the files are warm, reads are synchronous and yield after every `SLICE_BYTES`. Otherwise they are
+ *   asynchronous.
+ * - To bound memory, scans beyond `MAX_ACTIVE` are queued.
+ * - Scans bypass the block cache.
  */
 import { KvError } from '../../../errors.ts';
 import type { Ports, TimerHandle } from '../../../ports.ts';
@@ -22,19 +27,22 @@ import type { MergeInput } from './merge_input.ts';
 import { MergeMemoryPool } from './merge_memory.ts';
 import { OpenScan, type PinnedRuns, type Place, type ScanShape } from './open_scan.ts';
 
-/** What is read on this thread before others get their turn. */
+/** Bytes that a scan reads synchronously before it yields to the event loop. */
 const SLICE_BYTES = 1024 * 1024;
 const MAX_ACTIVE = 32;
 const MAX_IDLE = 8;
-/** Room for those of all scans that may be under way or wait, of a few runs each; much of it is never touched. */
+/**
+ * Enough for the memories of all active and idle scans, with a few runs each. Much of this memory is never
+ * touched.
+ */
 const MAX_POOLED_BYTES = 128 * 1024 * 1024;
 const IDLE_MS = 3_000;
 
-/** What scans need of the set of tables. */
+/** The part of the table set that scans use. */
 export interface ScanTables {
-  /** Reads have been quick lately: they may be done on this thread. */
+  /** True if recent reads were fast, so synchronous reads are allowed. */
   readonly warm: boolean;
-  /** The tables as they are now; they stay readable until released. */
+  /** Pins the current tables. They stay readable until released. */
   pinRuns(): PinnedRuns;
 }
 
@@ -49,9 +57,9 @@ export class TableScanner {
   readonly #ports: Ports;
   readonly #pool: MergeMemoryPool;
   readonly #budget: ReadBudget;
-  /** Grows whenever other tables are published. */
+  /** Incremented whenever new tables are published. */
   #generation = 0;
-  /** Longest idle first. */
+  /** Open scans awaiting their next page, least recently used first. */
   #idle: OpenScan[] = [];
   #timer: TimerHandle | undefined;
   #active = 0;
@@ -65,21 +73,24 @@ export class TableScanner {
     this.#pool = new MergeMemoryPool(MAX_POOLED_BYTES, options.build);
   }
 
-  /** Open scans that wait for their next page; pages under way; memories made since the beginning, which stay few as they are used again. */
+  /**
+   * Returns the numbers of idle scans, pages in progress and merge memories ever created. Pooling keeps the
+   * last one small.
+   */
   stats(): { idle: number; active: number; memoriesMade: number } {
     return { idle: this.#idle.length, active: this.#active, memoriesMade: this.#pool.made };
   }
 
   /**
-   * One page of a scan (src/record.ts). Records own their bytes.
-   * @throws KvError CORRUPT with `file`, `offset` and `problem`; CLOSED; UNAVAILABLE (no memory)
+   * Returns one page of a scan (src/record.ts). The records own their bytes.
+   * @throws KvError CORRUPT with `file`, `offset` and `problem`; CLOSED; UNAVAILABLE (out of memory)
    */
   scan(request: ScanRequest): MaybePromise<ScanPage> {
     if (isEmpty(request)) return { records: [], more: false };
     return this.#page(scanShape(request), scanPlace(request), request.limit, request.maxBytes, false);
   }
 
-  /** The same at once, from the disk if need be. */
+  /** Like `scan`, but always synchronous, so it may block on the disk. */
   scanNow(request: ScanRequest): ScanPage {
     if (isEmpty(request)) return { records: [], more: false };
     const page = this.#page(scanShape(request), scanPlace(request), request.limit, request.maxBytes, true);
@@ -87,7 +98,7 @@ export class TableScanner {
     return page;
   }
 
-  /** One page of versions; like `scan`. */
+  /** Returns one page of key versions. Otherwise behaves like `scan`. */
   versions(request: VersionsRequest): MaybePromise<ScanPage> {
     if (isEmpty(request)) return { records: [], more: false };
     const { after, start, end, minRevision, maxRevision } = request;
@@ -108,7 +119,8 @@ export class TableScanner {
   }
 
   /**
-   * Other tables were published: scans that wait are let go, and pages begun from now on see the new tables. REQUIRES: called in the turn of the publication. Cheap.
+   * Closes idle scans, so that later pages see the newly published tables. This call is cheap.
+   * REQUIRES: called in the same event loop turn as the publication.
    */
   tablesChanged(): void {
     this.#generation++;
@@ -121,7 +133,7 @@ export class TableScanner {
     this.#timer = undefined;
   }
 
-  /** No page is begun any more; those under way fail with CLOSED at their next read. */
+  /** Rejects new pages. Pages in progress fail with CLOSED at their next read. */
   close(): void {
     this.#closed = true;
     this.#dropIdle();
@@ -186,13 +198,13 @@ export class TableScanner {
     }
   }
 
-  /** One scan less is under way: the next one may begin. */
+  /** Frees an active slot and wakes the next queued scan. */
   #leave(): void {
     this.#active--;
     this.#waiting.shift()?.();
   }
 
-  /** Gives an input its next window, the way that disturbs others least. */
+  /** Reads an input's next window: synchronously in slices while files are warm, otherwise asynchronously. */
   #fill(scan: OpenScan, input: MergeInput): MaybePromise<void> {
     if (scan.atOnce) return input.fillNow();
     if (this.#closed) throw new KvError('CLOSED', 'the tables are closed');
@@ -211,7 +223,7 @@ export class TableScanner {
     return waits;
   }
 
-  /** Whether this thread may read: point reads and scans have both found the files in memory lately. */
+  /** Returns whether recent point reads and scans were both fast enough for synchronous I/O. */
   #isWarm(): boolean {
     return this.#tables.warm && this.#budget.warm;
   }
@@ -223,7 +235,7 @@ export class TableScanner {
     return at < 0 ? undefined : this.#idle.splice(at, 1)[0];
   }
 
-  /** A page ended: its scan waits for the next one, or is over. */
+  /** After a page, either keeps the scan idle for its next page or closes it. */
   #over(scan: OpenScan, more: boolean): void {
     this.#leave();
     if (!more || this.#closed || scan.memory.isLarge || scan.version !== this.#generation) {

@@ -1,7 +1,9 @@
 /**
- * A consistent view of pinned tables, for copying the whole tree elsewhere: pages of records in record order.
+ * A consistent snapshot of pinned tables, for copying the whole tree. Returns pages of records in record
+ * order.
  *
- * What compaction may drop it leaves out, tombstones at or below the compact revision among it. Memory is bounded: one window of each run.
+ * It omits everything that compaction may drop, including tombstones at or below the compact revision. Memory
+ * use is bounded by one window per run.
  */
 import { KvError } from '../../../errors.ts';
 import type { AppliedState, MaybePromise, StoredRecord } from '../../../record.ts';
@@ -16,12 +18,12 @@ const REGION_BYTES = 256 * 1024;
 const MAX_RECORDS = 0x7fffffff;
 
 export interface TablesSnapshotOptions {
-  /** Taken over: released with the snapshot. */
+  /** The snapshot takes ownership of the pin and releases it in `release`. */
   readonly pinned: PinnedRuns;
   readonly applied: AppliedState;
   readonly compactRevision: number;
   readonly build?: WasmBuild;
-  /** How windows are read. Default: off the event loop. */
+  /** Reads an input's next window. Defaults to asynchronous reads. */
   readonly fill?: FillInput;
 }
 
@@ -34,7 +36,7 @@ export class TablesSnapshot implements TreeSnapshot {
   #records: StoredRecord[] = [];
   #done = false;
   #released = false;
-  /** A page is being read: what it reads into must stay until then. */
+  /** True while a page read is in flight. Cleanup must wait until it completes. */
   #reading = false;
 
   /** @throws KvError UNAVAILABLE (no memory) */

@@ -1,13 +1,19 @@
 /**
- * Packs records into blocks in a WebAssembly memory (assembly/block_builder.ts), and shows the finished ones.
+ * Packs records into blocks in WebAssembly memory (assembly/block_builder.ts) and exposes the finished
+ * blocks.
  *
- *     at                                                                                                   end
- *     | builder struct | block list | hashes | last keys | descriptor | lz4 table | checksum | blocks (`out`) | slack |
+ * Layout from `at` to `end`:
  *
- * Regions that must grow (blocks larger than `out`, a place to compress to, staged records) are taken from the end of the memory.
+ *     | builder struct | block list | hashes | last keys | descriptor | lz4 table | checksum |
+ *     | blocks (`out`) | slack |
  *
- * Invariants: one thread grows the memory while a builder works in it; views are made anew after growth, by this file for its own users; what is shown of
- * finished blocks is valid until `drained` or until something grows.
+ * Growable regions (oversized blocks, compression output, staged records) are allocated at the end of the
+ * memory by default.
+ *
+ * Invariants:
+ * - Only one thread grows the memory while a builder uses it.
+ * - The builder refreshes its own views after growth.
+ * - Views of finished blocks are valid until `drained` is called or a region grows.
  */
 
 import { KvError } from '../../../errors.ts';
@@ -30,23 +36,26 @@ import {
   TRAILER_BYTES,
 } from '../format/block_layout.ts';
 
-/** Blocks of so many bytes are gathered before they must be written. */
+/** Default size of the buffer that holds blocks until they are written. */
 const OUT_BYTES = 256 * 1024;
 const LIST_CAPACITY = 1024;
 const HASH_CAPACITY = 16 * MAX_BLOCK_ENTRIES;
 const KEYS_BYTES = 256 * 1024;
 const HASH_BYTES = 8;
 const SMALLEST_REGION_BYTES = WASM_PAGE_BYTES - SLACK_BYTES;
-/** Regions double up to this: room for any one record. */
+/** Regions double in size up to this limit, which fits any single record. */
 const LARGEST_RECORD_BYTES = MAX_PAYLOAD_BYTES + TRAILER_BYTES + SLACK_BYTES;
 const FILTER_BLOCK_BYTES = 64;
 
 export interface BlockBuilderOptions {
   /** Payload bytes at which a block is closed. */
   readonly blockSizeBytes: number;
-  /** Blocks that are gathered. Default 256 KiB. */
+  /** Size of the block output buffer. Default 256 KiB. */
   readonly outBytes?: number;
-  /** Gives the address of so many bytes of the memory, a multiple of 64. Default: what lies behind the builder is all its own, and the memory grows as it does. */
+  /**
+   * Allocates `bytes` and returns a 64-byte aligned address. By default, the builder owns all memory after
+   * its own and grows it as needed.
+   */
   readonly allocate?: (bytes: number) => number;
 }
 
@@ -54,7 +63,7 @@ function align(value: number, to: number): number {
   return Math.ceil(value / to) * to;
 }
 
-/** A region that is taken when it is first needed, or too small. */
+/** A memory region that is allocated on first use and reallocated when it is too small. */
 interface Region {
   start: number;
   sizeBytes: number;
@@ -63,7 +72,7 @@ interface Region {
 export class BlockBuilder {
   readonly memory: WasmMemory;
   readonly wasm: WasmExports;
-  /** The struct, for addEntry and those who call it. */
+  /** Address of the builder struct, passed to `addEntry` and the WebAssembly functions that call it. */
   readonly address: number;
   readonly checksum: BlockChecksum;
   readonly #list: number;
@@ -74,7 +83,7 @@ export class BlockBuilder {
   readonly #packed: Region = { start: 0, sizeBytes: 0 };
   readonly #stage: Region = { start: 0, sizeBytes: 0 };
   readonly #allocate: (bytes: number, region: Region) => number;
-  /** Where the last region ends that was not allocated by others. */
+  /** End address of the last region that the builder allocated itself. */
   #end: number;
   #buffer: ArrayBufferLike;
   #u8: Uint8Array;
@@ -82,14 +91,14 @@ export class BlockBuilder {
   #f64: Float64Array;
   #i64: BigInt64Array;
 
-  /** Bytes from `at` to `end`, which the memory need not have yet. */
+  /** Returns the size of a builder's fixed layout. The memory need not be that large yet. */
   static sizeBytes(options: BlockBuilderOptions): number {
     return layOut(0, options).end;
   }
 
   /**
-   * Lays a builder out from `at` on (rounded up to 64), growing the memory if it ends before that.
-   * @throws KvError UNAVAILABLE when the memory cannot grow.
+   * Places a builder at `at`, rounded up to a multiple of 64, and grows the memory if needed.
+   * @throws KvError UNAVAILABLE if the memory cannot grow.
    */
   constructor(memory: WasmMemory, wasm: WasmExports, at: number, options: BlockBuilderOptions) {
     this.memory = memory;
@@ -103,7 +112,7 @@ export class BlockBuilder {
     this.#lz4Table = layout.lz4Table;
     this.#out = { start: layout.out, sizeBytes: layout.outBytes };
     this.#end = layout.end;
-    // Growing by nothing shows this thread what another has grown the memory by.
+    // grow(0) refreshes this thread's buffer after another thread has grown the memory.
     memory.grow(0);
     grow(memory, layout.end - memory.buffer.byteLength);
     this.#buffer = memory.buffer;
@@ -126,7 +135,7 @@ export class BlockBuilder {
     );
   }
 
-  /** Makes the views reach all of the memory. */
+  /** Recreates the views if the memory has grown. */
   #refresh(): void {
     const { buffer } = this.memory;
     if (buffer === this.#buffer) return;
@@ -138,9 +147,13 @@ export class BlockBuilder {
   }
 
   /**
-   * Adds the record of a descriptor in this memory, making room for large ones. ADDED, FULL (write the blocks, call `drained`, add it again) or CUT
-   * (the same, and `beginTable` before it is added).
-   * REQUIRES: record order. @throws KvError UNAVAILABLE when the memory cannot grow.
+   * Adds the record at `descriptor`, growing the output buffer for a large one. Returns one of:
+   * - `ADDED`.
+   * - `FULL`: write the blocks, call `drained` and add the record again.
+   * - `CUT`: as for `FULL`, but also call `beginTable` before adding it again.
+   *
+   * REQUIRES: records arrive in record order.
+   * @throws KvError UNAVAILABLE if the memory cannot grow.
    */
   add(descriptor: number): number {
     const answer = this.wasm.addEntry(this.address, descriptor);
@@ -149,7 +162,7 @@ export class BlockBuilder {
     return this.wasm.addEntry(this.address, descriptor);
   }
 
-  /** Enlarges the region of an empty builder that said TOO_LARGE, so that the record fits. */
+  /** Grows the empty output buffer to fit a record that was rejected with `TOO_LARGE`. */
   makeRoomFor(descriptor: number): void {
     this.#refresh();
     const lengths = this.#u32;
@@ -159,8 +172,9 @@ export class BlockBuilder {
   }
 
   /**
-   * Adds a record from the JavaScript heap; key and value are copied. Answers like `add`.
-   * REQUIRES: record order, lengths within the limits of entries. @throws KvError UNAVAILABLE when the memory cannot grow.
+   * Adds a record from the JavaScript heap, copying its key and value. Returns the same codes as `add`.
+   * REQUIRES: records arrive in record order and are within the entry size limits.
+   * @throws KvError UNAVAILABLE if the memory cannot grow.
    */
   addRecord(record: StoredRecord): number {
     const { key, value } = record;
@@ -190,23 +204,29 @@ export class BlockBuilder {
     this.wasm.finishBlock(this.address);
   }
 
-  /** Everything finished was taken. REQUIRES: no block is open. */
+  /**
+   * Resets the output buffer after the caller has consumed all finished blocks.
+   * REQUIRES: no block is open.
+   */
   drained(): void {
     this.wasm.drained(this.address);
   }
 
-  /** The next record begins a table. REQUIRES: drained. */
+  /**
+   * Starts a new table with the next record.
+   * REQUIRES: the builder is drained.
+   */
   beginTable(): void {
     this.wasm.beginTable(this.address);
   }
 
-  /** The next record of another key gets the answer CUT. */
+  /** Requests a table split: adding the next record with a different key returns `CUT`. */
   wantCut(): void {
     this.#refresh();
     this.#u32[(this.address + BUILDER.cutWanted) >>> 2] = 1;
   }
 
-  /** Finished blocks that wait to be taken. */
+  /** Number of finished blocks not yet drained. */
   get blockCount(): number {
     this.#refresh();
     return this.#u32[(this.address + BUILDER.listCount) >>> 2]!;
@@ -218,12 +238,12 @@ export class BlockBuilder {
     return this.#u32[(this.address + BUILDER.at) >>> 2]! - this.#out.start;
   }
 
-  /** A u32 field of a finished block: one of BLOCK. */
+  /** Reads a u32 field of a finished block. `field` is an offset from `BLOCK`. */
   blockWord(block: number, field: number): number {
     return this.#u32[(this.#list + block * BLOCK_LIST_BYTES + field) >>> 2]!;
   }
 
-  /** An f64 field of a finished block: one of BLOCK. */
+  /** Reads an f64 field of a finished block. `field` is an offset from `BLOCK`. */
   blockNumber(block: number, field: number): number {
     return this.#f64[(this.#list + block * BLOCK_LIST_BYTES + field) >>> 3]!;
   }
@@ -245,29 +265,31 @@ export class BlockBuilder {
     return this.view(this.#hashes, count * HASH_BYTES);
   }
 
-  /** Bytes of the memory. */
+  /** Returns a view of a range of the WebAssembly memory. */
   view(address: number, length: number): Uint8Array {
     if (address + length > this.#u8.length) this.#refresh();
     return new Uint8Array(this.#buffer, address, length);
   }
 
   /**
-   * Where so many bytes of blocks may be compressed to. Gives its address.
-   * @throws KvError UNAVAILABLE when the memory cannot grow.
+   * Returns the address of a compression output buffer of at least `sizeBytes`.
+   * @throws KvError UNAVAILABLE if the memory cannot grow.
    */
   packedRegion(sizeBytes: number): number {
     this.#growRegion(this.#packed, sizeBytes);
     return this.#packed.start;
   }
 
-  /** Compresses, giving the length, or 0 when it would take more than `capacity`. */
+  /** Compresses with LZ4. Returns the compressed length, or 0 if it would exceed `capacity`. */
   compress(source: number, length: number, target: number, capacity: number): number {
     return this.wasm.lz4Compress(source, length, target, capacity, this.#lz4Table);
   }
 
   /**
-   * Makes a bloom filter of `blocks` blocks from hashes, in `out`. Gives a view of its bits, valid until a record is added.
-   * REQUIRES: drained. @throws KvError UNAVAILABLE when the memory cannot grow.
+   * Builds a Bloom filter of `blocks` blocks in the output buffer. Returns a view of its bits, valid until
+   * the next record is added.
+   * REQUIRES: the builder is drained.
+   * @throws KvError UNAVAILABLE if the memory cannot grow.
    */
   buildFilter(hashes: Uint8Array, blocks: number): Uint8Array {
     const sizeBytes = blocks * FILTER_BLOCK_BYTES;
@@ -290,7 +312,7 @@ export class BlockBuilder {
     this.wasm.drained(this.address);
   }
 
-  /** What was in a region is lost when it grows. */
+  /** Ensures that a region holds `sizeBytes`. Growing does not preserve its contents. */
   #growRegion(region: Region, sizeBytes: number): void {
     if (region.sizeBytes >= sizeBytes) {
       this.#refresh();
@@ -312,7 +334,7 @@ export class BlockBuilder {
   }
 }
 
-/** Where the parts of a builder lie. */
+/** Computes the addresses of a builder's parts. */
 function layOut(at: number, options: BlockBuilderOptions) {
   const builder = align(at, 64);
   const list = align(builder + BUILDER_BYTES, 64);

@@ -1,7 +1,9 @@
 /**
- * Tables from records on the JavaScript heap: what a snapshot brings, and memtables whose memory has no room for a flush.
+ * Builds tables from records on the JavaScript heap. Used to install snapshots, and to flush memtables whose
+ * memory has no space for flush state.
  *
- * Invariants: records are checked before they are written (order, lengths, numbers): a wrong one is an INTERNAL error and no table stays.
+ * Invariant: each record's order, lengths and numeric fields are validated before it is written. An invalid
+ * record fails the job with INTERNAL, and all outputs are deleted.
  */
 
 import { KvError } from '../../../errors.ts';
@@ -15,27 +17,28 @@ import { TableOutput, type TableOutputOptions } from './table_output.ts';
 import { checkTableOptions } from './table_writer.ts';
 
 export interface RecordTablesJob extends TableOutputOptions {
-  /** Pages in record order; the views in them need live until the next page is asked for. */
+  /** Pages in record order. Their views must stay valid until the next page is requested. */
   readonly records: AsyncIterable<StoredRecord[]>;
   readonly build?: WasmBuild;
 }
 
-/** A builder, a record at its largest twice, and the filter of a table of the largest size. */
+/** Memory limit. Fits a builder, two copies of the largest record and the filter of the largest table. */
 const MAXIMUM_BYTES = 512 * 1024 * 1024;
 const MAX_SUB_REVISION = 2 ** 32 - 1;
 const MAX_FLAGS = 0x3f;
 
 /**
- * Writes all records into tables of about `tableSizeBytes`, cut between keys. Gives none for no records. The caller syncs the directory.
- * @throws KvError INTERNAL (records that are out of order or impossible), UNAVAILABLE (no memory), CONFIG_INVALID; DiskError; what `records` throws. No
- * table stays then, if the disk lets it.
+ * Writes the records to tables of about `tableSizeBytes`, split between keys. Returns no tables for empty
+ * input. The caller syncs the directory. On failure, outputs are deleted on a best-effort basis.
+ * @throws KvError INTERNAL (unordered or invalid records), UNAVAILABLE (out of memory), CONFIG_INVALID.
+ * @throws DiskError, or any error from `records`.
  */
 export async function buildTables(job: RecordTablesJob): Promise<TableInfo[]> {
   checkTableOptions(job.options);
   const { blockSizeBytes } = job.options;
   const memory = createWasmMemory(BlockBuilder.sizeBytes({ blockSizeBytes }), MAXIMUM_BYTES);
   const wasm = instantiateWasm(memory, job.build ?? 'release');
-  // Static data and scratch lie at the bottom of a memory.
+  // Addresses below `BUILDER_AT` hold static data and scratch space.
   const builder = new BlockBuilder(memory, wasm, BUILDER_AT, { blockSizeBytes });
   const output = new TableOutput(job, builder);
   try {
@@ -64,7 +67,7 @@ async function addRecord(builder: BlockBuilder, output: TableOutput, record: Sto
   }
 }
 
-/** Sees that records come in order and are such as a table can hold. */
+/** Checks that records arrive in order and fit the limits of the table format. */
 class OrderCheck {
   #key = new Uint8Array(256);
   #keyLength = 0;

@@ -1,7 +1,8 @@
 /**
- * The tables that one job writes, one after the other: opens them as records come, cuts them near `tableSizeBytes`, and takes them all back when the job fails.
+ * Writes a job's sequence of output tables. Creates them on demand, splits them near `tableSizeBytes` and
+ * deletes them all if the job fails.
  *
- * Invariant: a table ends between two different keys; no table is without records.
+ * Invariants: tables are split only between different keys, and no table is empty.
  */
 
 import type { MaybePromise } from '../../../record.ts';
@@ -10,7 +11,7 @@ import { type TableInfo, type TableOptions, tablePath } from '../format/format.t
 import type { BlockBuilder } from './block_builder.ts';
 import { TableWriter } from './table_writer.ts';
 
-/** Lets a job be slowed down, stopped (by throwing), or others have the thread. */
+/** Hook to throttle a job, abort it by throwing, or yield to the event loop. */
 export interface Pace {
   /** Called about every 256 KiB of output. */
   step(bytes: number): MaybePromise<void>;
@@ -22,7 +23,7 @@ export interface TableOutputOptions {
   readonly options: TableOptions;
   readonly nextFileNumber: () => number;
   readonly pace?: Pace;
-  /** Writes block this thread: for one without an event loop to protect. Default false. */
+  /** Use synchronous writes. Only for threads whose event loop may block. Default false. */
   readonly sync?: boolean;
 }
 
@@ -37,14 +38,14 @@ export class TableOutput {
     this.#builder = builder;
   }
 
-  /** What may still be added to the table before it should be cut; 0 or less: it should be. */
+  /** Bytes left until the current table reaches its target size. At 0 or less, it should be cut. */
   get roomBytes(): number {
     return this.#job.options.tableSizeBytes - (this.#writer?.fileBytes ?? 0) - this.#builder.pendingBytes;
   }
 
   /**
-   * Writes what the builder holds, and drains it.
-   * @throws DiskError, KvError, and what the pace throws; call `discard` then
+   * Writes the builder's blocks and drains it.
+   * @throws DiskError, KvError, or any error from `pace`. The caller must then call `discard`.
    */
   async write(): Promise<void> {
     const builder = this.#builder;
@@ -59,7 +60,10 @@ export class TableOutput {
     if (rest !== undefined) await rest;
   }
 
-  /** Finishes the table with what the builder holds; the next record begins another. @throws like `write` */
+  /**
+   * Writes the remaining blocks and finishes the table. The next record starts a new one.
+   * @throws The same errors as `write`.
+   */
   async cut(): Promise<void> {
     await this.write();
     if (this.#writer !== undefined) this.#tables.push(await this.#writer.finish());
@@ -67,13 +71,19 @@ export class TableOutput {
     this.#builder.beginTable();
   }
 
-  /** Finishes the last table; gives all. The caller syncs the directory. @throws like `write` */
+  /**
+   * Finishes the last table and returns all tables. The caller syncs the directory.
+   * @throws The same errors as `write`.
+   */
   async finish(): Promise<TableInfo[]> {
     await this.cut();
     return this.#tables;
   }
 
-  /** Removes every table, finished or not. What a disk refuses to remove is not named by any manifest; the next start removes it. */
+  /**
+   * Deletes all outputs, finished or not. Ignores failures: no manifest references the files, so the next
+   * startup deletes them.
+   */
   async discard(): Promise<void> {
     await this.#writer?.abandon();
     const { disk, directory } = this.#job;

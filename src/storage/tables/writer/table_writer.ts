@@ -1,8 +1,12 @@
 /**
- * Writes one table file (docs/formats/table.md) from finished blocks: seals them, writes them in large contiguous pieces, then the sections and the footer.
+ * Writes one table file (docs/formats/table.md). Adds trailers to finished blocks, writes them in large
+ * contiguous chunks, then appends the metadata sections and the footer.
  *
- * Invariants: the file has a temporary name until all of it is on disk (fdatasync, then rename; the caller syncs the directory); whatever fails, the file is
- * closed and removed if the disk lets it, and the error goes to the caller. A block's index entry waits for the next block's first key.
+ * Invariants:
+ * - The file keeps a temporary name until it is durable: fdatasync, then rename. The caller syncs the
+ *   directory.
+ * - On any failure, the writer closes the file, tries to delete it and rethrows the error.
+ * - A block's index entry is added only when the next block's first key is known.
  */
 import { KvError } from '../../../errors.ts';
 import type { MaybePromise } from '../../../record.ts';
@@ -27,10 +31,16 @@ import {
 import { IndexBuilder, shortSeparator } from '../format/index_section.ts';
 import type { BlockBuilder } from './block_builder.ts';
 
-/** A compressed block is kept when it takes no more than this part of the plain one: less is not worth the reader's time. */
+/**
+ * A block is stored compressed only if it shrinks to this fraction or less. Smaller savings do not justify
+ * decompression.
+ */
 const WORTHWHILE = 0.88;
 const RAW_LENGTH_BYTES = 4;
-/** A table is synced in steps. One sync of a whole table would stall the syncs of the log, and so all writes. */
+/**
+ * Sync interval within a table. Syncing a whole table at once would stall log syncs, and therefore all
+ * writes.
+ */
 const SYNC_STEP_BYTES = 4 * 1024 * 1024;
 const NO_BYTES = new Uint8Array(0);
 
@@ -44,7 +54,7 @@ interface PendingBlock {
   rawLength: number;
 }
 
-/** @throws KvError CONFIG_INVALID for options that no table can be written with */
+/** @throws KvError CONFIG_INVALID if an option is out of range. */
 export function checkTableOptions(options: TableOptions): void {
   const { blockSizeBytes, bitsPerKey, tableSizeBytes } = options;
   if (!Number.isSafeInteger(blockSizeBytes) || blockSizeBytes < 64 || blockSizeBytes > 1024 * 1024)
@@ -96,8 +106,8 @@ export class TableWriter {
   }
 
   /**
-   * Creates the file under its temporary name, over what an earlier attempt may have left there. `sync` writes on this thread: for one without an event loop
-   * to protect.
+   * Creates the temporary file, replacing any left by an earlier attempt.
+   * @param sync Use synchronous writes. Only for threads whose event loop may block.
    * @throws KvError CONFIG_INVALID, DiskError
    */
   static async create(
@@ -115,8 +125,9 @@ export class TableWriter {
   }
 
   /**
-   * Closes the builder's open block, writes all finished ones and drains the builder. Answers at once when writing on this thread.
-   * @throws DiskError, KvError UNAVAILABLE (no memory), INTERNAL (the table would be larger than one can be); the file is gone then
+   * Finishes the builder's open block, writes all blocks and drains the builder. Completes synchronously in
+   * sync mode. On failure, the file is deleted.
+   * @throws DiskError, KvError UNAVAILABLE (out of memory) or INTERNAL (maximum table size exceeded).
    */
   writeBlocks(builder: BlockBuilder): MaybePromise<void> {
     let written: MaybePromise<void>;
@@ -152,7 +163,7 @@ export class TableWriter {
     return this.#file.write([region], offset).then(() => builder.drained());
   }
 
-  /** Fills in the trailers of plain blocks, which lie one behind the other with room for them. Gives the view of all. */
+  /** Fills in the reserved trailers of the contiguous uncompressed blocks. Returns one view of all blocks. */
   #seal(builder: BlockBuilder, count: number): Uint8Array {
     const first = builder.blockWord(0, BLOCK.start);
     const last =
@@ -167,7 +178,10 @@ export class TableWriter {
     return region;
   }
 
-  /** Compresses each block that is worth it into the builder's second region. Gives the view of all. */
+  /**
+   * Copies the blocks to the compression buffer, compressing those that shrink enough. Returns one view of
+   * all blocks.
+   */
   #pack(builder: BlockBuilder, count: number): Uint8Array {
     const first = builder.blockWord(0, BLOCK.start);
     const last =
@@ -196,7 +210,7 @@ export class TableWriter {
     return region.subarray(0, at);
   }
 
-  /** Takes a sealed block into index and counts. */
+  /** Adds a sealed block to the index and the table statistics. */
   #note(builder: BlockBuilder, block: number, offset: number, length: number, blockCrc: number): void {
     const firstKey = builder.firstKey(block);
     const pending = this.#pending;
@@ -237,8 +251,10 @@ export class TableWriter {
   }
 
   /**
-   * Writes filter, index, properties and footer, syncs the file and gives it its final name. The caller syncs the directory.
-   * REQUIRES: at least one block was written. @throws like writeBlocks
+   * Writes the filter, index, properties and footer, then syncs and renames the file. The caller syncs the
+   * directory.
+   * REQUIRES: at least one block was written.
+   * @throws The same errors as `writeBlocks`.
    */
   async finish(): Promise<TableInfo> {
     try {
@@ -281,7 +297,7 @@ export class TableWriter {
     };
   }
 
-  /** All that follows the blocks, in order. */
+  /** Encodes the filter, index, properties and footer in file order. */
   #sections(builder: BlockBuilder, properties: Uint8Array): Uint8Array[] {
     const hashes = this.#hashes.subarray(0, this.#hashesLength);
     const filter = encodeFilter(
@@ -308,7 +324,10 @@ export class TableWriter {
     return [...filter, index, properties, footer];
   }
 
-  /** Closes and removes the file, if it was not finished. A disk that refuses that leaves a temporary file, which the next start removes. */
+  /**
+   * Closes and deletes an unfinished file. Ignores failures, because the next startup deletes temporary
+   * files.
+   */
   async abandon(): Promise<void> {
     if (this.#over) return;
     this.#over = true;
@@ -326,7 +345,7 @@ export class TableWriter {
   }
 }
 
-/** Writes compression byte and crc behind the `length` bytes at `start`. Gives the crc. */
+/** Writes the trailer (compression byte and CRC) after the `length` bytes at `start`. Returns the CRC. */
 function sealBlock(
   builder: BlockBuilder,
   region: Uint8Array,

@@ -1,8 +1,11 @@
 /**
- * Who makes a call: its metadata hold a token, or the client's certificate names the user.
+ * Identifies the caller from a token in the call's metadata, or from the client certificate.
  *
- * Invariants: the token of a unary call is looked at once, before the method begins; a token that is refused fails the call where the method asks who calls, after what etcd refuses before; where no
- * token has to be checked nothing waits.
+ * Invariants:
+ * - A unary call's token is verified once, before the method starts.
+ * - A rejected token fails the call only when the method requests the identity, so errors have the same
+ *   precedence as in etcd.
+ * - Identification is synchronous unless a token needs verification.
  */
 import type { MaybePromise } from '../../../../record.ts';
 import { certificateUser } from '../../../../service/certificate_user.ts';
@@ -26,7 +29,7 @@ export function askerOf(service: Service, context: CallContext): MaybePromise<As
   }
 }
 
-/** A service whose unary methods find out who calls before they begin. */
+/** Wraps a service so that its unary methods identify the caller before they run. */
 export function withAskers({ name, methods }: ServiceTable, service: Service): ServiceTable {
   const withAsker = (method: Method): Method => {
     if (method.kind !== 'unary') return method;

@@ -24,7 +24,7 @@ export class Headers {
     this.#service = service;
   }
 
-  /** As every answer begins. `revision` undefined: the store's at this node. */
+  /** Builds a response header. `revision` defaults to this node's current revision. */
   header(revision?: number): ResponseHeader {
     const summary = this.#service.summary();
     if (summary.clusterId !== this.#clusterText) {
@@ -43,7 +43,10 @@ export class Headers {
     return this.#service.summary().leader !== 0;
   }
 
-  /** Clients may ask not to be served by a node that is cut off. @throws GrpcError */
+  /**
+   * Rejects the call if the client set `hasleader` and this node knows no leader.
+   * @throws GrpcError
+   */
   requireLeader(context: CallContext): void {
     if (context.metadata('hasleader') === 'true' && !this.hasLeader) {
       throw etcdError('NoLeader');
@@ -51,14 +54,21 @@ export class Headers {
   }
 }
 
-/** How long a call may take and who asks. @throws KvError UNAUTHENTICATED; UNAVAILABLE in a stream, whose token may have to be checked first: laterCallOptionsOf */
+/**
+ * Returns a call's options, including its timeout and the caller's identity.
+ * @throws KvError UNAUTHENTICATED, or UNAVAILABLE if the token is not yet verified; streams must use
+ * `laterCallOptionsOf`
+ */
 export function callOptionsOf(service: Service, context: CallContext): CallOptions {
   const asker = context.asker ?? askerOf(service, context);
   if (asker instanceof Promise) throw new KvError('UNAVAILABLE', 'the token is being checked');
   return optionsOf(context, asker);
 }
 
-/** The same for streams, which find out anew whenever something begins on them. @throws (or rejects with) KvError */
+/**
+ * Like `callOptionsOf`, but waits for token verification. Streams call it for each new operation.
+ * @throws (or rejects with) KvError
+ */
 export function laterCallOptionsOf(service: Service, context: CallContext): MaybePromise<CallOptions> {
   const asker = askerOf(service, context);
   return asker instanceof Promise
@@ -70,26 +80,29 @@ function optionsOf({ timeoutMs, room, caller, request }: CallContext, asker: Ask
   return { timeoutMs, identity: asker(), caller, room, request };
 }
 
-/** A key as it is stored. @throws GrpcError for an empty one */
+/**
+ * Converts a client key to a stored key.
+ * @throws GrpcError if the key is empty
+ */
 export function storedKeyOf(key: Uint8Array): Uint8Array {
   if (key.length === 0) throw etcdError('EmptyKey');
   return storedKey(key);
 }
 
-/** The end of a range as it is stored; undefined: only the key itself. */
+/** Converts etcd's `range_end` to a stored key. Returns undefined for a single-key request. */
 export function storedEndOf(end: Uint8Array): Uint8Array | undefined {
   if (end.length === 0) return undefined;
-  // One zero byte: no end.
+  // A single zero byte means no upper bound.
   return end.length === 1 && end[0] === 0 ? USER_SPACE_END : storedKey(end);
 }
 
-/** The other way round, for what is shown. */
+/** Converts a stored range end back to etcd's `range_end`. */
 export function shownEndOf(end: Uint8Array | undefined): Uint8Array {
   if (end === undefined) return NO_BYTES;
   return compareKeys(end, USER_SPACE_END) >= 0 ? Uint8Array.of(0) : userKey(end);
 }
 
-/** A record as clients see it; `key` and `value` may be views. */
+/** Converts a record to etcd's KeyValue. `key` and `value` may be views of the record's memory. */
 export function keyValueOf(record: StoredRecord, keysOnly = false): KeyValue {
   return {
     key: userKey(record.key),

@@ -1,4 +1,5 @@
 /**
- * The version of etcd's API that this door speaks. Clients ask for it to find out what they may use (Patroni picks its paths by it): it is not Kvorum's own.
+ * The etcd API version that this door implements, which is not Kvorum's version. Clients use it for feature
+ * detection; Patroni, for example, selects its URL paths by it.
  */
 export const ETCD_VERSION = '3.5.13';

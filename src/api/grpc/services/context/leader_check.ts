@@ -1,6 +1,6 @@
 /**
- * Streams whose client has asked for a member that knows a leader (`hasleader`): where there is none for a while they end, so that the client goes to another member.
- * For an election they stay.
+ * Ends streams that require a leader (`hasleader`) once the node has had none for a while, so that the client
+ * fails over. The delay lets streams survive a normal election.
  */
 import type { Ports, TimerHandle } from '../../../../ports.ts';
 import { etcdError } from '../../etcd_errors.ts';
@@ -15,7 +15,7 @@ export class LeaderCheck {
   readonly #timer: TimerHandle | undefined;
   #misses = 0;
 
-  /** @throws GrpcError NoLeader when there is none now */
+  /** @throws GrpcError NoLeader if the client requires a leader and there is none */
   constructor(headers: Headers, context: CallContext, ports: Ports, lost: (error: GrpcError) => void) {
     if (context.metadata('hasleader') !== 'true') return;
     headers.requireLeader(context);
@@ -25,7 +25,7 @@ export class LeaderCheck {
     });
   }
 
-  /** To be called when the stream is over. */
+  /** Stops the check. Call it when the stream ends. */
   end(): void {
     this.#timer?.cancel();
   }

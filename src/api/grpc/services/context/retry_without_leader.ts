@@ -1,21 +1,28 @@
 /**
- * Calls that no leader could be reached for: tried again here, as an etcd holds them until there is one. Its clients do not repeat writes, whatever the error says.
+ * Retries calls that could not reach a leader. etcd holds such calls until there is a leader, and its clients
+ * never retry writes themselves.
  *
- * Invariants: only what surely took no effect is tried again, and no longer than the client waits or an etcd would; a client that has gone, or a door that closes, ends it.
+ * Invariants:
+ * - A call is retried only if it definitely had no effect.
+ * - Retries stop at the client's deadline or etcd's request timeout, or when the client disconnects or the
+ *   door closes.
  */
 import { type ErrorCode, KvError } from '../../../../errors.ts';
 import type { Ports } from '../../../../ports.ts';
 import { pauseAfter } from '../../../../recipes/retry_backoff.ts';
 import type { CallContext, Method, ServiceTable, UnaryMethod } from '../../method.ts';
 
-/** What an etcd gives a request: five seconds, and two of its time-outs of elections. */
+/** etcd's request timeout: five seconds plus two election timeouts. */
 const GIVE_UP_MS = 7_000;
-/** How it shows that the leader is gone, is another one, or is not known yet. */
+/** Error codes for a leader that is unreachable, unknown or has changed. */
 const WITHOUT_LEADER: ReadonlySet<ErrorCode> = new Set(['UNAVAILABLE', 'NO_LEADER', 'NOT_LEADER']);
-/** They wait by themselves (node/read_barrier.ts), and their answers may be views that do not keep. */
+/**
+ * Reads are not retried here. They already wait for a leader (node/read_barrier.ts), and their responses may
+ * be short-lived views.
+ */
 const READS: ReadonlySet<string> = new Set(['Range']);
 
-/** A service whose unary methods have this patience; its streams are left to clients, which open them anew. */
+/** Adds retries to a service's unary methods. Streams are not retried, because clients reopen them. */
 export function retryingService({ name, methods }: ServiceTable, ports: Ports): ServiceTable {
   const patient = (method: Method): Method =>
     method.kind === 'unary' && !READS.has(method.name) ? retryWithoutLeader(method, ports) : method;

@@ -1,7 +1,8 @@
 /**
- * etcd's KV: ranges and writes.
+ * etcd's KV service: ranges and writes.
  *
- * A single key is the common case and goes the short way. Its record may be a view for this turn of the event loop only: the answer is encoded in the turn in which it is made.
+ * Single-key reads take a fast path. The record may be a view that is valid only in the current event loop
+ * turn, so the response is encoded in the same turn.
  */
 
 import { KvError } from '../../../../errors.ts';
@@ -41,10 +42,10 @@ import { deleteOf, putOf, responsesOf, selectionOf, txnBodyOf } from './kv_opera
 import { deleteLongRange } from './long_delete.ts';
 import { type KnownOfRange, LongRange } from './long_range.ts';
 
-/** What the header of an answer, and a record beside its key and value, take as a rule. */
+/** Typical encoded size of a response header, and of a record without its key and value. */
 const HEADER_BYTES = 64;
 const KEY_VALUE_BYTES = 48;
-/** A range that weighs more is read while its client takes it. */
+/** Range responses above this size are streamed instead of buffered. */
 const LONG_BYTES = 32 * 1024 * 1024;
 
 export function kvService(context: EtcdContext, ports: Ports): ServiceTable {
@@ -103,7 +104,7 @@ class KvMethods {
     const { service } = this.#context;
     const { physical } = request;
     const options = callOptionsOf(service, call);
-    // Nothing lies below the first revision, so it is gone.
+    // Revisions below 1 count as already compacted.
     if (request.revision <= 0) throw etcdError('Compacted');
     const revision = await service.compact({ revision: request.revision, physical }, options);
     return { header: this.#headers.header(revision) };
@@ -118,7 +119,7 @@ class KvMethods {
     const operation = deleteOf(request);
     const { key, end } = operation;
     this.#headers.requireLeader(call);
-    // Nothing lies in such a range: the answer is one of a read.
+    // An empty range deletes nothing, so only read the revision for the header.
     if (isEmptyRange(key, end)) {
       const { revision } = await this.#get(key, 0, false, callOptionsOf(this.#context.service, call));
       return DeleteRangeResponse.create({ header: this.#headers.header(revision) });
@@ -138,7 +139,7 @@ class KvMethods {
       result = await remove({ key, end });
     } catch (error) {
       const isLong = error instanceof KvError && error.code === 'REQUEST_TOO_LARGE';
-      // What it removes would have to be shown at once.
+      // With `prevKv` the delete cannot be split, because one response must hold all deleted records.
       if (!isLong || end === undefined || operation.prevKv) throw error;
       const { service } = this.#context;
       const options = { service, ports: this.#ports, call: callOptionsOf(service, call), remove };
@@ -159,7 +160,7 @@ class KvMethods {
     this.#headers.requireLeader(call);
     const { service } = this.#context;
     const options = callOptionsOf(service, call);
-    // A negative revision means the newest, as 0 does.
+    // A negative revision means the latest, like 0.
     const revision = Math.max(0, request.revision);
     if (isEmptyRange(key, end)) {
       const got = this.#get(key, revision, request.serializable, options);
@@ -177,12 +178,12 @@ class KvMethods {
     return this.#range({ ...selection, key, end, level, minRevision: 0, revision, maxBytes: 0 }, options);
   }
 
-  /** What is no more than LONG_BYTES comes at once. */
+  /** Reads a range. Results up to `LONG_BYTES` are buffered, and larger ones are streamed. */
   async #range(wanted: RangeToRead, options: CallOptions): Promise<RangeResponse | LongAnswer> {
     const { service } = this.#context;
     const { end, limit, revision, sortTarget } = wanted;
     const header = (shown: number): ResponseHeader => this.#headers.header(shown);
-    // Any other order has to be made of everything.
+    // Only key order can be streamed. Any other sort order needs all records first.
     const mayBeLong = end !== undefined && sortTarget === 'key';
     const long = (known?: KnownOfRange): Promise<LongAnswer> =>
       new LongRange(service, this.#ports, { ...wanted, end: end ?? wanted.key }, options).answer(
@@ -220,7 +221,7 @@ function rangeBytes({ kvs }: RangeResponse): number {
   return bytes;
 }
 
-/** The bytes of a plain put are written at once, without a command in between. */
+/** Encodes a put. A plain put is encoded directly, without an intermediate command object. */
 function putCommand(request: PutRequest): Uint8Array {
   if (request.lease === 0n && !request.ignore_value && !request.ignore_lease) {
     if (request.key.length === 0) throw etcdError('EmptyKey');

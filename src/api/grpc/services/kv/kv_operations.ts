@@ -1,4 +1,7 @@
-/** Transactions and their parts, from etcd's messages to Kvorum's commands and back. Keys become stored keys on the way in. */
+/**
+ * Converts etcd transactions and operations to Kvorum commands, and their results back. Client keys become
+ * stored keys.
+ */
 import type {
   Compare as Comparison,
   CompareResult as ComparisonResult,
@@ -29,7 +32,7 @@ import {
 import { CODE, GrpcError } from '../../status.ts';
 import { keyValueOf, storedEndOf, storedKeyOf } from '../context/etcd_context.ts';
 
-/** By number. */
+/** Indexed by etcd's enum values. */
 const TARGETS: readonly ComparisonTarget[] = ['version', 'createRevision', 'modRevision', 'value', 'lease'];
 const RESULTS: readonly ComparisonResult[] = ['=', '>', '<', '!='];
 const SORT_ORDERS: readonly SelectionOrder[] = ['none', 'ascend', 'descend'];
@@ -59,7 +62,8 @@ function comparisonOf(compare: Compare): Comparison {
   const number = numbers[target] ?? 0;
   return {
     target,
-    // Whatever a key has is above a negative number: said with one that nothing has.
+    // Commands cannot hold negative operands, and every real value exceeds them. Express the constant outcome
+    // as `=` or `!=` against a number that no key has.
     result: number >= 0 ? result : result === '!=' || result === '>' ? '!=' : '=',
     key: storedKeyOf(compare.key),
     end: storedEndOf(compare.range_end),
@@ -109,7 +113,7 @@ function rangeOf(request: RangeRequest): RangeOp {
     type: 'range',
     key: storedKeyOf(request.key),
     end: storedEndOf(request.range_end),
-    // A negative revision means the newest, as 0 does.
+    // A negative revision means the latest, like 0.
     revision: Math.max(0, request.revision),
     ...selectionOf(request),
   };
@@ -120,7 +124,7 @@ export function selectionOf(request: RangeRequest): RangeSelection {
   const sortTarget = SORT_TARGETS[request.sort_target];
   const sortOrder = SORT_ORDERS[request.sort_order];
   if (sortTarget === undefined || sortOrder === undefined) throw etcdError('InvalidSortOption');
-  // Nothing lies below a negative bound: as a lower one that nothing reaches.
+  // A negative upper bound matches nothing. Express that as an unreachable lower bound.
   const nothing = Math.min(request.max_mod_revision, request.max_create_revision) < 0;
   return {
     limit: Math.max(0, request.limit),
@@ -136,7 +140,10 @@ export function selectionOf(request: RangeRequest): RangeSelection {
   };
 }
 
-/** What a transaction's operations gave. As in etcd the headers of the parts say the revision only, and that of a nested transaction nothing. */
+/**
+ * Converts the results of a transaction's operations. As in etcd, each operation's header holds only the
+ * revision, and a nested transaction's header is empty.
+ */
 export function responsesOf({ results }: TxnResult): ResponseOp[] {
   return results.map(responseOf);
 }

@@ -1,7 +1,10 @@
 /**
- * Deletes of ranges that hold more keys than one command may remove: one command after another, from the first key on.
+ * Deletes a range that is too large for one command, with a sequence of commands in key order.
  *
- * Invariants: nothing is deleted that did not lie in the range; once some of it is gone, a failure says that the delete may have taken effect; a key that is put behind the commands stays.
+ * Invariants:
+ * - Only keys within the range are deleted.
+ * - A failure after a partial delete sets `maybeApplied`.
+ * - A key written concurrently into the part already deleted survives.
  */
 import { KvError } from '../../../../errors.ts';
 import type { DeleteResult } from '../../../../kv/model/command.ts';
@@ -12,7 +15,7 @@ import { RangeRequest } from '../../messages/kv.ts';
 import { selectionOf } from './kv_operations.ts';
 
 const KEYS = selectionOf(RangeRequest.create({ keys_only: true }));
-/** Keys that one command removes; halved as long as that is too many for the leader. */
+/** Initial number of keys per command. It is halved while the leader rejects the command as too large. */
 const MOST_KEYS = 50_000;
 
 export interface KeyRange {
@@ -24,11 +27,14 @@ export interface LongDeleteOptions {
   readonly service: Service;
   readonly ports: Ports;
   readonly call: CallOptions;
-  /** Deletes a range by one command. @throws KvError REQUEST_TOO_LARGE: it holds too many keys */
+  /**
+   * Deletes a range with a single command.
+   * @throws KvError REQUEST_TOO_LARGE if the range has too many keys
+   */
   readonly remove: (range: KeyRange) => Promise<DeleteResult>;
 }
 
-/** Gives how many keys were deleted, and the revision of the last command. */
+/** Resolves to the number of deleted keys and the revision of the last command. */
 export async function deleteLongRange(
   range: KeyRange,
   options: LongDeleteOptions,
@@ -50,7 +56,7 @@ export async function deleteLongRange(
   }
 }
 
-/** The part of a range that holds about so many keys, and what is left of it. */
+/** Splits a range into a first part of about `mostKeys` keys and the remainder, if any. */
 async function split(
   range: KeyRange,
   mostKeys: number,
@@ -60,7 +66,8 @@ async function split(
   for (let keys = 0; ; ) {
     const page = await service.rangePage(
       { ...KEYS, ...left, level: 'linearizable', minRevision: 0, revision: 0, limit: mostKeys - keys },
-      // Whoever may delete a range need not have the right to read it, and is not told what lies there.
+      // Read with the internal identity, because the caller may lack read permission. It never sees these
+      // keys.
       { ...call, identity: THE_CLUSTER },
     );
     if (page.rest === undefined) return [range, undefined];

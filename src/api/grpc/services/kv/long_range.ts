@@ -1,7 +1,8 @@
 /**
- * Ranges that are too large to be held: read twice, page by page, at one revision. The first time they are measured and counted, the second time they are sent.
+ * Streams ranges that are too large to buffer. The range is read twice at one revision, page by page: first
+ * to measure and count it, then to send it.
  *
- * Only in the order of their keys: any other sort has to see everything before it knows what comes first.
+ * Only key order is supported, because any other sort needs all records first.
  */
 import type { Ports } from '../../../../ports.ts';
 import type { CallOptions, Service } from '../../../../service/service.ts';
@@ -14,11 +15,11 @@ import { keyValueOf } from '../context/etcd_context.ts';
 
 const SCRATCH_BYTES = 512 * 1024;
 
-/** What is known of the range already. */
+/** Results of an earlier, truncated read of the range. */
 export interface KnownOfRange {
-  /** The one that it was read at. */
+  /** The revision at which the range was read. */
   readonly revision: number;
-  /** The one that the client is told. */
+  /** The revision to report in the response header. */
   readonly told: number;
   readonly count: number;
 }
@@ -36,7 +37,10 @@ export class LongRange {
     this.#options = options;
   }
 
-  /** @throws GrpcError RequestTooLarge, and what any read throws */
+  /**
+   * Measures the range and returns a response that streams it.
+   * @throws GrpcError RequestTooLarge, or any read error
+   */
   async answer(header: (revision: number) => ResponseHeader, known?: KnownOfRange): Promise<LongAnswer> {
     const { revision, limit } = this.#request;
     const most = limit === 0 ? Number.POSITIVE_INFINITY : limit;
@@ -73,7 +77,7 @@ export class LongRange {
     }
   }
 
-  /** `revision`: one that this node has shown of the range before. */
+  /** Yields the range's pages. `revision`, if set, is one at which this node has already read the range. */
   async *#pages(revision: number | undefined): AsyncGenerator<RangePageResponse, void, void> {
     const shown = { level: 'eventual', minRevision: 0, atTimeMs: undefined } as const;
     let request = { ...this.#request, limit: 0, ...(revision !== undefined && { ...shown, revision }) };

@@ -1,4 +1,4 @@
-/** Events as etcd's clients see them: filters, and parts of a revision that is larger than a client wants at once. */
+/** Converts watch events to etcd's form, applies filters, and splits large revisions into fragments. */
 import type { KvEvent } from '../../../../kv/model/command.ts';
 import type { Event } from '../../messages/kv.ts';
 import { FilterType } from '../../messages/watch.ts';
@@ -6,17 +6,20 @@ import { keyValueOf } from '../context/etcd_context.ts';
 
 const PUT = 0;
 const DELETE = 1;
-/** What the fields of an event take beside its keys and values, about. */
+/** Approximate encoded size of an event without its keys and values. */
 const EVENT_OVERHEAD = 96;
 
 export interface EventFilter {
   readonly noPut: boolean;
   readonly noDelete: boolean;
-  /** Show what was replaced. Events are shared: it may be there for another watch's sake. */
+  /**
+   * Include the previous value. Events are shared between watches, so it may be present even if this watch
+   * did not request it.
+   */
   readonly prevKv: boolean;
 }
 
-/** Unknown filters are passed over, as etcd does. */
+/** Builds a filter from the request. Ignores unknown filter types, as etcd does. */
 export function filterOf(filters: readonly number[], prevKv: boolean): EventFilter {
   return {
     prevKv,
@@ -25,7 +28,7 @@ export function filterOf(filters: readonly number[], prevKv: boolean): EventFilt
   };
 }
 
-/** The events that a filter lets through. Key-values are views of what the records own. */
+/** Converts the events that pass the filter. Keys and values are views of the records' memory. */
 export function eventsOf(events: readonly KvEvent[], { noPut, noDelete, prevKv }: EventFilter): Event[] {
   const shown: Event[] = [];
   for (const { type, record, previous } of events) {
@@ -40,7 +43,7 @@ export function eventsOf(events: readonly KvEvent[], { noPut, noDelete, prevKv }
   return shown;
 }
 
-/** Cuts events into parts of about `maxBytes`, an event at least in each. */
+/** Splits events into fragments of about `maxBytes`, each with at least one event. */
 export function partsOf(events: readonly Event[], maxBytes: number): Event[][] {
   const parts: Event[][] = [];
   let part: Event[] = [];

@@ -1,8 +1,10 @@
 /**
- * etcd's Watch: one stream of gRPC, many watches (watch_session.ts is one of them).
+ * etcd's Watch service. One gRPC stream multiplexes many watches, each a `WatchSession`.
  *
- * Invariants: creations are answered in the order in which they were asked for; progress is never ahead of events, and is told of the whole stream when the
- * client asks; a stream whose client does not read holds its watches back, and they catch up from storage.
+ * Invariants:
+ * - Create responses are sent in request order.
+ * - A progress request covers the whole stream, and reported progress is never ahead of the events sent.
+ * - If the client stops reading, its watches pause and later catch up from storage.
  */
 import type { Ports } from '../../../../ports.ts';
 import type { Service, WatchHandle, WatchSink } from '../../../../service/service.ts';
@@ -15,11 +17,11 @@ import { type EtcdContext, Headers, laterCallOptionsOf } from '../context/etcd_c
 import { LeaderCheck } from '../context/leader_check.ts';
 import { WatchSession, type WatchStreamOutput, watchedRange } from './watch_session.ts';
 
-/** Watches of one stream. */
+/** Maximum number of watches per stream. */
 const MAX_WATCHES = 10_000;
-/** What a stream may have asked for before it was answered. */
+/** Maximum number of pending requests per stream. */
 const MAX_WAITING = 2 * MAX_WATCHES;
-/** Stands for no watch: an answer that concerns the stream, or a watch that was not made. */
+/** The watch id in responses about the whole stream or about a rejected watch. */
 const NO_WATCH = -1;
 const EMPTY_RANGE = 'mvcc: watcher range is empty';
 const DUPLICATE_ID = 'mvcc: duplicate watch ID provided on the WatchStream';
@@ -40,15 +42,15 @@ class WatchStream implements StreamHandler<WatchRequest>, WatchStreamOutput {
   readonly #headers: Headers;
   readonly #watches = new Map<number, WatchSession>();
   readonly #leader: LeaderCheck;
-  /** Creations wait for the one before them, so that their answers keep the order. */
+  /** Tail of the promise chain that serializes requests, so that responses keep their order. */
   #lastCreation: Promise<void> = Promise.resolve();
-  /** The next id that is chosen here: that of a watch that was refused is given again, as etcd does. */
+  /** The next server-assigned watch id. The id of a rejected watch is reused, as in etcd. */
   #nextId = 0;
-  /** What we have chosen for the watch that is being created; -1: its client has. */
+  /** The server-assigned id of the watch being created, or -1 if the client chose the id. */
   #chosenId = -1;
   #waiting = 0;
   #over = false;
-  /** The revision up to which the client wants to hear of progress; undefined: it has not asked. */
+  /** Target revision of the pending progress request, or undefined if there is none. */
   #progressWanted: number | undefined;
 
   /** @throws GrpcError NoLeader */
@@ -69,7 +71,7 @@ class WatchStream implements StreamHandler<WatchRequest>, WatchStreamOutput {
     else if (progress_request !== undefined) this.#askProgress();
   }
 
-  /** The watches go on: who posts a body through the JSON gateway has said all there is to say. */
+  /** Keep the watches running: a JSON gateway client half-closes as soon as it has sent its body. */
   clientEnded(): void {}
 
   over(): void {
@@ -116,10 +118,10 @@ class WatchStream implements StreamHandler<WatchRequest>, WatchStreamOutput {
     this.#call.end(error);
   }
 
-  /** Answers the client's question for progress once every watch has come that far. */
+  /** Responds to the pending progress request once every watch has reached its revision. */
   tellProgress(): void {
     if (this.#progressWanted === undefined || this.#over) return;
-    // A watch may begin in the future: that is no progress.
+    // Cap at the store's revision, because a watch may start at a future revision.
     let { revision } = this.#service.summary();
     for (const watch of this.#watches.values()) revision = Math.min(revision, watch.syncedRevision);
     if (revision < this.#progressWanted) return;
@@ -127,7 +129,10 @@ class WatchStream implements StreamHandler<WatchRequest>, WatchStreamOutput {
     this.send({ header: this.header(revision), watch_id: NO_WATCH });
   }
 
-  /** Does something when what was asked for before has been answered. @throws GrpcError when too much waits */
+  /**
+   * Queues `run` after all earlier requests.
+   * @throws GrpcError if too many requests are pending
+   */
   #inOrder(run: () => Promise<void> | void): void {
     if (this.#waiting >= MAX_WAITING) throw etcdError('RequestTooManyRequests');
     this.#waiting++;
@@ -161,9 +166,12 @@ class WatchStream implements StreamHandler<WatchRequest>, WatchStreamOutput {
     });
   }
 
-  /** 0 lets us choose; undefined: the client's choice is taken. */
+  /**
+   * Returns the id for a new watch, assigning one if the client sent 0. Returns undefined if the requested id
+   * is in use.
+   */
   #idFor(wanted: number): number | undefined {
-    // An id that the client has chosen is not counted: once its watch has ended we may choose it.
+    // A client-chosen id does not advance the counter, so the server may assign it after that watch ends.
     this.#chosenId = -1;
     if (wanted !== 0) return this.#watches.has(wanted) ? undefined : wanted;
     while (this.#watches.has(this.#nextId)) this.#nextId++;
@@ -172,7 +180,7 @@ class WatchStream implements StreamHandler<WatchRequest>, WatchStreamOutput {
   }
 
   #cancel(id: number): void {
-    // Behind its `created`, if that is still to come.
+    // Queue the cancel, so that it follows a pending `created` response.
     this.#inOrder(() => {
       const watch = this.#watches.get(id);
       if (watch === undefined) return;

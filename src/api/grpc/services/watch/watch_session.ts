@@ -1,8 +1,12 @@
 /**
- * One watch of a client of etcd: from `created` to `canceled`.
+ * One watch of an etcd client, from `created` to `canceled`.
  *
- * Invariants: `created` comes before any event; what arrives before it, or while the stream is full, waits here, and the service is told to hold back after the first batch; a watch
- * whose history is gone ends with `canceled` and the compacted revision, whatever else goes wrong ends the stream, so that the client watches on elsewhere.
+ * Invariants:
+ * - `created` precedes all events.
+ * - A batch that arrives before `created` or under backpressure is queued, and the service pauses delivery.
+ * - A compacted watch ends with `canceled` and the compact revision. Errors in `REFUSALS` also cancel only
+ *   this watch.
+ * - Any other error ends the stream, so that the client resumes on another node.
  */
 import { KvError } from '../../../../errors.ts';
 import { storedKey, USER_SPACE_END } from '../../../../kv/model/keyspace.ts';
@@ -17,9 +21,9 @@ import { storedEndOf } from '../context/etcd_context.ts';
 import { type EventFilter, eventsOf, filterOf, partsOf } from './watch_events.ts';
 
 const NO_WATCH = -1;
-/** etcd's own bound for what it sends at once to who takes fragments. */
+/** etcd's maximum response size for clients that accept fragments. */
 const FRAGMENT_BYTES = 2 * 1024 * 1024;
-/** What concerns a watch alone; other errors end the stream. */
+/** Errors that cancel only the affected watch. Other errors end the stream. */
 const REFUSALS: readonly string[] = ['PERMISSION_DENIED', 'USER_EMPTY', 'UNAUTHENTICATED', 'KEY_TOO_LARGE'];
 const SMALLEST_KEY = Uint8Array.of(0);
 
@@ -27,20 +31,20 @@ const SMALLEST_KEY = Uint8Array.of(0);
 export interface WatchStreamOutput {
   readonly hasRoom: boolean;
   watch(request: WatchOptions, sink: WatchSink): Promise<WatchHandle>;
-  /** History up to here is gone. */
+  /** Returns the revision up to which history is compacted. */
   compactRevision(): number;
   header(revision?: number): ResponseHeader;
   send(response: Partial<WatchResponse>): void;
-  /** The client has been told that the watch exists. */
+  /** Called when the `created` response is sent. */
   created(id: number): void;
-  /** The watch is over by itself. */
+  /** Called when the watch ends without a cancel request from the client. */
   ended(id: number): void;
   endStream(error: unknown): void;
-  /** A watch has come further. */
+  /** Called when a watch's synced revision advances. */
   tellProgress(): void;
 }
 
-/** What a client wants to watch, as it is stored. */
+/** Converts the requested key range to stored keys. */
 export function watchedRange({ key, range_end: rangeEnd }: WatchCreateRequest) {
   const start = storedKey(key.length === 0 ? SMALLEST_KEY : key);
   const end = storedEndOf(rangeEnd);
@@ -49,7 +53,7 @@ export function watchedRange({ key, range_end: rangeEnd }: WatchCreateRequest) {
 }
 
 export class WatchSession {
-  /** Everything up to here has been sent. */
+  /** All events up to this revision have been sent. */
   syncedRevision = 0;
   readonly #stream: WatchStreamOutput;
   readonly #id: number;
@@ -69,7 +73,7 @@ export class WatchSession {
     this.#filter = filterOf(request.filters, request.prev_kv);
   }
 
-  /** Resolves when the client has been told whether the watch exists. */
+  /** Starts the watch. Resolves once the create response or the rejection is sent. */
   async open(): Promise<void> {
     const { start_revision: fromRevision, prev_kv: prevKv } = this.#request;
     const { start, end } = watchedRange(this.#request);
@@ -99,7 +103,7 @@ export class WatchSession {
     this.#handle?.cancel();
   }
 
-  /** There is room for more. */
+  /** Sends the queued batches after backpressure ends, then resumes delivery. */
   resume(): void {
     if (!this.#held || this.#handle === undefined || this.#over) return;
     while (this.#queued.length > 0 && this.#stream.hasRoom) this.#send(this.#queued.shift()!);
@@ -108,7 +112,7 @@ export class WatchSession {
     this.#handle.resume();
   }
 
-  /** Learns how far the watch has come, if it is not behind. */
+  /** Requests a progress notification, unless the watch is paused. */
   catchUp(): void {
     if (!this.#held && !this.#over) this.#handle?.progress();
   }
@@ -181,7 +185,7 @@ export class WatchSession {
     else this.#stream.endStream(error);
   }
 
-  /** A right has gone while the watch went on. */
+  /** Cancels a running watch whose client has lost permission. */
   #forbidden(error: KvError): void {
     this.#over = true;
     this.#stream.send({
@@ -201,14 +205,17 @@ export class WatchSession {
       header: this.#stream.header(),
       watch_id: this.#id,
       canceled: true,
-      // The first revision that can be watched from: clients go on there. Of the compacted one itself the deletes are gone.
+      // Clients resume at this revision, so report the first complete one. The compact revision itself has
+      // lost its delete events.
       compact_revision: compacted + 1,
     });
     this.#stream.ended(this.#id);
   }
 }
 
-/** As Go's clients of etcd compare it: the error with its code, in the words of gRPC for Go. */
+/**
+ * Formats an error exactly as gRPC for Go does, because etcd's Go client compares the cancel reason as text.
+ */
 function reasonOf(error: KvError): string {
   const { code, message } = grpcErrorOf(error);
   return `rpc error: code = ${goNameOf(code)} desc = ${message}`;
