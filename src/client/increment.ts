@@ -56,8 +56,11 @@ export class Counters {
   }
 
   async #addTogether(key: Key, additions: readonly Addition[]): Promise<void> {
+    let remaining = additions;
     for (let entry = await this.#store.getEntry(key); ; ) {
-      const { possible, sums, ttlMs } = summedUp(key, entry, additions);
+      const { possible, sums, ttlMs } = summedUp(key, entry, remaining);
+      // A retry must not apply increments that were already rejected.
+      remaining = possible;
       const value = sums.at(-1);
       if (value === undefined) return;
       const { succeeded, results } = await this.#store.txn({

@@ -111,4 +111,24 @@ test('a merged segment holds the same entries, and an archiver that is started a
   assert.not(await again.merge(6), 'what was merged is not merged again');
 });
 
+test('a segment with more entries than a call takes arguments is merged', async () => {
+  const log = new ArchivedLog(new MemoryTarget(), { ...SEAL, compress: true });
+  let first = 1;
+  for (const count of [200_000, ...Array<number>(15).fill(1)]) {
+    const entries = Array.from({ length: count }, (_, at) => noop(first + at, 3));
+    const segment = {
+      generation,
+      first,
+      last: first + count - 1,
+      revision: 1,
+      fromMs: 1,
+      toMs: 1,
+      leaseTerm: 1,
+    };
+    await log.write(segment, { previousTerm: 3, entries });
+    first += count;
+  }
+  assert.ok(await log.merge(1));
+});
+
 test.run();

@@ -556,7 +556,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       {
         find: 'await waitUntilGone(store, neighbour, revision + 1, signal);\n',
         replace:
-          'await waitUntilGone(store, neighbour, revision + 1, signal);\n            return await standsAt(store, place);\n',
+          'await waitUntilGone(store, neighbour, revision + 1, signal);\n            return await position(store, place);\n',
       },
     ],
   },

@@ -110,7 +110,7 @@ class WatchStream implements DoorStream {
 
   private deliver(batch: WatchBatch): boolean {
     if (this.ended) return false;
-    this.queued.push(...this.form.split(batch));
+    for (const part of this.form.split(batch)) this.queued.push(part);
     if (this.handle !== undefined) this.sendQueued();
     this.held = this.queued.length > 0 || !this.mayContinue();
     return !this.held;

@@ -71,7 +71,7 @@ export function coverageOf(names: Iterable<string>): Coverage {
       if (previous !== undefined)
         gaps.push({ generation, after: previous.to, before: pointOf(stretch.snapshots[0]!) });
     }
-    stretches.push(...found);
+    for (const stretch of found) stretches.push(stretch);
   }
   return { stretches, gaps };
 }

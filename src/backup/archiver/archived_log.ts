@@ -66,7 +66,7 @@ export class ArchivedLog {
       if (segment === first) previousTerm = content.previousTerm;
       else if (content.previousTerm !== 0 && content.previousTerm !== entries.at(-1)?.term)
         throw damagedObject(segmentName(segment), 'its entries do not follow those before it');
-      entries.push(...content.entries);
+      for (const entry of content.entries) entries.push(entry);
     }
     const revision = run.reduce((highest, { segment }) => Math.max(highest, segment.revision), 0);
     const merged: LogSegment = { ...first, last: last.last, revision, toMs: last.toMs, leaseTerm };

@@ -56,7 +56,7 @@ export function removableObjects(objects: readonly ArchiveObject[], options: Ret
     } else if (parseReader(object.name) !== undefined && options.nowMs - object.modifiedMs > MARK_MS)
       removable.push(object.name);
   }
-  removable.push(...mergedSegments(segments, options.nowMs));
+  for (const merged of mergedSegments(segments, options.nowMs)) removable.push(merged);
   const removed = new Set(removable.map(placeIn));
   for (const { name, modifiedMs } of objects) {
     const part = parsePart(name);

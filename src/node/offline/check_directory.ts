@@ -90,7 +90,7 @@ export async function checkDirectory(
       progress(done++, total);
       // Skip incomplete snapshot files. The node deletes them at startup.
       if (!file.endsWith('.kvsnap')) continue;
-      damages.push(...(await verifyStateFile(disk, file)));
+      for (const item of await verifyStateFile(disk, file)) damages.push(item);
     }
     progress(total, total);
     return { node: { nodeId, clusterId, tree }, files: total, damages, notes };
@@ -150,8 +150,8 @@ async function checkTables(
   progress: (done: number) => void,
 ): Promise<void> {
   const report = await verifyTree(disk, path, progress);
-  damages.push(...report.damages);
-  notes.push(...report.notes);
+  for (const item of report.damages) damages.push(item);
+  for (const item of report.notes) notes.push(item);
   const manifest = `${path}/${MANIFEST_NAME}`;
   const reached = report.applied?.index ?? 0;
   if (reached < logStart && !report.damages.some(({ file }) => file === manifest)) {

@@ -36,7 +36,7 @@ export function checkReadable(
     for (const { key, revision: at } of older ?? []) wait(engine.get(key, at));
     for (const range of ranges) {
       // Copy the bounds: the command's buffer may be reused before a later page is read.
-      const [start, end] = [range.start.slice(), range.end?.slice()];
+      const [start, end] = [new Uint8Array(range.start), range.end && new Uint8Array(range.end)];
       wait(checkRange(engine, start, end, range.revision === 0 ? revision : range.revision));
     }
     for (const rows of naming ?? []) wait(checkNamed(engine, rows, revision));

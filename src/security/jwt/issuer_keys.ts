@@ -143,11 +143,13 @@ export class IssuerKeys {
     const { signal } = this.#closed;
     if (this.#pauseMs <= 0 || signal.aborted) return;
     await new Promise<void>((resolve) => {
-      const timer = this.#options.ports.timers.after(this.#pauseMs, resolve);
-      signal.addEventListener('abort', () => {
+      const end = (): void => {
         timer.cancel();
+        signal.removeEventListener('abort', end);
         resolve();
-      });
+      };
+      const timer = this.#options.ports.timers.after(this.#pauseMs, end);
+      signal.addEventListener('abort', end);
     });
   }
 

@@ -182,8 +182,10 @@ export class NodeDisk implements Disk {
     }
   }
 
-  readFile(path: string): Promise<Uint8Array> {
-    return guarded(path, () => fs.promises.readFile(path));
+  /** Returns a plain Uint8Array like every other disk: `slice` of a Buffer would not copy. */
+  async readFile(path: string): Promise<Uint8Array> {
+    const { buffer, byteOffset, length } = await guarded(path, () => fs.promises.readFile(path));
+    return new Uint8Array(buffer, byteOffset, length);
   }
 
   list(path: string): Promise<string[]> {

@@ -105,7 +105,7 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
     }
     if (bound === undefined) return true;
     this.round = reverse
-      ? this.#roundFrom(this.#request.start, bound.key.slice())
+      ? this.#roundFrom(this.#request.start, new Uint8Array(bound.key))
       : this.#roundFrom(keyAfter(bound.key), this.#request.end);
     return false;
   }
@@ -141,7 +141,7 @@ export class VersionsMerge extends PageLimits implements PageMerge<VersionsReque
       if (!this.add(record)) return true;
     }
     if (bound === undefined) return true;
-    this.round = this.#roundAfter({ key: bound.key.slice(), modRevision: bound.modRevision });
+    this.round = this.#roundAfter({ key: new Uint8Array(bound.key), modRevision: bound.modRevision });
     return false;
   }
 

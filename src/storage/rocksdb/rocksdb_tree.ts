@@ -391,5 +391,5 @@ export class RocksDbTree implements Tree {
 }
 
 function copyApplied(applied: AppliedState): AppliedState {
-  return { index: applied.index, term: applied.term, state: applied.state.slice() };
+  return { index: applied.index, term: applied.term, state: new Uint8Array(applied.state) };
 }

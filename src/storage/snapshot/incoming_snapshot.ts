@@ -68,7 +68,7 @@ export class IncomingSnapshot {
     if (!this.#isCurrent(key)) this.#startOver(key);
     if (offset !== this.#wanted || data.length === 0) return this.#wanted;
     if (this.#pendingBytes + data.length > MAX_PENDING_BYTES && this.#pendingBytes > 0) return this.#wanted;
-    const bytes = data.slice();
+    const bytes = new Uint8Array(data);
     this.#pendingBytes += bytes.length;
     this.#wanted += bytes.length;
     this.#enqueue(async () => {

@@ -81,7 +81,7 @@ class BlockPacker {
     const order = this.recordCount === 0 ? -1 : compareKeys(this.#lastKey, record.key);
     if (order > 0 || (order === 0 && record.modRevision >= this.#lastRevision))
       throw new KvError('INTERNAL', 'records for a snapshot are out of order');
-    if (order !== 0) this.#lastKey = record.key.slice();
+    if (order !== 0) this.#lastKey = new Uint8Array(record.key);
     this.#lastRevision = record.modRevision;
   }
 }

@@ -53,7 +53,7 @@ function encode({ position, segment, offset }: DurablePlace): Uint8Array {
 
 function decode(slot: Uint8Array): DurablePlace | undefined {
   if (slot.byteLength < USED_BYTES) return undefined;
-  const bytes = slot.slice(0, USED_BYTES);
+  const bytes = new Uint8Array(slot.subarray(0, USED_BYTES));
   const view = new DataView(bytes.buffer);
   const crc = view.getUint32(12, true);
   view.setUint32(12, 0, true);

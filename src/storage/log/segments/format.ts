@@ -129,7 +129,7 @@ export type HeaderProblem = 'blank' | 'damaged' | 'version';
 export function decodeHeader(bytes: Uint8Array, seed: number): SegmentHeader | HeaderProblem {
   if (bytes.every((byte) => byte === 0)) return 'blank';
   if (bytes.byteLength < HEADER_BYTES) return 'damaged';
-  const copy = bytes.slice(0, HEADER_BYTES);
+  const copy = new Uint8Array(bytes.subarray(0, HEADER_BYTES));
   const view = new DataView(copy.buffer);
   const crc = view.getUint32(12, true);
   view.setUint32(12, 0, true);

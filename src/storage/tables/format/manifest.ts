@@ -205,7 +205,7 @@ class ManifestReader {
 
   /** Returns whether the file's checksum matches when its version field is set to `version`. */
   #holdsWith(version: number): boolean {
-    const bytes = this.#bytes.slice(0, this.#end);
+    const bytes = new Uint8Array(this.#bytes.subarray(0, this.#end));
     new DataView(bytes.buffer).setUint16(8, version, true);
     return crc32(bytes) === this.#view.getUint32(this.#end, true);
   }

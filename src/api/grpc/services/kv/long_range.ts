@@ -53,7 +53,7 @@ export class LongRange {
       shown = page.revision;
       seen += page.seen;
       scratch.reset();
-      RangeResponse.encode(scratch, partOf(page, most - passed));
+      RangeResponse.encode(scratch, partOf(page, Math.max(0, most - passed)));
       listBytes += scratch.length;
       passed += page.records.length;
       if (passed > most && known !== undefined) break;
