@@ -1,0 +1,146 @@
+/** `kvorum put get del watch`: reading and writing data from the command line. */
+
+import type { Command } from 'commander';
+import type { Store, WatchOptions } from '../../client/types/store_types.ts';
+import { millisecondsOf } from '../../foundation/durations.ts';
+import { KvError } from '../../errors.ts';
+import { deletePrefix } from './delete_prefix.ts';
+import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
+import { entryJson, eventJson, eventLine, printEntries } from './entry_lines.ts';
+import { leaseOf } from './lease_commands.ts';
+import { EXIT_ABSENT, keyOf, note, otherVerbs, print, printJson, shown } from '../terminal/output.ts';
+import { type ReadFlags, readOptions, withReadFlags } from './read_flags.ts';
+import { standardInput } from '../terminal/standard_input.ts';
+import { tellTtl } from '../terminal/times.ts';
+
+interface DeleteFlags {
+  readonly prefix?: boolean;
+  readonly all?: boolean;
+}
+
+export function addDataCommands(program: Command): void {
+  const globals = (): GlobalOptions => program.opts<GlobalOptions>();
+
+  program
+    .command('put')
+    .alias('set')
+    .description('write a key (value from standard input when it is "-")')
+    .argument('<key>')
+    .argument('<value>')
+    .option('--ttl <time>', 'let the key expire: 5s, 10m, 2h; a bare number is milliseconds')
+    .option('--lease <id>', 'let the key go with a lease (kvorum lease grant)')
+    .addHelpText(
+      'after',
+      '\nExamples:\n  kvorum put colour blue\n  kvorum put session/42 alice --ttl 30s\n  kvorum put logo - < logo.png',
+    )
+    .action((key: string, value: string, flags: { ttl?: string; lease?: string }) =>
+      withStore(globals(), async (store) => {
+        const ttlMs = flags.ttl === undefined ? undefined : millisecondsOf('--ttl', flags.ttl);
+        const lease = flags.lease === undefined ? undefined : leaseOf(flags.lease);
+        const given = value === '-' ? await standardInput() : value;
+        const { revision } = await store.put(keyOf(key), given, { ttlMs, lease });
+        if (globals().json) printJson({ key, revision });
+        else print(`OK revision ${revision}`);
+        if (flags.ttl !== undefined && ttlMs !== undefined) tellTtl('expires in', ttlMs, flags.ttl);
+      }),
+    );
+
+  withReadFlags(program.command('get'))
+    .description("print a key's value; exit status 2 when there is no such key")
+    .argument('<key>')
+    .option('--prefix', 'print all keys that begin with KEY, with their values (as `kvorum scan` does)')
+    .addHelpText(
+      'after',
+      '\nExamples:\n  kvorum get colour\n  kvorum get logo > logo.png\n  kvorum get colour --json\n  kvorum get colour --level eventual',
+    )
+    .action((key: string, flags: ReadFlags & { prefix?: boolean }) =>
+      withStore(globals(), async (store) => {
+        if (flags.prefix === true)
+          return printEntries(store.scan({ ...readOptions(flags), prefix: keyOf(key) }), globals());
+        const entry = await store.getEntry(keyOf(key), readOptions(flags));
+        if (entry === undefined) {
+          process.exitCode = EXIT_ABSENT;
+          if (globals().json) printJson(null);
+          else note(`no key ${JSON.stringify(key)}`);
+        } else if (globals().json) printJson(entryJson(entry));
+        else if (process.stdout.isTTY) print(shown(entry.value));
+        // As it is, for pipes and files.
+        else process.stdout.write(entry.value);
+      }),
+    );
+
+  program
+    .command('del')
+    .aliases(otherVerbs('del'))
+    .description('delete a key; exit status 2 when there was none')
+    .argument('[key]')
+    .option('--prefix', 'delete all keys that begin with KEY')
+    .option('--all', 'delete every key there is')
+    .addHelpText('after', '\nExamples:\n  kvorum del colour\n  kvorum del user/ --prefix')
+    .action((key: string | undefined, flags: DeleteFlags) =>
+      withStore(globals(), (store) =>
+        flags.prefix === true || flags.all === true
+          ? deleteMany(store, prefixOf(key, flags), globals())
+          : deleteOne(store, key, globals()),
+      ),
+    );
+
+  program
+    .command('watch')
+    .description('print changes as they happen, until Ctrl-C')
+    .argument('[key]', 'the key; with --prefix, what keys begin with; left out: everything')
+    .option('--prefix', 'watch all keys that begin with KEY')
+    .option('--from <revision>', 'begin with the changes of this revision')
+    .addHelpText('after', '\nExamples:\n  kvorum watch colour\n  kvorum watch user/ --prefix --from 1')
+    .action((key: string | undefined, flags: { prefix?: boolean; from?: string }) => {
+      if (flags.prefix && key === undefined) {
+        throw new KvError('INVALID_ARGUMENT', '--prefix needs a KEY; without both everything is watched');
+      }
+      return withStore(globals(), async (store) => {
+        const stop = new AbortController();
+        process.once('SIGINT', () => stop.abort());
+        const fromRevision = flags.from === undefined ? undefined : positiveInteger('--from', flags.from);
+        const target = key === undefined ? undefined : keyOf(key);
+        const watched: WatchOptions = flags.prefix ? { prefix: target } : { key: target };
+        note(whatIsWatched(key, flags.prefix === true));
+        try {
+          for await (const event of store.watch({ ...watched, fromRevision, signal: stop.signal })) {
+            if (globals().json) printJson(eventJson(event));
+            else print(eventLine(event));
+          }
+        } catch (error) {
+          if (!stop.signal.aborted) throw error;
+        }
+      });
+    });
+}
+
+function whatIsWatched(key: string | undefined, prefix: boolean): string {
+  if (key === undefined) return 'watching every key';
+  if (prefix) return `watching all keys that begin with ${JSON.stringify(key)}`;
+  const others = /[/:._-]$/.test(key) ? '; for all that begin so: --prefix' : '';
+  return `watching the key ${JSON.stringify(key)}${others}`;
+}
+
+async function deleteOne(store: Store, key: string | undefined, { json }: GlobalOptions): Promise<void> {
+  if (key === undefined) throw new KvError('INVALID_ARGUMENT', 'which key? KEY, KEY --prefix, or --all');
+  const { deleted, revision } = await store.delete(keyOf(key));
+  if (!deleted) process.exitCode = EXIT_ABSENT;
+  if (json) printJson({ key, deleted, revision });
+  else print(deleted ? `deleted, revision ${revision}` : 'no such key');
+}
+
+/** An empty variable of a script must not empty the store. @throws KvError INVALID_ARGUMENT */
+function prefixOf(key = '', { all, prefix }: DeleteFlags): string {
+  if (all === true && (key !== '' || prefix === true))
+    throw new KvError('INVALID_ARGUMENT', '--all stands alone: it deletes every key there is');
+  if (key !== '' || all === true) return key;
+  throw new KvError('INVALID_ARGUMENT', 'the prefix is empty; --all deletes every key there is');
+}
+
+async function deleteMany(store: Store, prefix: string, { json }: GlobalOptions): Promise<void> {
+  const { deleted, revision } = await deletePrefix(store, keyOf(prefix));
+  if (deleted === 0) process.exitCode = EXIT_ABSENT;
+  if (json) printJson({ prefix, deleted, revision });
+  else print(`deleted ${deleted}, revision ${revision}`);
+}

@@ -1,0 +1,35 @@
+/** Keys, values and changes as lines and as JSON. */
+import type { KeyEntry, WatchEvent } from '../../client/types/store_types.ts';
+import type { GlobalOptions } from '../endpoints.ts';
+import { print, printJson, shown, shownKey } from '../terminal/output.ts';
+
+/** Of an entry without a value the key alone. */
+export function entryLine({ key, value }: KeyEntry<Uint8Array | undefined>): string {
+  return value === undefined ? shownKey(key) : `${shownKey(key)}\t${shown(value)}`;
+}
+
+export async function printEntries(
+  entries: AsyncIterable<KeyEntry<Uint8Array | undefined>>,
+  { json }: GlobalOptions,
+): Promise<void> {
+  for await (const entry of entries)
+    if (json) printJson(entryJson(entry));
+    else print(entryLine(entry));
+}
+
+export function entryJson(entry: KeyEntry<Uint8Array | undefined>): Record<string, unknown> {
+  const { key, value, createRevision, modRevision, version, expiresAtMs, lease } = entry;
+  const shownValue = value === undefined ? undefined : shown(value);
+  const numbers = { createRevision, modRevision, version, expiresAtMs };
+  return { key: shown(key), value: shownValue, ...numbers, lease: lease?.toString() };
+}
+
+export function eventLine({ type, key, value, revision }: WatchEvent): string {
+  return `${revision}\t${type}\t${shownKey(key)}${value === undefined ? '' : `\t${shown(value)}`}`;
+}
+
+export function eventJson(event: WatchEvent): Record<string, unknown> {
+  const { type, key, value, revision, createRevision, version } = event;
+  const shownValue = value === undefined ? undefined : shown(value);
+  return { type, key: shown(key), value: shownValue, revision, createRevision, version };
+}
