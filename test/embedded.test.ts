@@ -4,10 +4,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { jsonCodec, type KvError, open, type Store } from '../src/index.ts';
+import { text } from './bytes.ts';
 import { test } from './suite.ts';
-
-const decoder = new TextDecoder();
-const text = (bytes: Uint8Array | undefined): string | undefined => bytes && decoder.decode(bytes);
+import { sleep } from './waiting.ts';
 
 async function inDirectory(run: (path: string) => Promise<void>): Promise<void> {
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-embedded-'));
@@ -88,7 +87,7 @@ test('a store in memory does all that others do, and leaves nothing', async () =
     for (let i = 0; i < 60; i++) await store.put(`k${i}`, new Uint8Array(50_000).fill(i));
     assert.is((await store.get('k7'))?.[0], 7);
     await store.put('gone', 'x', { ttlMs: 1 });
-    await new Promise((done) => setTimeout(done, 5));
+    await sleep(5);
     assert.is(await store.get('gone'), undefined);
     assert.is(await store.count({ prefix: 'k' }), 60);
   }

@@ -1,24 +1,75 @@
-/** How a call ends, as tests ask for it. Whatever is no KvError goes on to the test: it is a bug. */
-import { KvError } from '../src/errors.ts';
+/** Reports how a call ends. An error that is not a KvError fails the test, except in `codeOrMessageOf` and `thrownBy`. */
+import * as assert from 'uvu/assert';
+import { type ErrorCode, KvError } from '../src/errors.ts';
 
-/** The code that a call fails with; 'fine': it does not. */
-export async function codeOf(work: Promise<unknown> | (() => unknown)): Promise<string> {
+type Work = Promise<unknown> | (() => unknown);
+
+/** The error of a call, or undefined if the call succeeds. */
+export async function failureIfAny(work: Work): Promise<KvError | undefined> {
   try {
     await (typeof work === 'function' ? work() : work);
-    return 'fine';
-  } catch (error) {
-    if (!(error instanceof KvError)) throw error;
-    return error.code;
-  }
-}
-
-/** The error of a call that has to fail. */
-export async function failureOf(work: Promise<unknown>): Promise<KvError> {
-  try {
-    await work;
+    return undefined;
   } catch (error) {
     if (error instanceof KvError) return error;
     throw error;
   }
-  throw new Error('it did not fail');
+}
+
+export function failureIfAnySync(work: () => unknown): KvError | undefined {
+  try {
+    work();
+    return undefined;
+  } catch (error) {
+    if (error instanceof KvError) return error;
+    throw error;
+  }
+}
+
+/** The error code of a call, or 'fine' if the call succeeds. */
+export async function codeOf(work: Work): Promise<string> {
+  return (await failureIfAny(work))?.code ?? 'fine';
+}
+
+export function codeOfSync(work: () => unknown): string {
+  return failureIfAnySync(work)?.code ?? 'fine';
+}
+
+/** Like `codeOf`, but returns any other error as a string. */
+export function codeOrMessageOf(work: Work): Promise<string> {
+  return codeOf(work).catch(String);
+}
+
+/** The error of a call that must fail. */
+export async function failureOf(work: Work): Promise<KvError> {
+  return required(await failureIfAny(work));
+}
+
+export function failureOfSync(work: () => unknown): KvError {
+  return required(failureIfAnySync(work));
+}
+
+/** The error of a call that must fail with `code`. */
+export async function rejects(work: Work, code: ErrorCode): Promise<KvError> {
+  const error = await failureOf(work);
+  assert.is(error.code, code, error.message);
+  return error;
+}
+
+/** Whatever a call throws, or undefined if the call succeeds. */
+export async function thrownBy(work: Work): Promise<unknown> {
+  try {
+    await (typeof work === 'function' ? work() : work);
+    return undefined;
+  } catch (error) {
+    return error;
+  }
+}
+
+export function isProtocol(error: unknown): boolean {
+  return error instanceof KvError && error.code === 'PROTOCOL';
+}
+
+function required(error: KvError | undefined): KvError {
+  if (error === undefined) throw new Error('the call did not fail');
+  return error;
 }

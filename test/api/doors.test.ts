@@ -14,8 +14,10 @@ import { type Server, startServer } from '../../src/server.ts';
 import type { Middleware } from '../../src/service/pipeline.ts';
 import { writeHello } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
+import { base64 } from '../bytes.ts';
 import { test } from '../suite.ts';
-import { frame, getFields, RawClient, turns, waitFor } from './raw_client.ts';
+import { until } from '../waiting.ts';
+import { frame, getFields, RawClient, socketTurns } from './raw_client.ts';
 
 const MIB = 1024 * 1024;
 
@@ -36,8 +38,6 @@ async function withServer(
     rmSync(path, { recursive: true });
   }
 }
-
-const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
 /** Through the JSON gateway. */
 async function putJson(address: string, key: string): Promise<{ status: number; body: string }> {
@@ -106,7 +106,7 @@ test('requests past a quota a second are refused through every door, others are 
     const { quotas } = server.service;
     const prefix = storedKey(Buffer.from('slow/'));
     await quotas.set(prefix, { maxBytes: 0, maxKeys: 3, maxRequestsPerSecond: 3 });
-    await waitFor(() => quotas.inForce()[0]?.countingFrom === 0);
+    await until(() => quotas.inForce()[0]?.countingFrom === 0);
     const answers = await Promise.all(Array.from({ length: 12 }, () => putJson(etcdAddress, 'slow/1')));
     const refused = answers.filter(({ status }) => status !== 200);
     assert.ok(refused.length >= 6, `${refused.length} of 12 refused`);
@@ -192,13 +192,13 @@ test('large values that nobody reads stay within the bound of all answers, and a
     }
     const gauge = async (name: string): Promise<number> =>
       (await metricsOf(server)).get(`kvorum_${name}`) ?? Number.NaN;
-    while ((await gauge('reads_waiting_for_memory')) === 0) await turns(1);
-    await turns(100);
+    await until(async () => (await gauge('reads_waiting_for_memory')) !== 0);
+    await socketTurns(100);
     const heldBytes = await gauge('answers_held_bytes');
     assert.ok(heldBytes > 0 && heldBytes <= 16 * MIB, `${heldBytes} of 288 MiB`);
     assert.equal(await store.get('small'), new Uint8Array([120]));
     for (const client of clients) client.socket.destroy();
-    while ((await gauge('answers_held_bytes')) > 0) await turns(1);
+    await until(async () => (await gauge('answers_held_bytes')) <= 0);
     assert.is((await store.get('large'))?.length, 6 * MIB);
     await store.close();
   }));

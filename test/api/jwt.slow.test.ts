@@ -3,11 +3,13 @@ import * as assert from 'uvu/assert';
 import { connect } from '../../src/connect.ts';
 import type { Identity } from '../../src/security/identity.ts';
 import { type Server, startServer } from '../../src/server.ts';
-import { endAll, eventually, temporaryDirectory } from '../end_to_end/processes.ts';
+import { base64 } from '../bytes.ts';
+import { endAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { codeOf } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { ecKeys, file, Issuer, keySet, privatePem, publicPem, signed } from '../security/jwt/jwt_lab.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 import { RestClient } from './rest/rest_client.ts';
 
 const ISSUER = 'https://id.example.com/';
@@ -15,7 +17,6 @@ const directory = temporaryDirectory();
 const [first, second, theirs] = [ecKeys(), ecKeys(), ecKeys()];
 const issuer = new Issuer();
 const logger = new RecordedLogger();
-const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
 let server: Server;
 let rest: RestClient;

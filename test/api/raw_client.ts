@@ -10,6 +10,7 @@ import { readWelcome, writeGet, writeHello, writeWatch } from '../../src/wire/cl
 import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client/client_frames.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
+import { sleep } from '../waiting.ts';
 import { FakeService } from './fake_service.ts';
 
 export interface Frame {
@@ -122,13 +123,9 @@ export async function withDoor(
   }
 }
 
-export async function waitFor(condition: () => boolean): Promise<void> {
-  while (!condition()) await turns(1);
-}
-
-/** Lets the event loop go round. */
-export async function turns(count: number): Promise<void> {
-  for (let i = 0; i < count; i++) await new Promise<void>((resolve) => setTimeout(resolve, 1));
+/** Lets the event loop run `count` times, a millisecond apart, so that sockets can deliver. */
+export async function socketTurns(count: number): Promise<void> {
+  for (let i = 0; i < count; i++) await sleep(1);
 }
 
 export const watchFields =

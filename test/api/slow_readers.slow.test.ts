@@ -20,8 +20,9 @@ import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { decodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 import { FakeService } from './fake_service.ts';
-import { RawClient, stored, turns, waitFor } from './raw_client.ts';
+import { RawClient, socketTurns, stored } from './raw_client.ts';
 
 const MIB = 1024 * 1024;
 const LIMIT = 36 * MIB;
@@ -250,7 +251,7 @@ for (const [name, dial, overloaded] of DOORS) {
       Array.from({ length: SLOW_CLIENTS }, () => dial(lab, '127.0.0.1', SMALL_WINDOW_BYTES)),
     );
     for (const client of slow) client.ask('k/99');
-    await waitFor(() => answers.waitingReads >= SLOW_CLIENTS / 2);
+    await until(() => answers.waitingReads >= SLOW_CLIENTS / 2);
     const neighbour = await dial(lab, '127.0.0.1');
     assert.is(await neighbour.read(keyOf(1)), 1, 'a small range');
     assert.is(await neighbour.read(keyOf(3)), 3, 'a larger one');
@@ -262,7 +263,7 @@ for (const [name, dial, overloaded] of DOORS) {
     assert.is(await neighbour.read('k/99'), overloaded);
     assert.ok(lab.peakBytes > MIB && lab.peakBytes <= LIMIT, `${lab.peakBytes} bytes were held`);
     for (const client of [...slow, neighbour, stranger]) client.close();
-    await waitFor(() => answers.heldBytes === 0 && answers.waitingReads === 0);
+    await until(() => answers.heldBytes === 0 && answers.waitingReads === 0);
   });
 }
 
@@ -284,13 +285,13 @@ test('watches and scans of clients that do not read are held back, and go on whe
       return client;
     }),
   );
-  await waitFor(() => lab.answers.heldBytes > 4 * MIB);
-  await turns(50);
+  await until(() => lab.answers.heldBytes > 4 * MIB);
+  await socketTurns(50);
   // The rest of the 96 MiB has not been produced.
   assert.ok(lab.answers.heldBytes <= LIMIT, `${lab.answers.heldBytes} bytes`);
   for (const client of clients) client.socket.resume();
   for (const client of clients) await client.until(() => client.receivedBytes > RECORDS * VALUE.length);
-  await waitFor(() => lab.answers.heldBytes === 0);
+  await until(() => lab.answers.heldBytes === 0);
   for (const client of clients) client.socket.destroy();
 });
 

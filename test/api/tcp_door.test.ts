@@ -11,9 +11,10 @@ import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { decodeResult } from '../../src/wire/commands/result_codec.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 import { FakeService } from './fake_service.ts';
 
-import { frame, getFields, putFields, turns, waitFor, watchFields, withDoor } from './raw_client.ts';
+import { frame, getFields, putFields, socketTurns, watchFields, withDoor } from './raw_client.ts';
 
 test('a put and a get are answered; a missing key reads as absent; the time-out is passed on', () =>
   withDoor(async (door, service, dial) => {
@@ -66,10 +67,10 @@ test('requests past the bound wait in the socket and are begun when others end',
       const client = dial();
       await client.hello();
       for (let id = 1; id <= 10; id++) client.send(OPCODE.WRITE, id, putFields('k', 'v'));
-      await waitFor(() => service.calls.filter((name) => name === 'write').length >= 4);
+      await until(() => service.calls.filter((name) => name === 'write').length >= 4);
       client.send(OPCODE.PING, 99);
       // Everything behind the bound is untouched as long as nothing ends.
-      await turns(20);
+      await socketTurns(20);
       assert.is(service.calls.filter((name) => name === 'write').length, 4);
       assert.is(client.frames.length, 0);
       release();
@@ -138,7 +139,7 @@ test('garbage, a wrong first frame, a second HELLO and an unknown version get an
     await short.hello();
     short.socket.write(Uint8Array.of(2, 0, 0, 0, 1, 1));
     assert.is((await short.nextError()).code, 'PROTOCOL');
-    await waitFor(() => door.connections() === 0);
+    await until(() => door.connections() === 0);
   }));
 
 test('a frame above the limit is refused by its length alone', () =>
@@ -206,8 +207,8 @@ test('a client that does not read is not served beyond the bound, and its neighb
       for (let id = 10; id < 210; id++) slow.send(OPCODE.GET, id, getFields('big'));
       const other = dial();
       await other.hello();
-      await waitFor(() => service.calls.filter((name) => name === 'get').length > 1);
-      await turns(50);
+      await until(() => service.calls.filter((name) => name === 'get').length > 1);
+      await socketTurns(50);
       const begun = service.calls.filter((name) => name === 'get').length;
       // The kernel's socket buffers take some megabytes; the rest of the 100 MB must not be produced.
       assert.ok(begun < 60, `${begun} answers of 0.5 MB were produced`);
@@ -243,7 +244,7 @@ test('a connection past the bound is told so and closed', () =>
       assert.is((await third.nextError(0)).code, 'OVERLOADED');
       await third.until(() => third.ended);
       first.socket.destroy();
-      await waitFor(() => door.connections() === 1);
+      await until(() => door.connections() === 1);
       await dial().hello();
     },
     { maxConnections: 2 },
@@ -286,7 +287,7 @@ test('close says goodbye, lets running requests finish, ends streams and takes n
     await client.next(2);
     service.before = (name) => (name === 'write' ? gate : undefined);
     client.send(OPCODE.WRITE, 1, putFields('a', 'b'));
-    await waitFor(() => service.calls.includes('write'));
+    await until(() => service.calls.includes('write'));
     const closed = door.close();
     assert.is((await client.nextError(2)).code, 'UNAVAILABLE');
     const goodbye = await client.next(0);
@@ -309,7 +310,7 @@ test('close does not wait for ever', () =>
       const client = dial();
       await client.hello();
       client.send(OPCODE.WRITE, 1, putFields('a', 'b'));
-      await waitFor(() => service.calls.includes('write'));
+      await until(() => service.calls.includes('write'));
       await door.close();
       await client.until(() => client.ended);
     },

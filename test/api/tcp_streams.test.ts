@@ -5,8 +5,9 @@ import { KvError } from '../../src/errors.ts';
 import { readBatch, readPage, writeScan } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 
-import { getFields, putFields, stored, turns, waitFor, watchFields, withDoor } from './raw_client.ts';
+import { getFields, putFields, socketTurns, stored, watchFields, withDoor } from './raw_client.ts';
 
 test('a scan streams pages of one revision as far as its credit goes, and can be cancelled', () =>
   withDoor(async (_door, service, dial) => {
@@ -41,7 +42,7 @@ test('a scan streams pages of one revision as far as its credit goes, and can be
         assert.is(page.revision, 50);
         for (const record of page.records) keys.push(Buffer.from(record.key).toString());
         // Nothing more comes without credit.
-        await turns(5);
+        await socketTurns(5);
         assert.is(client.frames.length, page.more ? 0 : 1);
         client.send(OPCODE.CREDIT, 7, (writer) => void writer.varint(sizeBytes));
       }
@@ -118,7 +119,7 @@ test('a page or an event that the client cannot take ends its stream; a single p
     client.send(OPCODE.PING, 8);
     await client.next(8);
     client.socket.destroy();
-    await turns(5);
+    await socketTurns(5);
     release();
     service.before = () => {};
     const other = dial();
@@ -155,7 +156,7 @@ test('a watch says from where it delivers, stops at the end of its credit, and g
     client.send(OPCODE.WATCH, 3, watchFields(1000, 2));
     assert.is((await client.nextError(3)).code, 'COMPACTED');
     client.socket.destroy();
-    await waitFor(() => service.store.watcherCount === 0);
+    await until(() => service.store.watcherCount === 0);
   }));
 
 test('a revision larger than a frame arrives in parts', () =>

@@ -10,12 +10,12 @@ import { callerOf } from '../../src/service/caller.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
 import { actionGrant } from '../../src/wire/commands/actions.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
-import { bytesOf } from '../storage/record_model.ts';
+import { bytes } from '../bytes.ts';
 import { test } from '../suite.ts';
 
 const SECRET = 'hunter2';
 const ID = { session: 0, sequence: 0, acknowledgedBelow: 0 };
-const key = (text: string): Uint8Array => storedKey(bytesOf(text));
+const key = (text: string): Uint8Array => storedKey(bytes(text));
 const ANN: Identity = { user: 'ann', generation: 1, expiresAtMs: 1_000 };
 
 class Sink implements RecordSink {
@@ -57,7 +57,7 @@ function lab({ reads = false, required = false } = {}) {
 const put = (name: string): PutOp => ({
   type: 'put',
   key: key(name),
-  value: bytesOf(SECRET),
+  value: bytes(SECRET),
   ttlMs: 0,
   lease: 0n,
   prevKv: false,
@@ -98,7 +98,7 @@ test('a transaction lists what it wrote, apart from what it looked at, up to a b
     result: '=',
     key: key('seen'),
     end: undefined,
-    value: bytesOf(SECRET),
+    value: bytes(SECRET),
     lease: 0n,
     number: 0,
   };
@@ -146,7 +146,7 @@ test('no password, token or value is recorded, whatever the call', () => {
     middleware.end(call('auth.change', { type, user: 'bob', password: SECRET }), 0, undefined, undefined);
   middleware.end(call('auth.authenticate', 'eve'), 0, undefined, { token: SECRET, identity: ANN });
   assert.equal([log.last.user, log.last.operation], ['eve', 'login']);
-  middleware.end(call('write', bytesOf(SECRET)), 0, new KvError('PROTOCOL', SECRET), undefined);
+  middleware.end(call('write', bytes(SECRET)), 0, new KvError('PROTOCOL', SECRET), undefined);
   assert.is(log.texts.length, Object.keys(requests).length + 4);
   assert.not.match(log.texts.join('\n'), SECRET);
 });
@@ -215,7 +215,7 @@ test('different keys are told apart, however long or strange they are', () => {
     'x'.repeat(257),
     'x'.repeat(70_000),
   ];
-  const shown = keys.map((text) => shownBytes(bytesOf(text)));
+  const shown = keys.map((text) => shownBytes(bytes(text)));
   assert.equal(shown.slice(0, 4), ['a', 'é\u202e', 'base64:YQpi', 'base64:YmFzZTY0OllRPT0=']);
   assert.match(shown[7]!, /^cut:70000:[0-9a-f]{64}:x{128}$/);
   shown.push(shownBytes(Uint8Array.of(0xff)), shownBytes(Uint8Array.of(0xfe)), shownText('ü'.repeat(200)));

@@ -6,7 +6,7 @@ import { HeadSigner, HeadVerifier } from '../../src/audit/head_keys.ts';
 import { readHead } from '../../src/audit/log_files.ts';
 import { verifyLog } from '../../src/audit/verify_log.ts';
 import { firstSeed } from '../budget.ts';
-import { seededRandom } from '../storage/record_model.ts';
+import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
 import { AuditLab, FOLDER } from './audit_lab.ts';
 
@@ -67,7 +67,7 @@ for (const [name, damage] of Object.entries(DAMAGES)) {
     // Behind the last two nothing stands that would tell; heads do (below).
     const spots = (await spotsOf(lab)).slice(0, -2);
     for (let seed = firstSeed(); seed < firstSeed() + SEEDS; seed++) {
-      const random = seededRandom(seed);
+      const random = seeded(seed);
       const { file, index } = spots[Math.floor(random() * spots.length)]!;
       const lines = whole.get(file)!.trimEnd().split('\n');
       if (name === 'swapped' && index === lines.length - 1) continue;

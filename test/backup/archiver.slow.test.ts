@@ -7,9 +7,10 @@ import { healthOf } from '../../src/backup/archive_health.ts';
 import { verifyArchive } from '../../src/backup/verify_archive.ts';
 import { KvError } from '../../src/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { ClusterLab, until, withLab } from '../node/cluster_lab.ts';
+import { ClusterLab, withLab } from '../node/cluster_lab.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 import { archivedPuts, LabSource, MemoryTarget, type RunningArchiver, startArchiver } from './archive_lab.ts';
 
 const names = (from: number, to: number): string[] =>

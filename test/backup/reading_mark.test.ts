@@ -5,9 +5,9 @@ import { MARK_MS, markReading } from '../../src/backup/archive/reading_mark.ts';
 import { probeTarget } from '../../src/backup/archiver/probe_target.ts';
 import { KvError } from '../../src/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { until } from '../node/cluster_lab.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 import { hurriedPorts, MemoryTarget } from './archive_lab.ts';
 
 const { random } = realPorts();

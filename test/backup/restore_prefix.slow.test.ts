@@ -8,7 +8,8 @@ import {
 import type { Store } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { ClusterLab, text } from '../node/cluster_lab.ts';
+import { text } from '../bytes.ts';
+import { ClusterLab } from '../node/cluster_lab.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 

@@ -1,10 +1,7 @@
 /** What every place for an archive must do, whatever it is made of. */
 import * as assert from 'uvu/assert';
 import type { ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
-
-const bytes = (text: string): Uint8Array => Buffer.from(text);
-const text = (found: Uint8Array | undefined): string | undefined =>
-  found === undefined ? undefined : Buffer.from(found).toString();
+import { bytes, text } from '../bytes.ts';
 
 export async function namesIn(target: ArchiveTarget, prefix = ''): Promise<string[]> {
   const names: string[] = [];

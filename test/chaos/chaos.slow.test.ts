@@ -8,8 +8,9 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
-import { endAll, eventually, signal, whenTestEnds } from '../end_to_end/processes.ts';
+import { endAll, signal, whenTestEnds } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 import { drawPlan } from './plan.ts';
 
 const MAIN = fileURLToPath(new URL('./main.js', import.meta.url));

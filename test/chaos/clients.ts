@@ -10,6 +10,7 @@
 import type { Store } from '../../src/client/types/store_types.ts';
 import type { Level, OperationRecord, Step } from '../../src/history/events/observations.ts';
 import type { SeededRandom } from '../raft/random.ts';
+import { sleep } from '../waiting.ts';
 import { type Beneath, RecordedStore } from './recorded_store.ts';
 import type { Recorder } from './recorder.ts';
 
@@ -94,7 +95,7 @@ export class Workload {
       else if (dice < 0.96)
         await this.#put(client, `f/${this.#random.below(60)}`, 1_000 + this.#random.below(15_000), 0);
       else await this.#readBehind(client);
-      await new Promise((resolve) => setTimeout(resolve, this.#random.next() * 8));
+      await sleep(this.#random.next() * 8);
     }
   }
 

@@ -6,8 +6,9 @@ import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { writeHello } from '../../src/wire/client/client_codec.ts';
 import { beginFrame, endFrame, OPCODE } from '../../src/wire/client/client_frames.ts';
 import { encodeHello } from '../../transports/peer_handshake.ts';
-import { eventually, freePorts } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
+import { eventually, sleep } from '../waiting.ts';
 import { clientName, peerName } from './hello_names.ts';
 import type { LinkFault } from './link.ts';
 import { Links } from './links.ts';
@@ -115,7 +116,7 @@ async function joined({ listener, dial }: Lab): Promise<Dialer> {
 
 /** What would have passed long since has not: other bytes, sent later by another way, have arrived. */
 async function longEnough(): Promise<void> {
-  await new Promise((resolve) => setTimeout(resolve, 150));
+  await sleep(150);
 }
 
 test('a link without a fault passes bytes both ways, and the end of a connection', async () => {

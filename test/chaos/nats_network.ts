@@ -3,7 +3,8 @@
  *
  * A server can't keep two nodes apart and let both speak to a third. So a fault between nodes meets the way of a node to the servers (or back) once it is set towards (or from) all others.
  */
-import { freePorts } from '../end_to_end/processes.ts';
+
+import { freePorts } from '../free_ports.ts';
 import { NatsServer } from '../nats/nats_server.ts';
 import type { LinkFault } from './link.ts';
 import { type Addresses, type Network, ProxyNetwork } from './network.ts';

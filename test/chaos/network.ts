@@ -4,7 +4,7 @@
  * Ends are named: nodes by nodeEnd(id), clients by their names. A node's addresses are fixed by its slot before it has an id; `name` is asked when somebody dials.
  */
 import { createServer, type Socket } from 'node:net';
-import { freePorts } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { listenAddressOfDialer } from './dialing_process.ts';
 import { clientName, peerName } from './hello_names.ts';
 import type { LinkFault } from './link.ts';

@@ -1,7 +1,8 @@
 /**
  * The end of a round: everything has been healed, and the cluster must come to rest with all nodes in the same state, within a bounded time.
  */
-import { Command, eventually } from '../end_to_end/processes.ts';
+import { Command } from '../end_to_end/processes.ts';
+import { eventually } from '../waiting.ts';
 import { MAX_TTL_MS, type Workload } from './clients.ts';
 import type { Cluster, Member } from './cluster.ts';
 import type { HeldEntry, HeldEvent } from './direct_node.ts';

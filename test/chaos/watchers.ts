@@ -6,6 +6,7 @@
 import { KvError } from '../../src/errors.ts';
 import type { WatcherRecord } from '../../src/history/events/observations.ts';
 import { userKey } from '../../src/kv/model/keyspace.ts';
+import { sleep } from '../waiting.ts';
 import { RecordedStore } from './recorded_store.ts';
 import type { Recorder } from './recorder.ts';
 
@@ -100,8 +101,7 @@ export class Watchers {
         }));
         record.batches.push({ atMs: atMs(), revision, events: seen });
         this.#latest[number] = revision;
-        if (slow && !this.#hurried && !signal.aborted)
-          await new Promise((resolve) => setTimeout(resolve, SLOW_MS * Math.random()));
+        if (slow && !this.#hurried && !signal.aborted) await sleep(SLOW_MS * Math.random());
       }
       record.ended = {
         atMs: atMs(),

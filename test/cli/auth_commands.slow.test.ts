@@ -6,14 +6,14 @@ import * as assert from 'uvu/assert';
 import {
   Command,
   type Ended,
-  eventually,
-  freePorts,
   kvorum,
   type ServedNode,
   serve,
   temporaryDirectory,
 } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 
 let node: ServedNode;
 

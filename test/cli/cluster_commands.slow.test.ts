@@ -4,15 +4,15 @@ import * as assert from 'uvu/assert';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import {
   endAll,
-  eventually,
-  freePorts,
   kvorum,
   type ServedNode,
   serve,
   statusOf,
   temporaryDirectory,
 } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 
 const data = temporaryDirectory();
 const ports = await freePorts(8);

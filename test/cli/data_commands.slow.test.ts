@@ -5,14 +5,14 @@ import {
   Command,
   type Ended,
   endAll,
-  eventually,
-  freePorts,
   kvorum,
   type ServedNode,
   serve,
   temporaryDirectory,
 } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
+import { eventually, sleep } from '../waiting.ts';
 
 let node: ServedNode;
 
@@ -232,7 +232,7 @@ test('a transaction within another, and ranges in it, say what they found', asyn
 test('get and scan show the past by a time', async () => {
   await succeeds(['put', 'then/a', 'old']);
   const time = Date.now() + 5;
-  while (Date.now() < time + 1_100) await new Promise((resolve) => setTimeout(resolve, 20));
+  while (Date.now() < time + 1_100) await sleep(20);
   await succeeds(['put', 'then/a', 'new']);
   assert.is(await succeeds(['get', 'then/a', '--at-time', String(time)]), 'old');
   const date = new Date(time).toISOString();

@@ -8,15 +8,15 @@ import {
   Command,
   type Ended,
   endAll,
-  eventually,
-  freePorts,
   kvorum,
   type ServedNode,
   serve,
   signal,
   temporaryDirectory,
 } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 
 const ETCDCTL_LIMIT_MS = 30_000;
 const binaries = requireBinaries(['etcdctl']);

@@ -5,7 +5,6 @@ import * as assert from 'uvu/assert';
 import {
   type Ended,
   endAll,
-  freePorts,
   kvorum,
   type LocalCluster,
   localBasePort,
@@ -14,6 +13,7 @@ import {
   startLocal,
   temporaryDirectory,
 } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 
 const directory = temporaryDirectory();

@@ -1,16 +1,10 @@
 /** `kvorum quota` as a process, with rights enforced and without. */
 
 import * as assert from 'uvu/assert';
-import {
-  endAll,
-  eventually,
-  freePorts,
-  kvorum,
-  type ServedNode,
-  serve,
-  temporaryDirectory,
-} from '../end_to_end/processes.ts';
+import { endAll, kvorum, type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 
 const [clientPort, peerPort] = await freePorts(2);
 let node: ServedNode;

@@ -22,10 +22,12 @@ import { type Server, startServer } from '../../src/server.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { openPortable } from '../../src/storage/snapshot/trailer.ts';
+import { text } from '../bytes.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
-import { ClusterLab, text, until } from '../node/cluster_lab.ts';
+import { ClusterLab } from '../node/cluster_lab.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 
 const data = temporaryDirectory();
 const config = {

@@ -8,10 +8,7 @@ import {
   type Ended,
   endAll,
   endWithTest,
-  eventually,
-  freePorts,
   kvorum,
-  listenOn,
   localBasePort,
   MAIN,
   PACKED_MAIN,
@@ -20,7 +17,9 @@ import {
   statusOf,
   temporaryDirectory,
 } from '../end_to_end/processes.ts';
+import { freePorts, listenOn } from '../free_ports.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 
 const MIB = 1024 * 1024;
 

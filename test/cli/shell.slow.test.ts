@@ -8,15 +8,15 @@ import { connect } from '../../src/connect.ts';
 import {
   Command,
   endAll,
-  eventually,
-  freePorts,
   kvorum,
   MAIN,
   type ServedNode,
   serve,
   temporaryDirectory,
 } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 
 const directory = temporaryDirectory();
 let node: ServedNode;

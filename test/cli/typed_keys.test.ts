@@ -2,9 +2,8 @@
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { keyOf, shown, shownKey } from '../../src/cli/terminal/output.ts';
+import { bytes as encode } from '../bytes.ts';
 import { test } from '../suite.ts';
-
-const encode = (text: string): Uint8Array => new TextEncoder().encode(text);
 
 function bytesOf(typed: string): Uint8Array {
   const key = keyOf(typed);

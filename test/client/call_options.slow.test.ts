@@ -11,9 +11,11 @@ import { KvError } from '../../src/errors.ts';
 import { connect, open } from '../../src/index.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
 import { startServer } from '../../src/server.ts';
-import { endAll, freePorts, temporaryDirectory } from '../end_to_end/processes.ts';
+import { endAll, temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { test } from '../suite.ts';
+import { sleep } from '../waiting.ts';
 import { EVERY_CALL, prepare, type StoreCall } from './every_call.ts';
 import { FaultyProxy } from './faulty_proxy.ts';
 
@@ -217,7 +219,7 @@ for (const { name, works, stuck } of [embedded, clustered]) {
         const { signal } = controller;
         const ending = outcome(call, store, { signal, timeoutMs: 60_000 }, 'aborted while it waits');
         // Long enough for whatever is done at once.
-        await new Promise((resolve) => setTimeout(resolve, 5));
+        await sleep(5);
         controller.abort();
         const ended = await ending;
         if (codeOf(ended) === 'fine') return listenersLeft(signal);

@@ -4,12 +4,13 @@ import * as assert from 'uvu/assert';
 import { jsonCodec } from '../../src/client/codecs.ts';
 import type { KeyEntry, Store, TxnCompare, TxnOperation } from '../../src/client/types/store_types.ts';
 import { connect } from '../../src/connect.ts';
-import { type ErrorCode, KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/errors.ts';
 import { type OneServer, startOneServer } from '../api/conformance/one_server.ts';
+import { text } from '../bytes.ts';
+import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 
-const decoder = new TextDecoder();
-const text = (bytes: Uint8Array | undefined): string | undefined => bytes && decoder.decode(bytes);
 const keys = (entries: readonly KeyEntry<unknown>[]): string => entries.map(({ key }) => text(key)).join(' ');
 
 let one: OneServer;
@@ -38,16 +39,6 @@ function onBoth(name: string, run: (store: Store, prefix: string) => Promise<voi
       }
     }
   });
-}
-
-async function rejects(promise: Promise<unknown>, code: ErrorCode): Promise<KvError> {
-  const error = await promise.then(
-    () => undefined,
-    (reason: unknown) => reason,
-  );
-  assert.instance(error, KvError, `a ${code}`);
-  assert.is((error as KvError).code, code);
-  return error as KvError;
 }
 
 /** a to e, with values 5 to 1; a written last, c twice. */
@@ -265,10 +256,6 @@ async function timeOf(store: Store, revision: number): Promise<number> {
     }
     await new Promise((resolve) => setImmediate(resolve));
   }
-}
-
-async function until(condition: () => boolean): Promise<void> {
-  while (!condition()) await new Promise((resolve) => setTimeout(resolve, 5));
 }
 
 onBoth('a scan of the past goes on where it began, page after page', async (store, prefix) => {

@@ -3,8 +3,11 @@
 import * as assert from 'uvu/assert';
 import type { ElectionLeader, Lock } from '../../src/client/types/lock_types.ts';
 import { type ErrorCode, KvError } from '../../src/errors.ts';
-import { ClusterLab, LAB_CONFIG, text, until } from '../node/cluster_lab.ts';
+import { text } from '../bytes.ts';
+import { ClusterLab, LAB_CONFIG } from '../node/cluster_lab.ts';
+import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { pending, until } from '../waiting.ts';
 
 const CONFIG = { ...LAB_CONFIG, limits: { minLeaseTtlMs: 50 } };
 
@@ -17,24 +20,8 @@ async function withLab(run: (lab: ClusterLab) => Promise<void>, nodes = 1): Prom
   }
 }
 
-async function code(promise: Promise<unknown>): Promise<ErrorCode> {
-  try {
-    await promise;
-  } catch (error) {
-    if (error instanceof KvError) return error.code;
-    throw new Error(`not a KvError: ${String(error)}`);
-  }
-  throw new Error('it did not fail');
-}
-
 function lossOf(signal: AbortSignal): ErrorCode | undefined {
   return signal.reason instanceof KvError ? signal.reason.code : undefined;
-}
-
-/** Resolves in a moment, or says that it does not. */
-async function pending(promise: Promise<unknown>): Promise<boolean> {
-  const waited = new Promise<'waits'>((resolve) => setTimeout(() => resolve('waits'), 100));
-  return (await Promise.race([promise, waited])) === 'waits';
 }
 
 test('a lease is granted, holds keys, tells its time and is revoked with them', async () => {
@@ -54,19 +41,19 @@ test('a lease is granted, holds keys, tells its time and is revoked with them', 
     assert.equal(times?.keys.map(text), ['a', 'b', 'c']);
     assert.equal((await store.leases.timeToLive(lease.id))?.keys, []);
     assert.ok((await store.leases.list()).includes(lease.id));
-    assert.is(await code(store.leases.grant({ ttlMs: 1_000, id: lease.id })), 'LEASE_EXISTS');
+    assert.is(await codeOf(store.leases.grant({ ttlMs: 1_000, id: lease.id })), 'LEASE_EXISTS');
     await store.leases.revoke(lease.id);
     assert.is(await store.get('a'), undefined);
     assert.is(await store.get('c'), undefined);
     assert.is(text(await store.get('d')), '4');
     assert.is(await store.leases.timeToLive(lease.id), undefined);
-    assert.is(await code(store.leases.revoke(lease.id)), 'LEASE_NOT_FOUND');
-    assert.is(await code(store.leases.keepAlive(lease.id)), 'LEASE_NOT_FOUND');
-    assert.is(await code(store.put('a', '1', { lease: lease.id })), 'LEASE_NOT_FOUND');
-    assert.is(await code(store.put('a', '1', { lease: 0n })), 'INVALID_ARGUMENT');
-    assert.is(await code(store.put('a', '1', { lease: 7 as unknown as bigint })), 'INVALID_ARGUMENT');
-    assert.is(await code(store.leases.grant({ ttlMs: 0 })), 'INVALID_ARGUMENT');
-    assert.is(await code(store.leases.grant({ ttlMs: 1e13 })), 'LEASE_TTL_TOO_LARGE');
+    assert.is(await codeOf(store.leases.revoke(lease.id)), 'LEASE_NOT_FOUND');
+    assert.is(await codeOf(store.leases.keepAlive(lease.id)), 'LEASE_NOT_FOUND');
+    assert.is(await codeOf(store.put('a', '1', { lease: lease.id })), 'LEASE_NOT_FOUND');
+    assert.is(await codeOf(store.put('a', '1', { lease: 0n })), 'INVALID_ARGUMENT');
+    assert.is(await codeOf(store.put('a', '1', { lease: 7 as unknown as bigint })), 'INVALID_ARGUMENT');
+    assert.is(await codeOf(store.leases.grant({ ttlMs: 0 })), 'INVALID_ARGUMENT');
+    assert.is(await codeOf(store.leases.grant({ ttlMs: 1e13 })), 'LEASE_TTL_TOO_LARGE');
   });
 });
 
@@ -125,19 +112,19 @@ test('who gives up waiting leaves no place behind', async () => {
   await withLab(async (lab) => {
     const { store } = await lab.leader();
     const first = await store.lock('l');
-    assert.is(await code(store.lock('l', { timeoutMs: 80 })), 'TIMEOUT');
+    assert.is(await codeOf(store.lock('l', { timeoutMs: 80 })), 'TIMEOUT');
     const stop = new AbortController();
-    const waiting = code(store.lock('l', { signal: stop.signal }));
+    const waiting = codeOf(store.lock('l', { signal: stop.signal }));
     assert.ok(await pending(waiting));
     stop.abort();
     assert.is(await waiting, 'CANCELLED');
-    assert.is(await code(store.lock('l', { signal: stop.signal })), 'CANCELLED');
+    assert.is(await codeOf(store.lock('l', { signal: stop.signal })), 'CANCELLED');
     assert.is((await store.leases.list()).length, 1);
     await first.release();
     await (await store.lock('l', { timeoutMs: 5_000 })).release();
-    assert.is(await code(store.lock('')), 'INVALID_ARGUMENT');
-    assert.is(await code(store.lock('l', { timeoutMs: -1 })), 'INVALID_ARGUMENT');
-    assert.is(await code(store.lock('l', { ttlMs: -1 })), 'INVALID_ARGUMENT');
+    assert.is(await codeOf(store.lock('')), 'INVALID_ARGUMENT');
+    assert.is(await codeOf(store.lock('l', { timeoutMs: -1 })), 'INVALID_ARGUMENT');
+    assert.is(await codeOf(store.lock('l', { ttlMs: -1 })), 'INVALID_ARGUMENT');
   });
 });
 
@@ -149,10 +136,10 @@ test('locks share a lease that they are given, which outlives them', async () =>
     const two = await store.lock('two', { lease });
     await one.release();
     assert.is((await store.leases.timeToLive(lease.id, { keys: true }))?.keys.length, 1);
-    const blocked = code(store.lock('two', { timeoutMs: 50 }));
+    const blocked = codeOf(store.lock('two', { timeoutMs: 50 }));
     assert.is(await blocked, 'TIMEOUT');
     assert.is(
-      await code(store.lock('one', { lease, timeoutMs: 0, signal: AbortSignal.abort() })),
+      await codeOf(store.lock('one', { lease, timeoutMs: 0, signal: AbortSignal.abort() })),
       'CANCELLED',
     );
     await store.leases.revoke(lease.id);
@@ -179,7 +166,7 @@ test('a lock is lost with its lease, or its key, and the holder hears of it at o
     assert.equal(await store.leases.list(), []);
     // A place that is lost while waiting.
     const holder = await store.lock('l');
-    const waiter = code(store.lock('l', { ttlMs: 600 }));
+    const waiter = codeOf(store.lock('l', { ttlMs: 600 }));
     await until(async () => (await store.leases.list()).length === 2, 'the lease of the waiter');
     const lease = (await store.leases.list()).find((id) => id !== holder.lease)!;
     await store.leases.revoke(lease);
@@ -255,10 +242,10 @@ test('an election has one leader, whom the others observe, until it resigns', as
     await until(() => values().join() === 'anna,anna again,bert', 'the second leader');
     assert.is(seen[2]?.fence, next.fence);
     assert.is(seen[2]?.lease, next.lease);
-    assert.is(await code(first.proclaim('late')), 'NOT_ELECTED');
+    assert.is(await codeOf(first.proclaim('late')), 'NOT_ELECTED');
     await leader.store.delete(next.key);
     await until(() => next.signal.aborted, 'the loss of the office');
-    assert.is(await code(next.proclaim('late')), 'LEASE_EXPIRED');
+    assert.is(await codeOf(next.proclaim('late')), 'LEASE_EXPIRED');
     stop.abort();
     await observed;
     assert.is(values().length, 3);
@@ -285,12 +272,12 @@ test('closing the store ends what stands on its leases', async () => {
   await withLab(async (lab) => {
     const { store } = await lab.leader();
     const lock = await store.lock('l');
-    const waiting = code(store.lock('l'));
+    const waiting = codeOf(store.lock('l'));
     assert.ok(await pending(waiting));
     await store.close();
     assert.is(lossOf(lock.signal), 'CLOSED');
     assert.is(await waiting, 'CLOSED');
-    assert.is(await code(store.lock('l')), 'CLOSED');
+    assert.is(await codeOf(store.lock('l')), 'CLOSED');
   });
 });
 

@@ -4,11 +4,8 @@ import * as assert from 'uvu/assert';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 import { connectedTo, type FakeNode, memberOf, withCluster } from './fake_cluster.ts';
-
-async function until(condition: () => boolean): Promise<void> {
-  while (!condition()) await new Promise<void>((resolve) => setTimeout(resolve, 1));
-}
 
 function asked({ service }: FakeNode): number {
   return service.calls.filter((name) => name === 'members').length;

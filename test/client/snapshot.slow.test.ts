@@ -6,14 +6,16 @@ import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
 import { connect } from '../../src/connect.ts';
 import { open } from '../../src/embedded.ts';
-import { type ErrorCode, KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/errors.ts';
 import { restoreDirectory } from '../../src/node/offline/restore.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import type { SnapshotStream } from '../../src/service/service.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { saveSnapshot } from '../../src/storage/snapshot/save_snapshot.ts';
 import { startOneServer } from '../api/conformance/one_server.ts';
+import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 import { withCluster } from './fake_cluster.ts';
 
 const CHUNK = 256 * 1024;
@@ -27,16 +29,6 @@ async function inDirectory(run: (directory: string) => Promise<void>): Promise<v
   }
 }
 
-async function failure(promise: Promise<unknown>, code: ErrorCode): Promise<KvError> {
-  const error = await promise.then(
-    () => undefined,
-    (reason: unknown) => reason,
-  );
-  if (!(error instanceof KvError)) throw new Error(`no ${code}, but ${String(error)}`);
-  assert.is(error.code, code, error.message);
-  return error;
-}
-
 /** `count` chunks that are handed out as they are asked for. */
 function chunksOf(count: number, onChunk: (at: number) => void | Promise<void>): SnapshotStream {
   async function* chunks(): AsyncGenerator<Uint8Array> {
@@ -47,10 +39,6 @@ function chunksOf(count: number, onChunk: (at: number) => void | Promise<void>):
   }
   const all = { sizeBytes: count * CHUNK, chunks: chunks() };
   return { revision: 9, ...all, withTrailer: () => all };
-}
-
-async function until(condition: () => boolean): Promise<void> {
-  while (!condition()) await new Promise((resolve) => setTimeout(resolve, 2));
 }
 
 test('a snapshot of a running store, in this process and over TCP, restores to the same store', () =>
@@ -125,17 +113,17 @@ test('a snapshot that breaks off says so, and leaves the file that was there', (
         chunksOf(50, (at) => {
           if (at === 30) throw new KvError('UNAVAILABLE', 'newer snapshots have replaced this one');
         });
-      const error = await failure(save('old'), 'UNAVAILABLE');
+      const error = await rejects(save('old'), 'UNAVAILABLE');
       assert.match(error.message, /broke off after 7864320 of 13107200 bytes.*replaced/);
       // The connection is lost.
       node!.service.snapshot = async () =>
         chunksOf(50, (at) => {
           if (at === 20) node!.proxy.cut();
         });
-      await failure(save('old'), 'UNAVAILABLE');
+      await rejects(save('old'), 'UNAVAILABLE');
       // Bytes that are no snapshot.
       node!.service.snapshot = async () => chunksOf(2, () => undefined);
-      await failure(save('new'), 'CORRUPT');
+      await rejects(save('new'), 'CORRUPT');
       assert.equal(readdirSync(directory), ['old']);
       assert.is(readFileSync(join(directory, 'old'), 'utf8'), 'old');
     });
@@ -155,12 +143,12 @@ test('another node is asked where one has none to give; a right that is missing 
       asked++;
       throw new KvError('PERMISSION_DENIED', 'not for you');
     };
-    await failure(client.snapshot(), 'PERMISSION_DENIED');
+    await rejects(client.snapshot(), 'PERMISSION_DENIED');
     assert.is(asked, 4);
     node!.service.snapshot = () => new Promise(() => undefined);
-    await failure(client.snapshot({ timeoutMs: 100 }), 'TIMEOUT');
+    await rejects(client.snapshot({ timeoutMs: 100 }), 'TIMEOUT');
     const stop = new AbortController();
-    const cancelled = failure(client.snapshot({ signal: stop.signal }), 'CANCELLED');
+    const cancelled = rejects(client.snapshot({ signal: stop.signal }), 'CANCELLED');
     stop.abort();
     await cancelled;
   });

@@ -23,6 +23,7 @@ import type {
   WatchBatch,
 } from '../../src/wire/messages/messages.ts';
 import { FakeStore } from '../api/fake_service.ts';
+import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
 const limits = { maxKeyBytes: 16, maxValueBytes: 32, maxTxnOperations: 3 };
@@ -80,16 +81,6 @@ function openStore(channel: Channel = new DirectChannel(), maxSessionResults = 4
   return createStore({ channel, limits, ports: realPorts(), maxSessionResults, timeoutMs: 500 });
 }
 
-async function failure(promise: Promise<unknown>): Promise<KvError> {
-  try {
-    await promise;
-  } catch (error) {
-    assert.instance(error, KvError);
-    return error as KvError;
-  }
-  return assert.unreachable('it did not fail') as never;
-}
-
 async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
   const list: T[] = [];
   for await (const item of items) list.push(item);
@@ -142,7 +133,7 @@ test('what is wrong with a call is said before anything is sent', async () => {
     [all(kv.scan({ limit: -1 })), 'INVALID_ARGUMENT'],
     [all(kv.scan({ prefix: long })), 'KEY_TOO_LARGE'],
   ];
-  for (const [promise, code] of wrong) assert.is((await failure(promise)).code, code);
+  for (const [promise, code] of wrong) assert.is((await failureOf(promise)).code, code);
   assert.is(channel.commands.length, 0);
   assert.is(channel.reads.length, 0);
 });
@@ -280,16 +271,16 @@ test('a watch gives events with their previous values and ends with the channel\
   const { value } = await iterator.next();
   assert.is(value!.value, 'x');
   assert.is(value!.previous, undefined);
-  assert.is((await failure(iterator.next())).code, 'COMPACTED');
+  assert.is((await failureOf(iterator.next())).code, 'COMPACTED');
 });
 
 test('codecs refuse what has no form', async () => {
   const kv = openStore();
   const json = kv.withCodec(jsonCodec<unknown>());
-  assert.is((await failure(json.put('a', undefined))).code, 'INVALID_ARGUMENT');
+  assert.is((await failureOf(json.put('a', undefined))).code, 'INVALID_ARGUMENT');
   await kv.put('a', Uint8Array.of(0xff));
-  assert.is((await failure(json.get('a'))).code, 'INVALID_ARGUMENT');
-  assert.is((await failure(kv.withCodec(stringCodec).get('a'))).code, 'INVALID_ARGUMENT');
+  assert.is((await failureOf(json.get('a'))).code, 'INVALID_ARGUMENT');
+  assert.is((await failureOf(kv.withCodec(stringCodec).get('a'))).code, 'INVALID_ARGUMENT');
 });
 
 test('an unexpected result is an error: a failed one with its own code', async () => {
@@ -303,9 +294,9 @@ test('an unexpected result is an error: a failed one with its own code', async (
     kv.batch([]),
     kv.txn({ then: [] }),
   ];
-  for (const call of calls()) assert.is((await failure(call)).code, 'PROTOCOL');
+  for (const call of calls()) assert.is((await failureOf(call)).code, 'PROTOCOL');
   channel.answer = () => ({ type: 'failed', revision: 1, code: 'NO_SPACE', message: 'full' });
-  for (const call of calls()) assert.is((await failure(call)).code, 'NO_SPACE');
+  for (const call of calls()) assert.is((await failureOf(call)).code, 'NO_SPACE');
 });
 
 test('closing closes the channel once, for all forms of the store', async () => {
@@ -317,8 +308,8 @@ test('closing closes the channel once, for all forms of the store', async () => 
   }
   await kv.close();
   assert.is(channel.closed, 1);
-  assert.is((await failure(kv.put('a', 'b'))).code, 'CLOSED');
-  assert.is((await failure(all(kv.watch()))).code, 'CLOSED');
+  assert.is((await failureOf(kv.put('a', 'b'))).code, 'CLOSED');
+  assert.is((await failureOf(all(kv.watch()))).code, 'CLOSED');
 });
 
 test('writes share a session, number themselves, and say which are answered', async () => {
@@ -344,11 +335,11 @@ test('a write under a lost session is sent again under a new one, unless it may 
   channel.failures.push(new KvError('SESSION_EXPIRED', 'gone'));
   assert.equal(await kv.put('a', '2'), { revision: 2 });
   channel.failures.push(new KvError('SESSION_EXPIRED', 'gone', { maybeApplied: true }));
-  const error = await failure(kv.put('a', '3'));
+  const error = await failureOf(kv.put('a', '3'));
   assert.is(error.maybeApplied, true);
   assert.is(channel.store.revision, 2);
   for (let i = 0; i < 4; i++) channel.failures.push(new KvError('SESSION_EXPIRED', 'gone'));
-  assert.is((await failure(kv.put('a', '4'))).code, 'SESSION_EXPIRED');
+  assert.is((await failureOf(kv.put('a', '4'))).code, 'SESSION_EXPIRED');
   channel.failures.length = 0;
   assert.equal(await kv.put('a', '5'), { revision: 3 });
 });
@@ -357,12 +348,12 @@ test('a session that cannot be opened fails its writes, and the next write tries
   const channel = new DirectChannel(true);
   const kv = openStore(channel);
   channel.answer = () => ({ type: 'failed', revision: 0, code: 'OVERLOADED', message: 'too many sessions' });
-  assert.is((await failure(kv.put('a', '1'))).code, 'OVERLOADED');
+  assert.is((await failureOf(kv.put('a', '1'))).code, 'OVERLOADED');
   channel.answer = (command) =>
     command.type === 'openSession'
       ? { type: 'session', revision: 0, session: 0 }
       : channel.store.apply(command);
-  assert.is((await failure(kv.put('a', '1'))).code, 'PROTOCOL');
+  assert.is((await failureOf(kv.put('a', '1'))).code, 'PROTOCOL');
   channel.answer = undefined;
   assert.equal(await kv.put('a', '1'), { revision: 1 });
 });
@@ -389,12 +380,12 @@ test('waiting ends with the time-out or the signal', async () => {
   const ports = realPorts();
   const never = new Promise<void>(() => {});
   const now = ports.clock.monotonicMs();
-  assert.is((await failure(waitUntil(never, now + 5, undefined, ports))).code, 'TIMEOUT');
-  assert.is((await failure(waitUntil(never, now + 9e5, AbortSignal.abort(), ports))).code, 'CANCELLED');
+  assert.is((await failureOf(waitUntil(never, now + 5, undefined, ports))).code, 'TIMEOUT');
+  assert.is((await failureOf(waitUntil(never, now + 9e5, AbortSignal.abort(), ports))).code, 'CANCELLED');
   const abort = new AbortController();
   const waiting = waitUntil(never, now + 9e5, abort.signal, ports);
   abort.abort();
-  assert.is((await failure(waiting)).code, 'CANCELLED');
+  assert.is((await failureOf(waiting)).code, 'CANCELLED');
   assert.is(
     await waitUntil(Promise.resolve(3), now + 9e5, abort.signal.aborted ? undefined : abort.signal, ports),
     3,

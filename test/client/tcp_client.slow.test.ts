@@ -7,23 +7,11 @@ import { connectWith } from '../../src/client/connect.ts';
 import { type ErrorCode, KvError } from '../../src/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { SOME_ALARM, SOME_HASH, SOME_UPGRADE } from '../api/fake_maintenance.ts';
+import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 import { connectedTo, type FakeNode, withCluster } from './fake_cluster.ts';
 import { FaultyProxy } from './faulty_proxy.ts';
-
-async function failure(promise: Promise<unknown>): Promise<KvError> {
-  try {
-    await promise;
-  } catch (error) {
-    assert.instance(error, KvError);
-    return error as KvError;
-  }
-  return assert.unreachable('it did not fail') as never;
-}
-
-async function waitFor(condition: () => boolean): Promise<void> {
-  while (!condition()) await new Promise<void>((resolve) => setTimeout(resolve, 1));
-}
 
 const wireCode: Record<string, ErrorCode> = { lost: 'UNAVAILABLE' };
 
@@ -78,7 +66,7 @@ test('watches end when another cluster answers in place of theirs, as after a re
   withCluster(2, async (nodes, store, open) => {
     const kv = await open();
     await connectedTo(kv, nodes[1]!);
-    const watching = failure(
+    const watching = failureOf(
       (async () => {
         for await (const event of kv.watch({ prefix: '' })) assert.is(Buffer.from(event.key).toString(), 'a');
       })(),
@@ -116,15 +104,13 @@ test('a writer goes on at another node when the leader dies', () =>
   withCluster(3, async (nodes, store, open) => {
     const kv = await open();
     await kv.put('a', '1');
-    await waitFor(() => nodes.every(({ door }) => door.connections() > 0));
+    await until(() => nodes.every(({ door }) => door.connections() > 0));
     await nodes[0]!.proxy.close();
     store.leader = 2;
     const started = performance.now();
     await kv.put('a', '2');
     assert.ok(performance.now() - started < 1_500);
-    await waitFor(
-      () => nodes[1]!.service.calls.includes('write') || nodes[2]!.service.calls.includes('write'),
-    );
+    await until(() => nodes[1]!.service.calls.includes('write') || nodes[2]!.service.calls.includes('write'));
     assert.is(store.revision, 2);
   }));
 
@@ -151,7 +137,7 @@ test('writes go to the leader that a NOT_LEADER names, and wait through a time w
   withCluster(2, async (nodes, store, open) => {
     const [first, second] = nodes as [FakeNode, FakeNode];
     const kv = await open();
-    await waitFor(() => second.door.connections() > 0);
+    await until(() => second.door.connections() > 0);
     let refusals = 0;
     store.leader = 0;
     first.service.before = (name) => {
@@ -185,7 +171,7 @@ test('an expired session is replaced; a write with an unknown outcome is not rep
       proxy.cut();
       return false;
     };
-    const error = await failure(kv.put('a', '3'));
+    const error = await failureOf(kv.put('a', '3'));
     assert.is(error.code, 'SESSION_EXPIRED');
     assert.is(error.maybeApplied, true);
     assert.is(store.revision, 3);
@@ -199,26 +185,26 @@ test('a call ends with its time-out or its signal and says truthfully whether it
     const kv = await open();
     await kv.put('a', '1');
     service.before = (name) => (name === 'write' || name === 'get' ? new Promise<void>(() => {}) : undefined);
-    const late = await failure(kv.put('a', '2', { timeoutMs: 60 }));
+    const late = await failureOf(kv.put('a', '2', { timeoutMs: 60 }));
     assert.is(late.code, 'TIMEOUT');
     assert.is(late.maybeApplied, true);
-    const read = await failure(kv.get('a', { timeoutMs: 60 }));
+    const read = await failureOf(kv.get('a', { timeoutMs: 60 }));
     assert.is(read.code, 'TIMEOUT');
     assert.is(read.maybeApplied, false);
     const abort = new AbortController();
     const writing = kv.put('a', '3', { signal: abort.signal });
     const begun = service.calls.length;
-    await waitFor(() => service.calls.length > begun);
+    await until(() => service.calls.length > begun);
     abort.abort();
-    const cancelled = await failure(writing);
+    const cancelled = await failureOf(writing);
     assert.is(cancelled.code, 'CANCELLED');
     assert.is(cancelled.maybeApplied, true);
-    const never = await failure(kv.get('a', { signal: AbortSignal.abort() }));
+    const never = await failureOf(kv.get('a', { signal: AbortSignal.abort() }));
     assert.is(never.code, 'CANCELLED');
     service.before = () => {
       throw new KvError('LOCKED', 'no');
     };
-    const refused = await failure(kv.put('a', '4'));
+    const refused = await failureOf(kv.put('a', '4'));
     assert.is(refused.code, 'LOCKED');
     assert.is(refused.maybeApplied, false);
   }));
@@ -227,7 +213,7 @@ test('a node that goes silent is noticed and its calls are answered elsewhere', 
   withCluster(2, async (nodes, store, open) => {
     const kv = await open();
     await kv.put('a', '1');
-    await waitFor(() => nodes[1]!.door.connections() > 0);
+    await until(() => nodes[1]!.door.connections() > 0);
     // Half-open: nothing passes any longer, and nothing is closed.
     nodes[0]!.proxy.toServer = () => false;
     nodes[0]!.proxy.toClient = () => false;
@@ -261,7 +247,7 @@ test('a watch goes on across reconnects without gaps and duplicates', () =>
       seen,
       Array.from({ length: 300 }, (_, i) => String(i)),
     );
-    await waitFor(() => store.watcherCount === 0);
+    await until(() => store.watcherCount === 0);
   }));
 
 test('a watcher that does not consume holds the node back instead of growing', () =>
@@ -289,9 +275,9 @@ test('a watch on what was compacted, or on nothing, fails; one with an aborted s
     await kv.put('a', '1');
     store.compactRevision = 5;
     const first = (options: object) => kv.watch(options)[Symbol.asyncIterator]().next();
-    assert.is((await failure(first({ fromRevision: 2 }))).code, 'COMPACTED');
-    assert.is((await failure(first({ start: 'b', end: 'a' }))).code, 'INVALID_ARGUMENT');
-    assert.is((await failure(first({ key: 'a', prefix: 'a' }))).code, 'INVALID_ARGUMENT');
+    assert.is((await failureOf(first({ fromRevision: 2 }))).code, 'COMPACTED');
+    assert.is((await failureOf(first({ start: 'b', end: 'a' }))).code, 'INVALID_ARGUMENT');
+    assert.is((await failureOf(first({ key: 'a', prefix: 'a' }))).code, 'INVALID_ARGUMENT');
     assert.is((await first({ signal: AbortSignal.abort() })).done, true);
   }));
 
@@ -299,14 +285,14 @@ test('connect says which endpoints were tried and why each failed', async () => 
   const closed = await FaultyProxy.start('127.0.0.1:1');
   const { address } = closed;
   await closed.close();
-  const error = await failure(
+  const error = await failureOf(
     connectWith({ endpoints: [address, 'nowhere.invalid:7400'], timeoutMs: 1_500 }, realPorts()),
   );
   assert.is(error.code, wireCode['lost']);
   assert.ok(error.message.includes(address) && error.message.includes('nowhere.invalid'), error.message);
   assert.ok(error.message.includes('ECONNREFUSED'), error.message);
-  assert.is((await failure(connectWith({ endpoints: ['no port'] }, realPorts()))).code, 'INVALID_ARGUMENT');
-  assert.is((await failure(connectWith({ endpoints: [] }, realPorts()))).code, 'INVALID_ARGUMENT');
+  assert.is((await failureOf(connectWith({ endpoints: ['no port'] }, realPorts()))).code, 'INVALID_ARGUMENT');
+  assert.is((await failureOf(connectWith({ endpoints: [] }, realPorts()))).code, 'INVALID_ARGUMENT');
 });
 
 test('all endpoints that are named are tried, however many there are', () =>
@@ -320,7 +306,7 @@ test('all endpoints that are named are tried, however many there are', () =>
     assert.equal(await kv.put('a', '1'), { revision: 1 });
     await kv.close();
     const tooMany = Array.from({ length: 300 }, (_, i) => `127.0.0.1:${i + 1}`);
-    assert.is((await failure(connectWith({ endpoints: tooMany }, realPorts()))).code, 'INVALID_ARGUMENT');
+    assert.is((await failureOf(connectWith({ endpoints: tooMany }, realPorts()))).code, 'INVALID_ARGUMENT');
   }));
 
 test('many calls at once all succeed within the bounds of a connection', () =>
@@ -340,7 +326,7 @@ test('a node that says goodbye is left without an error', () =>
   withCluster(2, async (nodes, store, open) => {
     const kv = await open();
     await kv.put('a', '1');
-    await waitFor(() => nodes[1]!.door.connections() > 0);
+    await until(() => nodes[1]!.door.connections() > 0);
     const writes = (async () => {
       for (let i = 0; i < 100; i++) await kv.put('a', String(i));
     })();
@@ -360,8 +346,8 @@ test('a closed store refuses calls and ends its watches', () =>
     const next = iterator.next();
     await kv.close();
     assert.is((await next).done, true);
-    assert.is((await failure(kv.get('a'))).code, 'CLOSED');
-    assert.is((await failure(kv.put('a', 'b'))).code, 'CLOSED');
+    assert.is((await failureOf(kv.get('a'))).code, 'CLOSED');
+    assert.is((await failureOf(kv.put('a', 'b'))).code, 'CLOSED');
     assert.is(store.sessions.size, 0);
   }));
 
@@ -405,7 +391,7 @@ test('the admin client speaks every administrative request', () =>
       proxy.cut();
     };
     const before = service.calls.length;
-    const error = await failure(admin.memberRemove(7));
+    const error = await failureOf(admin.memberRemove(7));
     assert.is(error.maybeApplied, true);
     assert.is(service.calls.slice(before).filter((name) => name === 'memberRemove 7').length, 1);
     try {

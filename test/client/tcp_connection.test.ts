@@ -12,6 +12,7 @@ import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { writeWelcome } from '../../src/wire/client/client_codec.ts';
 import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client/client_frames.ts';
 import { encodeError } from '../../src/wire/error_codec.ts';
+import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
 type Answer = (
@@ -118,16 +119,6 @@ function call(
   });
 }
 
-async function failure(promise: Promise<unknown>): Promise<KvError> {
-  try {
-    await promise;
-  } catch (error) {
-    assert.instance(error, KvError);
-    return error as KvError;
-  }
-  return assert.unreachable('it did not fail') as never;
-}
-
 test('a greeting that is none, of another version, an error, or missing, fails the connection with its reason', async () => {
   const greetings: [Answer, string][] = [
     [(_opcode, _id, send) => send(OPCODE.PONG, 0), 'UNAVAILABLE'],
@@ -140,7 +131,7 @@ test('a greeting that is none, of another version, an error, or missing, fails t
     [() => {}, 'TIMEOUT'],
   ];
   for (const [answer, code] of greetings) {
-    await withServer(answer, async (connect) => assert.is((await failure(connect())).code, code), false);
+    await withServer(answer, async (connect) => assert.is((await failureOf(connect())).code, code), false);
   }
 });
 
@@ -155,7 +146,10 @@ test('unreadable answers, unknown frames and errors of the whole connection lose
   for (const answer of answers) {
     await withServer(answer, async (connect, heard) => {
       const connection = await connect();
-      const [write, read] = await Promise.all([failure(call(connection)), failure(call(connection, false))]);
+      const [write, read] = await Promise.all([
+        failureOf(call(connection)),
+        failureOf(call(connection, false)),
+      ]);
       assert.is(write.code, 'UNAVAILABLE');
       assert.is(write.maybeApplied, true);
       assert.is(read.maybeApplied, false);
@@ -235,12 +229,12 @@ test('sweeps time calls out and give a silent node up, but not right after this 
       const connection = await connect();
       const { clock } = realPorts();
       let now = clock.monotonicMs();
-      const late = failure(call(connection, true, 1, now + 50));
+      const late = failureOf(call(connection, true, 1, now + 50));
       now += 100;
       connection.sweep(now);
       assert.is((await late).code, 'TIMEOUT');
       assert.is((await late).maybeApplied, true);
-      const lost = failure(call(connection));
+      const lost = failureOf(call(connection));
       now += 60_000;
       connection.sweep(now);
       assert.is(connection.usable, true);

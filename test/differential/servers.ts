@@ -1,15 +1,16 @@
 /** The two servers of a differential test: a node of Kvorum in this process, and etcd as a child. Both on loopback, in temporary directories, without fsync. */
 import { spawn } from 'node:child_process';
 import type { ConfigInput } from '../../src/config.ts';
+import { silentLogger } from '../../src/observability/logger.ts';
 import { startServer } from '../../src/server.ts';
-import { endWithTest, eventually, freePorts, temporaryDirectory } from '../end_to_end/processes.ts';
+import { endWithTest, temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
+import { eventually } from '../waiting.ts';
 
 export interface Running {
   readonly url: string;
   stop(): Promise<void>;
 }
-
-const silent = { debug: () => {}, info: () => {}, warn: () => {}, error: () => {} };
 
 const configOf = (maxTxnOperations: number, door: ConfigInput['door']): ConfigInput => ({
   door,
@@ -21,7 +22,7 @@ const configOf = (maxTxnOperations: number, door: ConfigInput['door']): ConfigIn
 export async function startKvorum(maxTxnOperations: number): Promise<Running> {
   const door = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: '127.0.0.1:0' };
   const config = configOf(maxTxnOperations, door);
-  const server = await startServer({ path: temporaryDirectory(), logger: silent, config });
+  const server = await startServer({ path: temporaryDirectory(), logger: silentLogger, config });
   await server.whenLed(30_000);
   return { url: `http://${server.etcdAddress}`, stop: () => server.stop() };
 }
@@ -38,7 +39,7 @@ export async function startFollower(maxTxnOperations: number): Promise<Running> 
     members.map(({ id, clientAddress, peerAddress }) =>
       startServer({
         path: temporaryDirectory(),
-        logger: silent,
+        logger: silentLogger,
         config: configOf(maxTxnOperations, { clientListen: clientAddress, peerListen: peerAddress }),
         founders: { id, members },
       }),

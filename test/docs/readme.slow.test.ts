@@ -5,8 +5,10 @@ import { cpSync, mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
-import { endAll, eventually, listenOn, temporaryDirectory } from '../end_to_end/processes.ts';
+import { endAll, temporaryDirectory } from '../end_to_end/processes.ts';
+import { listenOn } from '../free_ports.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 import { blocksOf, ROOT } from './blocks.ts';
 
 const LIMIT_MS = 240_000;

@@ -4,7 +4,8 @@
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type CertificateAndKey, issueCertificate, makeAuthority } from '../../src/certificates/authority.ts';
-import { Command, freePorts, temporaryDirectory } from '../end_to_end/processes.ts';
+import { Command, temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 
 const HOST = '127.0.0.1';
 const START_LIMIT_MS = 60_000;

@@ -30,19 +30,11 @@ import { writeLogPageRequest } from '../../src/wire/client/log_page_codec.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeResult } from '../../src/wire/commands/result_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
-import {
-  type Frame,
-  frame,
-  getFields,
-  putFields,
-  RawClient,
-  stored,
-  waitFor,
-  withDoor,
-} from '../api/raw_client.ts';
+import { type Frame, frame, getFields, putFields, RawClient, stored, withDoor } from '../api/raw_client.ts';
 import { key, NO_ID, put, range, remove, Store, touch, txn, write } from '../kv/commands.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 import { rangeSelection, safeInteger } from '../wire/command_arbitraries.ts';
 import { count, edgeParameters, edgeRuns, report } from './edge_guard.ts';
 import { noise, spoilt, steps } from './mutations.ts';
@@ -362,7 +354,7 @@ test('spoilt streams: frames cut, spliced and with wrong lengths', async () => {
       ),
       edgeParameters(RUNS),
     );
-    await waitFor(() => door.connections() === 0);
+    await until(() => door.connections() === 0);
   });
 });
 

@@ -34,11 +34,10 @@ import {
   KIND_PING,
   MAX_HANDSHAKE_BYTES,
 } from '../../transports/peer_handshake.ts';
-import { waitFor } from '../api/raw_client.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { test } from '../suite.ts';
-import { until } from '../transports/conformance.ts';
 import { framed, Lab, stillServes } from '../transports/tcp_lab.ts';
+import { until } from '../waiting.ts';
 import { safeInteger } from '../wire/command_arbitraries.ts';
 import { count, edgeParameters, edgeRuns, report } from './edge_guard.ts';
 import { noise, spoilt, steps } from './mutations.ts';
@@ -105,15 +104,16 @@ test('strangers with spoilt streams lose their connection, and nobody else does'
           return { one, allowed };
         });
         // Who was greeted may stay; everybody else is cut off, at the deadline of the handshake at the latest.
-        await until('the others are closed', () =>
-          strangers.every(({ one, allowed }) => one.closed || allowed),
+        await until(
+          () => strangers.every(({ one, allowed }) => one.closed || allowed),
+          'the others are closed',
         );
         for (const { one, allowed } of strangers) {
           count('peer stream', allowed);
           one.socket.destroy();
         }
         // What a greeted one sent may still arrive until its connection is gone.
-        await until('all are gone', () => node.tcp.stats().connections === 0);
+        await until(() => node.tcp.stats().connections === 0, 'all are gone');
         if (!mayHear) assert.is(node.inbox.length, before, 'delivered without a hello');
       }),
       edgeParameters(RUNS),
@@ -138,7 +138,7 @@ test('nodes that are answered with nonsense try again, and reach others', async 
           socket.end(bytes);
         });
         node.transport.setPeer(5, address);
-        await until('it was dialed', () => dialed > 0);
+        await until(() => dialed > 0, 'it was dialed');
         node.transport.removePeer(5);
         count('peer answer on a socket', false);
       }),
@@ -240,7 +240,7 @@ test('spoilt frames of every kind to a real node', async () => {
     const { node, store } = await lab.leader();
     // A learner, so that the node answers it.
     await node.service.memberAdd({ peerAddress: 'memory:2', clientAddress: 'memory:3' });
-    await waitFor(() => heard > 0);
+    await until(() => heard > 0);
     await fc.assert(
       fc.asyncProperty(
         fc.array(
@@ -268,7 +268,7 @@ test('spoilt frames of every kind to a real node', async () => {
       ),
       edgeParameters(RUNS * 3),
     );
-    await waitFor(() => answered > 0);
+    await until(() => answered > 0);
   } finally {
     await transport.close();
     await lab.stop();

@@ -12,7 +12,8 @@ import {
   sealBlock,
 } from '../../src/storage/snapshot/snapshot_format.ts';
 import { openSnapshot, verifySnapshot } from '../../src/storage/snapshot/snapshot_reader.ts';
-import { plainRecord, RecordModel, seededRandom, showAll } from '../storage/record_model.ts';
+import { seeded } from '../seeded.ts';
+import { plainRecord, RecordModel, showAll } from '../storage/record_model.ts';
 import { test } from '../suite.ts';
 import { edgeParameters, edgeRuns, guardedAsync, report, shownBytes } from './edge_guard.ts';
 import { noise, spoilt, steps } from './mutations.ts';
@@ -24,7 +25,7 @@ const STATE = Uint8Array.from({ length: 60 }, (_, i) => i);
 
 /** A snapshot of several small blocks, put together by the format's own functions. */
 function specimen(seed: number): { bytes: Uint8Array; records: StoredRecord[] } {
-  const random = seededRandom(seed);
+  const random = seeded(seed);
   const model = new RecordModel();
   for (let i = 0; i < 30; i++) model.add(model.randomWrite(random, 60));
   const records = [...model.records].sort(compareRecords);

@@ -3,10 +3,10 @@
 import * as assert from 'uvu/assert';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 import {
   endAll,
   endWithTest,
-  eventually,
   type LocalCluster,
   localBasePort,
   signal,

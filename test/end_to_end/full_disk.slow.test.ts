@@ -6,17 +6,10 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { connect } from '../../src/index.ts';
 import { fillDisk, makeRoom } from '../chaos/small_disk.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
-import {
-  endAll,
-  eventually,
-  freePorts,
-  kvorum,
-  serve,
-  statusOf,
-  temporaryDirectory,
-  whenTestEnds,
-} from './processes.ts';
+import { eventually } from '../waiting.ts';
+import { endAll, kvorum, serve, statusOf, temporaryDirectory, whenTestEnds } from './processes.ts';
 
 const MIB = 1024 * 1024;
 const DISK_BYTES = 48 * MIB;

@@ -3,8 +3,9 @@ import { spawn } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
-import { endAll, freePorts, serve, temporaryDirectory } from './processes.ts';
+import { endAll, serve, temporaryDirectory } from './processes.ts';
 
 const INDEX = fileURLToPath(new URL('../../src/index.js', import.meta.url));
 const LIMIT_MS = 20_000;

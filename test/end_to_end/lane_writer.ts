@@ -11,6 +11,7 @@
  * Whoever reads that may be slow, and the pipe full: a lane waits until its acknowledgement is out, so that never more than one of its operations is unknown.
  */
 import { type BatchOperation, open, type Store } from '../../src/index.ts';
+import { sleep } from '../waiting.ts';
 
 const KEYS = 150;
 const LARGE_BYTES = 300_000;
@@ -169,7 +170,7 @@ async function write(store: Store, lane: number, from: number): Promise<never> {
 async function read(store: Store, lanes: number): Promise<never> {
   for (let round = 0; ; round++) {
     await contentsOf(store, lanes, round % 2 === 1);
-    await new Promise((resolve) => setTimeout(resolve, 100));
+    await sleep(100);
   }
 }
 

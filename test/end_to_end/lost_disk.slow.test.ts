@@ -2,16 +2,10 @@
 import { rmSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
-import {
-  endAll,
-  eventually,
-  freePorts,
-  kvorum,
-  type ServedNode,
-  serve,
-  temporaryDirectory,
-} from './processes.ts';
+import { eventually } from '../waiting.ts';
+import { endAll, kvorum, type ServedNode, serve, temporaryDirectory } from './processes.ts';
 
 const data = temporaryDirectory();
 const ports = await freePorts(6);

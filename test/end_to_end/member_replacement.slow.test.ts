@@ -3,17 +3,10 @@
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
-import {
-  endAll,
-  eventually,
-  freePorts,
-  kvorum,
-  type ServedNode,
-  serve,
-  statusOf,
-  temporaryDirectory,
-} from './processes.ts';
+import { eventually } from '../waiting.ts';
+import { endAll, kvorum, type ServedNode, serve, statusOf, temporaryDirectory } from './processes.ts';
 
 const directory = temporaryDirectory();
 

@@ -3,12 +3,12 @@ import { readdirSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 import {
   type Ended,
   endAll,
-  eventually,
-  freePorts,
   kvorum,
   type ServedNode,
   serve,

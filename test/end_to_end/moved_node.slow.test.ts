@@ -3,14 +3,13 @@
 import { cpSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/index.ts';
+import { freePorts, listenOn } from '../free_ports.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 import {
   Command,
   endAll,
-  eventually,
-  freePorts,
   kvorum,
-  listenOn,
   localBasePort,
   type ServedNode,
   serve,

@@ -4,10 +4,10 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { connect, type Store } from '../../src/index.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 import {
   endAll,
   endWithTest,
-  eventually,
   localBasePort,
   signal,
   startLocal,

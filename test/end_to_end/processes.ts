@@ -6,13 +6,14 @@
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { createServer, type Server } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
+import { freePorts, listenOn } from '../free_ports.ts';
+import { eventually } from '../waiting.ts';
 
 /** The command line, in modules. */
 export const MAIN = fileURLToPath(new URL('../../src/cli/main.js', import.meta.url));
@@ -87,51 +88,6 @@ export function signal(pid: number, name: NodeJS.Signals): void {
 /** Makes sure that a node which `kvorum local` started ends with the test. */
 export function endWithTest(pid: number): void {
   strangers.add(pid);
-}
-
-/** Loopback ports, free a moment ago, `step` apart: the first of `count`. */
-export async function freePorts(count: number, step = 1): Promise<number[]> {
-  for (let attempt = 0; attempt < 200; attempt++) {
-    // Below the range from which the system takes the ports of outgoing connections.
-    const base = 10_000 + Math.floor(Math.random() * 20_000);
-    const ports = Array.from({ length: count }, (_, i) => base + i * step);
-    const servers = await Promise.all(ports.map(listenOn));
-    const free = servers.every((server) => server !== undefined);
-    await Promise.all(servers.map((server) => server && new Promise((resolve) => server.close(resolve))));
-    if (free) return ports;
-  }
-  throw new Error('no free ports');
-}
-
-/** Holds a port, so that it is taken; undefined when it is taken already. */
-export function listenOn(port: number): Promise<Server | undefined> {
-  return new Promise((resolve) => {
-    const server = createServer();
-    server.once('error', () => resolve(undefined));
-    server.listen(port, '127.0.0.1', () => resolve(server));
-  });
-}
-
-/** Tries until `attempt` gives something other than undefined; what it throws counts as not yet. */
-export async function eventually<T>(
-  what: string,
-  attempt: () => Promise<T | undefined> | T | undefined,
-  limitMs = WAIT_MS,
-): Promise<T> {
-  const endMs = performance.now() + limitMs;
-  let last: unknown;
-  for (;;) {
-    try {
-      const value = await attempt();
-      if (value !== undefined) return value;
-    } catch (error) {
-      last = error;
-    }
-    if (performance.now() > endMs) {
-      throw new Error(`not within ${limitMs} ms: ${what}${last === undefined ? '' : `; last: ${last}`}`);
-    }
-    await new Promise((resolve) => setTimeout(resolve, 25));
-  }
 }
 
 export interface Ended {

@@ -4,6 +4,7 @@ import { renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { type EmbeddedStore, KvError, open } from '../../src/index.ts';
+import { failureIfAny } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { endAll, temporaryDirectory } from './processes.ts';
 
@@ -14,19 +15,9 @@ const SMALL = {
   preallocateBytes: 1 << 12,
 } as const;
 
-async function failureOf(work: Promise<unknown>): Promise<KvError | undefined> {
-  try {
-    await work;
-  } catch (error) {
-    if (error instanceof KvError) return error;
-    throw error;
-  }
-  return undefined;
-}
-
 async function writeUntilFailure(store: EmbeddedStore): Promise<KvError | undefined> {
   for (let i = 0; i < 20_000; i++) {
-    const failure = await failureOf(store.put(`k${i}`, 'v'.repeat(500)));
+    const failure = await failureIfAny(store.put(`k${i}`, 'v'.repeat(500)));
     if (failure !== undefined) return failure;
   }
   return undefined;
@@ -55,9 +46,9 @@ for (const what of ['removed', 'renamed']) {
     if (what === 'removed') rmSync(path, { recursive: true });
     else renameSync(path, `${path}-elsewhere`);
     assertSaysWhy(await writeUntilFailure(store), path);
-    assertSaysWhy(await failureOf(store.put('later', '1')), path);
-    assertSaysWhy(await failureOf(store.get('k0')), path);
-    assertSaysWhy(await failureOf(store.scan()[Symbol.asyncIterator]().next()), path);
+    assertSaysWhy(await failureIfAny(store.put('later', '1')), path);
+    assertSaysWhy(await failureIfAny(store.get('k0')), path);
+    assertSaysWhy(await failureIfAny(store.scan()[Symbol.asyncIterator]().next()), path);
     assert.equal(told, ['the node has failed and takes no more calls']);
     await store.close();
   });

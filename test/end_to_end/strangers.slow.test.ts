@@ -2,8 +2,9 @@
 import { connect as dial } from 'node:net';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
-import { endAll, freePorts, kvorum, serve, statusOf, temporaryDirectory } from './processes.ts';
+import { endAll, kvorum, serve, statusOf, temporaryDirectory } from './processes.ts';
 import { RecordedWriter } from './recorded_writer.ts';
 
 const CLOSED_WITHIN_MS = 15_000;

@@ -13,8 +13,9 @@ import { Etcdctl, interrupted, seen, Trio } from '../api/grpc/etcdctl.ts';
 import { requireBinaries } from '../binaries.ts';
 import { nodeEnd } from '../chaos/hello_names.ts';
 import { Links } from '../chaos/links.ts';
-import { endAllWithin, endWithTest, eventually } from '../end_to_end/processes.ts';
+import { endAllWithin, endWithTest } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
+import { eventually, sleep } from '../waiting.ts';
 import { binariesOfPostgres, Patroni } from './patroni.ts';
 
 const TOKEN_MS = 3_000;
@@ -24,8 +25,6 @@ const CALL_LIMIT_MS = 8_000;
 const TROUBLE_MS = 9_000;
 const HOLD_LEASE = fileURLToPath(new URL('../../../test/foreign/hold_lease.py', import.meta.url));
 const USER = { name: 'app', password: 'secret' };
-
-const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
 interface Held {
   readonly alive: boolean;

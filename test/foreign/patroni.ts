@@ -6,14 +6,9 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { chownSync, closeSync, existsSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import {
-  endWithTest,
-  eventually,
-  freePorts,
-  signal,
-  temporaryDirectory,
-  whenTestEnds,
-} from '../end_to_end/processes.ts';
+import { endWithTest, signal, temporaryDirectory, whenTestEnds } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
+import { eventually } from '../waiting.ts';
 
 const OWNER = 'postgres';
 const START_LIMIT_MS = 90_000;

@@ -3,9 +3,10 @@
 import { connect, createInbox, headers, type NatsConnection } from '@nats-io/transport-node';
 import { subjectsOf } from '../../src/nats/subjects.ts';
 import { requireBinaries } from '../binaries.ts';
-import { endAll, eventually } from '../end_to_end/processes.ts';
+import { endAll } from '../end_to_end/processes.ts';
 import { NatsServer } from '../nats/nats_server.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 import { checkRows, type Row, withoutSecret } from './rows.ts';
 import { SECRET, Target } from './target.ts';
 

@@ -3,8 +3,8 @@ import type { Socket } from 'node:net';
 import { errorCodeOf } from '../../src/errors.ts';
 import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { KIND_PING, KIND_PONG, KIND_REFUSAL, KIND_WELCOME } from '../../transports/peer_handshake.ts';
-import { until } from '../transports/conformance.ts';
 import { framed, Stranger } from '../transports/tcp_lab.ts';
+import { until } from '../waiting.ts';
 
 export const KVPR = Buffer.from('KVPR');
 /** The node that strangers say they are. */
@@ -32,7 +32,7 @@ export async function talk(socket: Socket, bytes: Uint8Array): Promise<string> {
     socket.write(bytes);
     socket.write(framed(Uint8Array.of(KIND_PING)));
     const isServed = (): boolean => stranger.heard.some(([kind]) => kind === KIND_PONG);
-    await until('an answer', () => stranger.closed || isServed());
+    await until(() => stranger.closed || isServed(), 'an answer');
     const said = stranger.heard.flatMap((payload) => {
       if (payload[0] === KIND_WELCOME) return ['welcome'];
       return payload[0] === KIND_REFUSAL ? [errorCodeOf(payload[1]! | (payload[2]! << 8))] : [];

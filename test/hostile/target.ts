@@ -8,7 +8,8 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
-import { Command, eventually, temporaryDirectory } from '../end_to_end/processes.ts';
+import { Command, temporaryDirectory } from '../end_to_end/processes.ts';
+import { eventually } from '../waiting.ts';
 import { ask, type TlsClient } from './whole_request.ts';
 
 /** Every password, token and value of these tests that must stay out of logs and answers has this text in it. */

@@ -8,8 +8,9 @@ import type { Grant } from '../../src/kv/model/auth_types.ts';
 import type { Compare, Operation, PlainCommand, RangeOp, TxnOp } from '../../src/kv/model/command.ts';
 import { compareKeys } from '../../src/record.ts';
 import { PLAIN_SELECTION } from '../../src/wire/commands/selection_codec.ts';
+import { bytes } from '../bytes.ts';
 import { test } from '../suite.ts';
-import { bytes, LIMITS, NO_ID } from './commands.ts';
+import { LIMITS, NO_ID } from './commands.ts';
 
 // Few and short keys, so that bounds meet.
 const shortKey = fc.uint8Array({ min: 0, max: 2, maxLength: 3 }).map((tail) => Uint8Array.of(1, ...tail));

@@ -20,6 +20,7 @@ import { StateMachine } from '../../src/kv/state_machine.ts';
 import type { StoredRecord } from '../../src/record.ts';
 import type { ClientCommandLimits } from '../../src/wire/commands/command_codec.ts';
 import { PLAIN_SELECTION } from '../../src/wire/commands/selection_codec.ts';
+import { bytes, text } from '../bytes.ts';
 import { PlainEngine } from './plain_engine.ts';
 
 export const LIMITS: StateMachineLimits & ClientCommandLimits = {
@@ -44,12 +45,6 @@ export const LIMITS: StateMachineLimits & ClientCommandLimits = {
 
 export const NO_ID: WriteId = { session: 0, sequence: 0, acknowledgedBelow: 0 };
 
-export function bytes(text: string): Uint8Array {
-  return new TextEncoder().encode(text);
-}
-export function text(view: Uint8Array): string {
-  return new TextDecoder().decode(view);
-}
 export function key(name: string): Uint8Array {
   return storedKey(bytes(name));
 }

@@ -5,20 +5,20 @@
  */
 import { spawn, spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
-import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { CommandResult, Compare, Operation, RangeOp, TxnBody } from '../../src/kv/model/command.ts';
 import type { StoredRecord } from '../../src/record.ts';
+import { base64, text } from '../bytes.ts';
+import { freePort } from '../free_ports.ts';
 import { test } from '../suite.ts';
-import { compare, keyName, nested, put, range, remove, Store, text, txn } from './commands.ts';
+import { sleep } from '../waiting.ts';
+import { compare, keyName, nested, put, range, remove, Store, txn } from './commands.ts';
 
 const { KVORUM_ETCD_RUNS = 400 } = process.env;
 const RUNS = Number(KVORUM_ETCD_RUNS);
-const base64 = (bytes: Uint8Array): string =>
-  Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('base64');
 const keyOf = (stored: Uint8Array): string => base64(stored.subarray(1));
 const names = ['a', 'b', 'c', 'd', 'e'];
 const name = fc.constantFrom(...names);
@@ -182,15 +182,6 @@ function ourText(result: CommandResult): string {
   }
 }
 
-async function freePort(): Promise<number> {
-  const server = createServer();
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-  const address = server.address();
-  await new Promise((resolve) => server.close(resolve));
-  if (address === null || typeof address === 'string') throw new Error('no port');
-  return address.port;
-}
-
 test('random transactions get the same answers from the state machine and from etcd', async () => {
   if (spawnSync('etcd', ['--version']).status !== 0) {
     console.log('skipped: etcd is not installed');
@@ -231,7 +222,7 @@ test('random transactions get the same answers from the state machine and from e
       );
       if (up) break;
       assert.ok(tries < 300, 'etcd answers within 30 s');
-      await new Promise((resolve) => setTimeout(resolve, 100));
+      await sleep(100);
     }
     const store = new Store({ maxDeleteRangeKeys: 10_000, maxCommandBytes: 1e6 });
     let agreed = 0;

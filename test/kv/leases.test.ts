@@ -8,16 +8,13 @@ import { keyOfLeaseRow, leaseRowKey, leaseRows } from '../../src/kv/model/lease_
 import { compareKeys } from '../../src/record.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../suite.ts';
-import { key, keyName, NO_ID, put, remove, Store, touch, txn, write } from './commands.ts';
+import { code, key, keyName, NO_ID, put, remove, Store, touch, txn, write } from './commands.ts';
 
 function grant(store: Store, lease: bigint, ttlMs: number): CommandResult {
   return store.run({ type: 'leaseGrant', id: NO_ID, lease, ttlMs });
 }
 function revoke(store: Store, lease: bigint): CommandResult {
   return store.run({ type: 'leaseRevoke', id: NO_ID, lease });
-}
-function code(result: CommandResult): string {
-  return result.type === 'failed' ? result.code : 'fine';
 }
 /** The keys that the index names. */
 function attached(store: Store, lease: bigint): string[] {

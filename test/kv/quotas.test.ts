@@ -5,9 +5,9 @@ import type { Command, Operation } from '../../src/kv/model/command.ts';
 import { MAX_QUOTAS, QuotaTable, shownPrefix } from '../../src/kv/quotas.ts';
 import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
+import { bytes } from '../bytes.ts';
 import { test } from '../suite.ts';
 import {
-  bytes,
   code,
   compare,
   key,

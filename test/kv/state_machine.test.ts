@@ -5,6 +5,7 @@ import { allExpiryRows, dueKeysRange, expiryRowKey, parseExpiryRow } from '../..
 import type { KvEvent } from '../../src/kv/model/command.ts';
 import { MAX_KEY_BYTES, MAX_TXN_OPERATIONS, MAX_VALUE_BYTES } from '../../src/kv/model/limits.ts';
 import { findWriteConflict } from '../../src/kv/write_conflict.ts';
+import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
 import {
   asTxn,
@@ -18,7 +19,6 @@ import {
   remove,
   Store,
   shown,
-  text,
   touch,
   txn,
   write,

@@ -19,8 +19,9 @@ import type {
 import { keyOfLeaseRow, leaseRows } from '../../src/kv/model/lease_rows.ts';
 import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
+import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
-import { keyName, NO_ID, Store, type shown, text } from './commands.ts';
+import { keyName, NO_ID, Store, type shown } from './commands.ts';
 import { anyCommand, NAMES } from './random_commands.ts';
 
 interface Item {

@@ -5,8 +5,9 @@ import { KvError } from '../../src/errors.ts';
 import type { KvEvent } from '../../src/kv/model/command.ts';
 import { type WatcherOptions, type WatcherSink, WatchHub } from '../../src/kv/watch/watch_hub.ts';
 import { type Watched, WatcherIndex } from '../../src/kv/watch/watcher_index.ts';
+import { bytes } from '../bytes.ts';
 import { test } from '../suite.ts';
-import { bytes, key, keyName } from './commands.ts';
+import { key, keyName } from './commands.ts';
 
 function event(name: string, revision: number, value = '', previous?: string): KvEvent {
   const record = {

@@ -10,8 +10,9 @@ import { rangeHolds } from '../../src/kv/model/key_order.ts';
 import { WatchHistoryCollector } from '../../src/kv/watch/watch_history.ts';
 import { type LaggingWatcher, type WatchFilters, WatchHub } from '../../src/kv/watch/watch_hub.ts';
 import type { StoredRecord } from '../../src/record.ts';
+import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
-import { key, keyName, put, remove, Store, text, txn, write } from './commands.ts';
+import { key, keyName, put, remove, Store, txn, write } from './commands.ts';
 
 interface Watcher {
   id: number;

@@ -7,14 +7,9 @@ import { parse, stringify } from 'yaml';
 import { issueCertificate, makeAuthority } from '../../src/certificates/authority.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { connect } from '../../src/connect.ts';
-import {
-  eventually,
-  freePorts,
-  type ServedNode,
-  serve,
-  signal,
-  temporaryDirectory,
-} from '../end_to_end/processes.ts';
+import { type ServedNode, serve, signal, temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
+import { eventually } from '../waiting.ts';
 import { PROMETHEUS_FOLDER } from './deploy_files.ts';
 import { Prometheus } from './prometheus.ts';
 

@@ -2,7 +2,9 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { PrometheusClient, type Sample } from '../../deploy/grafana/picture/prometheus_client.ts';
-import { eventually, freePorts, temporaryDirectory, whenTestEnds } from '../end_to_end/processes.ts';
+import { temporaryDirectory, whenTestEnds } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
+import { eventually } from '../waiting.ts';
 
 export interface RuleState {
   readonly name: string;

@@ -7,13 +7,13 @@ import { requireBinaries } from '../binaries.ts';
 import {
   endAll,
   endWithTest,
-  eventually,
   localBasePort,
   signal,
   startLocal,
   temporaryDirectory,
 } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 
 if (requireBinaries(['nats-server']) !== undefined) {
   test('three nodes over a NATS server of their own: writes go on after its death, and it ends with them', async () => {

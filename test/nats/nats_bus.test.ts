@@ -9,7 +9,7 @@ import { NatsBus } from '../../src/nats/nats_bus.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { requireBinaries } from '../binaries.ts';
 import { test } from '../suite.ts';
-import { until } from '../transports/conformance.ts';
+import { until } from '../waiting.ts';
 import { NatsServer } from './nats_server.ts';
 
 const binaries = requireBinaries(['nats-server']);
@@ -46,9 +46,9 @@ if (binaries !== undefined) {
     let received = 0;
     for (const subject of ['refused.1', 'refused.2', 'refused.3']) bus.subscribe(subject, () => undefined);
     bus.subscribe('allowed', () => void received++);
-    await until('many tries', () => retries >= 30);
+    await until(() => retries >= 30, 'many tries');
     bus.publish('allowed', new Uint8Array(0));
-    await until('the message', () => received === 1);
+    await until(() => received === 1, 'the message');
     assert.is(reports.filter((message) => /refused/.test(message)).length, 3, reports.join('\n'));
     assert.match(bus.problem ?? '', /refused/);
     await bus.close();
@@ -70,8 +70,8 @@ if (binaries !== undefined) {
       new NatsBus({ ...common, servers: [server.address], user: 'a', passwordFile }),
     ];
     const broken = new NatsBus({ ...common, servers: ['nats://a:p@1:2@[::'] });
-    await until('both are let in', () => buses.every(({ connected }) => connected));
-    await until('the address without an end is named', () => broken.problem !== undefined);
+    await until(() => buses.every(({ connected }) => connected), 'both are let in');
+    await until(() => broken.problem !== undefined, 'the address without an end is named');
     assert.not.match(reports.join('\n'), 'p@1:2');
     await Promise.all([...buses, broken].map((bus) => bus.close()));
     await server.stop();
@@ -83,15 +83,15 @@ if (binaries !== undefined) {
     const received: string[] = [];
     const left = bus.subscribe('left', ({ subject }) => void received.push(subject));
     bus.subscribe('kept', ({ subject }) => void received.push(subject));
-    await until('the connection', () => bus.connected);
+    await until(() => bus.connected, 'the connection');
     await server.kill();
-    await until('the loss', () => !bus.connected);
+    await until(() => !bus.connected, 'the loss');
     await left.drain();
     await server.start();
-    await until('the connection again', () => bus.connected);
+    await until(() => bus.connected, 'the connection again');
     bus.publish('left', new Uint8Array(0));
     bus.publish('kept', new Uint8Array(0));
-    await until('what was kept', () => received.length > 0);
+    await until(() => received.length > 0, 'what was kept');
     assert.equal(received, ['kept']);
     await bus.close();
     await server.stop();

@@ -5,7 +5,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { endWithTest } from '../end_to_end/processes.ts';
-import { until } from '../transports/conformance.ts';
+import { until } from '../waiting.ts';
 
 export class NatsServer {
   readonly #binary: string;
@@ -56,13 +56,13 @@ export class NatsServer {
       log += chunk;
     });
     let ports = '';
-    await until('the NATS server to listen', () => {
+    await until(() => {
       if (child.exitCode !== null) throw new Error(`nats-server ended: ${log}`);
       const name = readdirSync(this.#folder).find((one) => one.endsWith(`_${child.pid}.ports`));
       // It is there before it is written.
       if (name !== undefined) ports = readFileSync(join(this.#folder, name), 'utf8').trim();
       return ports.endsWith('}') && /Server is ready/.test(log);
-    });
+    }, 'the NATS server to listen');
     const { nats } = JSON.parse(ports);
     this.#port = Number(new URL(nats[0]).port);
   }

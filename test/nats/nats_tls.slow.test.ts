@@ -8,7 +8,7 @@ import { realPorts } from '../../src/real_ports.ts';
 import { requireBinaries } from '../binaries.ts';
 import { type CertificateFiles, testCertificates } from '../certificates.ts';
 import { test } from '../suite.ts';
-import { until } from '../transports/conformance.ts';
+import { until } from '../waiting.ts';
 import { NatsServer } from './nats_server.ts';
 
 const binaries = requireBinaries(['nats-server']);
@@ -35,13 +35,13 @@ if (binaries !== undefined) {
       tlsKeyFile,
     });
     try {
-      await until('the first connection', () => bus.connected);
+      await until(() => bus.connected, 'the first connection');
       // From now on the server knows the second certificate only.
       use(issue('second', { usage: 'client' }));
       await broker.kill();
-      await until('the connection to break', () => !bus.connected);
+      await until(() => !bus.connected, 'the connection to break');
       await broker.start(`${tls}\nauthorization { users [ { user: "CN=second" } ] }`);
-      await until('the connection with the new certificate', () => bus.connected);
+      await until(() => bus.connected, 'the connection with the new certificate');
       assert.is(bus.problem, undefined);
     } finally {
       await bus.close();

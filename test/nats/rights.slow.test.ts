@@ -14,11 +14,12 @@ import { type Server, startServer } from '../../src/server.ts';
 import { NatsWay } from '../../transports/nats.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { requireBinaries } from '../binaries.ts';
-import { endAllWithin, freePorts, temporaryDirectory } from '../end_to_end/processes.ts';
+import { endAllWithin, temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { failureOf } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
-import { until } from '../transports/conformance.ts';
+import { until } from '../waiting.ts';
 import { NatsServer } from './nats_server.ts';
 
 const binaries = requireBinaries(['nats-server']);
@@ -112,10 +113,10 @@ if (binaries !== undefined) {
         await impostor.start({ frame: () => undefined, connected: () => void heard.push('connected') });
         impostor.setPeer(2, 'nats://node-2');
       }
-      await until('both are turned away', () => {
+      await until(() => {
         const all = failures.join('\n');
         return /node-1: .*no handshake/.test(all) && /nats:\/\/node-3 is node 3, not 1/.test(all);
-      });
+      }, 'both are turned away');
       assert.equal(heard, []);
     } finally {
       await Promise.all(impostors.map((impostor) => impostor.close()));
@@ -131,7 +132,7 @@ if (binaries !== undefined) {
     try {
       const refused = (): boolean =>
         nodes.loggers.every((logger) => /authorization/i.test(logger.of('warn').join()));
-      await until('every node says why', refused);
+      await until(refused, 'every node says why');
       const options = { servers: [nats.address], user: 'a', password: 'wrong' };
       const failure = await failureOf(connect({ nats: options, timeoutMs: 1_000 }));
       assert.is(failure.code, 'UNAVAILABLE');

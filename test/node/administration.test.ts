@@ -9,7 +9,8 @@ import { throughPipeline } from '../../src/service/pipeline.ts';
 import { ACTIONS, actionGrant, actionKey, actionOf, parseAction } from '../../src/wire/commands/actions.ts';
 import { checkAuthChange } from '../../src/wire/commands/as_user.ts';
 import { FakeService, FakeStore } from '../api/fake_service.ts';
-import { bytes, key, LIMITS } from '../kv/commands.ts';
+import { bytes } from '../bytes.ts';
+import { key, LIMITS } from '../kv/commands.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 

@@ -9,10 +9,12 @@ import type { CallOptions, Service } from '../../src/service/service.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import type { AuthRequest } from '../../src/wire/messages/auth_messages.ts';
 import type { WatchBatch } from '../../src/wire/messages/messages.ts';
-import { bytes, key, put, range, txn, write } from '../kv/commands.ts';
+import { bytes } from '../bytes.ts';
+import { key, put, range, txn, write } from '../kv/commands.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, until } from './cluster_lab.ts';
+import { sleep, until } from '../waiting.ts';
+import { ClusterLab } from './cluster_lab.ts';
 
 const ROOT_CALL: CallOptions = { identity: THE_CLUSTER };
 const READ = { level: 'linearizable', minRevision: 0, revision: 0 } as const;
@@ -155,7 +157,7 @@ test('a watch outlives its token, whoever else gets other rights meanwhile', asy
     };
     const request = { start: key('a'), end: key('b'), fromRevision: 0, prevKv: false };
     await service.watch(request, sink, { identity: { ...identity, expiresAtMs } });
-    while (ports.clock.wallMs() <= expiresAtMs) await new Promise((resolve) => setTimeout(resolve, 50));
+    while (ports.clock.wallMs() <= expiresAtMs) await sleep(50);
     await changes(service, { type: 'roleAdd', role: 'other' });
     await writes(service, THE_CLUSTER, put('a1', ''));
     await until(() => seen.length > 0, 'the watch to tell');

@@ -9,9 +9,12 @@ import * as assert from 'uvu/assert';
 import { checkHistory } from '../../src/history/linearizability.ts';
 import { resultText } from '../../src/history/report.ts';
 import { firstSeed, timeBudgetMs } from '../budget.ts';
+import { text } from '../bytes.ts';
+import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
-import { Chaos, seeded } from './chaos.ts';
-import { ClusterLab, text, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { Chaos } from './chaos.ts';
+import { ClusterLab } from './cluster_lab.ts';
 import { RegisterClients } from './register_clients.ts';
 import { assertSameState, eventsOf } from './state_dump.ts';
 

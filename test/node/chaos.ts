@@ -5,6 +5,7 @@
  */
 import { KvError } from '../../src/errors.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
+import { sleep } from '../waiting.ts';
 import type { ClusterLab, LabNode } from './cluster_lab.ts';
 
 const MAX_MEMBERS = 5;
@@ -34,18 +35,6 @@ const ACTIONS = [
 ] as const;
 type Action = (typeof ACTIONS)[number];
 
-/** mulberry32 */
-export function seeded(seed: number): () => number {
-  let a = seed >>> 0;
-  return () => {
-    a = (a + 0x6d2b79f5) >>> 0;
-    let t = a;
-    t = Math.imul(t ^ (t >>> 15), t | 1);
-    t ^= t + Math.imul(t ^ (t >>> 7), t | 61);
-    return ((t ^ (t >>> 14)) >>> 0) / 2 ** 32;
-  };
-}
-
 export class Chaos {
   readonly #lab: ClusterLab;
   readonly #random: () => number;
@@ -63,7 +52,7 @@ export class Chaos {
     while (performance.now() < end) {
       const action = ACTIONS[Math.floor(this.#random() * ACTIONS.length)]!;
       await this.#do(action);
-      await new Promise((resolve) => setTimeout(resolve, 50 + this.#random() * 350));
+      await sleep(50 + this.#random() * 350);
     }
   }
 

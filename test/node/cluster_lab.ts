@@ -19,6 +19,7 @@ import { ScryptPasswords } from '../../src/security/passwords.ts';
 import { type LossRule, MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import type { MemberAddResponse } from '../../src/wire/messages/messages.ts';
 import { MemoryNetwork } from '../../transports/memory.ts';
+import { sleep, until } from '../waiting.ts';
 import { diskOfThisLife } from './disk_of_this_life.ts';
 import { SleepyPorts } from './sleepy_ports.ts';
 
@@ -211,26 +212,11 @@ export class ClusterLab {
   }
 }
 
+export const health = ({ node }: LabNode): string => node.service.status().health;
+
 function memberOf(id: number): Member {
   return { id, peerAddress: `memory:${id}`, clientAddress: `client:${id}` };
 }
-
-/** Waits for a condition; fails with its name after WAIT_MS. */
-export async function until(
-  test: () => boolean | Promise<boolean>,
-  what: string,
-  waitMs = WAIT_MS,
-): Promise<void> {
-  const deadline = Date.now() + waitMs;
-  while (!(await test())) {
-    if (Date.now() > deadline) throw new Error(`waited ${waitMs} ms for ${what}`);
-    await new Promise((resolve) => setTimeout(resolve, 5));
-  }
-}
-
-const decoder = new TextDecoder();
-export const text = (bytes: Uint8Array | undefined): string | undefined =>
-  bytes === undefined ? undefined : decoder.decode(bytes);
 
 /** Puts with retries, as a client does: gives the revision. */
 export async function persistentPut(lab: ClusterLab, key: string, value: string): Promise<void> {
@@ -244,7 +230,7 @@ export async function persistentPut(lab: ClusterLab, key: string, value: string)
       return;
     } catch (error) {
       if (!(error as KvError).retryable || Date.now() > deadline) throw error;
-      await new Promise((resolve) => setTimeout(resolve, 10));
+      await sleep(10);
     }
   }
 }

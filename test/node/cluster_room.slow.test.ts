@@ -2,10 +2,11 @@
 // waits: for room on small disks
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
-import { KvError } from '../../src/errors.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, persistentPut, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab, persistentPut } from './cluster_lab.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -15,16 +16,6 @@ const CONFIG: ConfigInput = {
   node: { requestTimeoutMs: 1_000 },
 };
 const VALUE = 'x'.repeat(40 * KIB);
-
-async function codeOf(call: Promise<unknown>): Promise<string> {
-  return call.then(
-    () => 'done',
-    (error: unknown) => {
-      if (error instanceof KvError) return error.code;
-      throw error;
-    },
-  );
-}
 
 /** Somebody else takes what room there is, but for `leftBytes`. */
 function takeRoom(disk: MemoryDisk, leftBytes: number): void {
@@ -64,9 +55,9 @@ test('where most disks are full only deletes are taken, also by a leader that ha
       async () => (await codeOf(leader.store.put('more', VALUE))) === 'NO_SPACE',
       'puts to be refused',
     );
-    await until(async () => (await codeOf(leader.store.delete('key-1'))) === 'done', 'a delete to be taken');
+    await until(async () => (await codeOf(leader.store.delete('key-1'))) === 'fine', 'a delete to be taken');
     for (const disk of others) disk.capacityBytes = Number.POSITIVE_INFINITY;
-    await until(async () => (await codeOf(leader.store.put('more', VALUE))) === 'done', 'puts to be taken');
+    await until(async () => (await codeOf(leader.store.put('more', VALUE))) === 'fine', 'puts to be taken');
   } finally {
     await lab.stop();
   }

@@ -11,9 +11,11 @@ import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES, type LossRule } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { timeBudgetMs } from '../budget.ts';
+import { text } from '../bytes.ts';
+import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
-import { seeded } from './chaos.ts';
-import { ClusterLab, text, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab } from './cluster_lab.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;

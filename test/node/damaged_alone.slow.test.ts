@@ -4,21 +4,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded.ts';
-import { KvError } from '../../src/errors.ts';
+import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
 const MIB = 1024 * 1024;
 const textOf = (i: number): string => `<value ${i}>`.padEnd(2_000, '.');
-
-async function codeOf(call: Promise<unknown>): Promise<string> {
-  try {
-    await call;
-    return 'ok';
-  } catch (error) {
-    if (!(error instanceof KvError)) throw error;
-    return error.code;
-  }
-}
 
 for (const durability of ['os', 'fsync'] as const) {
   test(`a write that meets damage is refused, and the store goes on, also after it was opened again (${durability})`, async () => {
@@ -56,7 +46,7 @@ for (const durability of ['os', 'fsync'] as const) {
           'CORRUPT',
         );
         assert.is(await store.get('x'), undefined, 'nothing of the refused batch is there');
-        assert.is(await codeOf(store.put('k1400', `life ${life}`)), 'ok');
+        assert.is(await codeOf(store.put('k1400', `life ${life}`)), 'fine');
         assert.is(String(Buffer.from((await store.get('k1400'))!)), `life ${life}`);
         await store.close();
       }

@@ -8,9 +8,11 @@ import type { ConfigInput } from '../../src/config.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { DiskError } from '../../src/storage/disk/disk.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { text } from '../bytes.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, type LabNode, persistentPut, text, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab, health, type LabNode, persistentPut } from './cluster_lab.ts';
 
 const KIB = 1024;
 const KEYS = 60;
@@ -87,8 +89,6 @@ async function holdsAll({ store, id }: LabNode): Promise<void> {
   }
   assert.is(seen.length, KEYS);
 }
-
-const health = ({ node }: LabNode): string => node.service.status().health;
 
 async function filesBelow(disk: MemoryDisk, path: string): Promise<string[]> {
   const files: string[] = [];

@@ -5,8 +5,10 @@ import type { WatchEvent } from '../../src/client/types/store_types.ts';
 import type { KvError } from '../../src/errors.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
+import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, persistentPut, text, until } from './cluster_lab.ts';
+import { sleep, until } from '../waiting.ts';
+import { ClusterLab, persistentPut } from './cluster_lab.ts';
 
 const MIB = 1024 * 1024;
 
@@ -93,7 +95,7 @@ test('a watcher that reads slowly loses nothing and keeps memory bounded', async
     const watching = (async () => {
       for await (const event of store.watch({ prefix: 'w/', signal: stop.signal })) {
         seen.push(Number(text(event.value)!.slice(0, 6)));
-        if (seen.length % 50 === 0) await new Promise((resolve) => setTimeout(resolve, 5));
+        if (seen.length % 50 === 0) await sleep(5);
       }
     })();
     await store.put('w/start', '000000');

@@ -2,10 +2,12 @@
 
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
-import { KvError } from '../../src/errors.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
+import { text } from '../bytes.ts';
+import { failureIfAny } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, type LabNode, text, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab, health, type LabNode } from './cluster_lab.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -16,24 +18,12 @@ const CONFIG: ConfigInput = {
 
 const keyOf = (i: number): string => `key-${String(i).padStart(5, '0')}`;
 
-async function failureOf(call: Promise<unknown>): Promise<KvError | undefined> {
-  try {
-    await call;
-    return undefined;
-  } catch (error) {
-    if (error instanceof KvError) return error;
-    throw error;
-  }
-}
-
 /** False: there was no room at that moment. */
 async function isPut(store: LabNode['store'], key: string, value: string): Promise<boolean> {
-  const failure = await failureOf(store.put(key, value));
+  const failure = await failureIfAny(store.put(key, value));
   assert.ok(failure === undefined || failure.code === 'NO_SPACE', failure?.message);
   return failure === undefined;
 }
-
-const health = ({ node }: LabNode): string => node.service.status().health;
 
 /** Writes until the disk takes no more. Gives how many keys there are. */
 async function fill(lab: ClusterLab): Promise<number> {
@@ -45,7 +35,7 @@ async function fill(lab: ClusterLab): Promise<number> {
   await until(async () => (await reserveFileBytes(lab)) >= MIB, 'the reserve');
   disk.capacityBytes = disk.usedBytes() + 2 * MIB;
   for (; ; count++) {
-    const refused = await failureOf(store.put(keyOf(count), `${count}:`.padEnd(40 * KIB, 'x')));
+    const refused = await failureIfAny(store.put(keyOf(count), `${count}:`.padEnd(40 * KIB, 'x')));
     if (refused === undefined) continue;
     assert.is(refused.code, 'NO_SPACE', refused.message);
     if ((await reserveFileBytes(lab)) === 0 && health(lab.node(1)) === 'NO_SPACE') return count;
@@ -64,12 +54,12 @@ for (const restarted of [false, true]) {
     try {
       const count = await fill(lab);
       const disk = lab.disks.get(1)!;
-      assert.is((await failureOf(lab.node(1).store.put('more', 'x')))?.code, 'NO_SPACE');
+      assert.is((await failureIfAny(lab.node(1).store.put('more', 'x')))?.code, 'NO_SPACE');
       const mixed = lab.node(1).store.batch([
         { type: 'delete', key: keyOf(0) },
         { type: 'put', key: 'more', value: 'x' },
       ]);
-      assert.is((await failureOf(mixed))?.code, 'NO_SPACE', 'only deletes');
+      assert.is((await failureIfAny(mixed))?.code, 'NO_SPACE', 'only deletes');
       assert.is(text(await lab.node(1).store.get(keyOf(3)))?.slice(0, 2), '3:', 'reads go on');
       if (restarted) {
         await lab.stopNode(1);
@@ -83,7 +73,7 @@ for (const restarted of [false, true]) {
       const remove = (): Promise<unknown> =>
         store.txn({ then: [{ type: 'deleteRange', start: keyOf(1), end: keyOf(count) }] });
       // The log finds the room within a second or so.
-      await until(async () => (await failureOf(remove())) === undefined, 'the delete to be taken');
+      await until(async () => (await failureIfAny(remove())) === undefined, 'the delete to be taken');
       await until(() => health(lab.node(1)) === 'ok', 'the store to heal');
       await until(() => isPut(store, 'more', 'x'), 'writes to go on');
       assert.is(text(await store.get(keyOf(0)))?.slice(0, 2), '0:');

@@ -1,15 +1,16 @@
 /** What earlier releases cannot handle is used only once every member knows it; test/releases/rolling.slow.test.ts shows the same with nodes of release 0.1.0. */
 // waits: for elections
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../src/errors.ts';
 import type { KvorumNode } from '../../src/node/node.ts';
 import { FEATURES } from '../../src/node/upgrade/features.ts';
 import { THE_CLUSTER } from '../../src/security/identity.ts';
 import { actionGrant } from '../../src/wire/commands/actions.ts';
 import { encodeJson } from '../../src/wire/peer_codec.ts';
-import { codeOf } from '../outcomes.ts';
+import { text } from '../bytes.ts';
+import { codeOf, failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, type LabNode, text, until, withLab } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab, type LabNode, withLab } from './cluster_lab.ts';
 
 /** A refusal holds for five seconds: here, for a tenth of that. */
 const HURRY = 10;
@@ -18,11 +19,6 @@ const grant = (node: KvorumNode) =>
   node.service.auth.change(
     { type: 'roleGrant', role: 'keepers', grant: actionGrant('members') },
     { identity: THE_CLUSTER },
-  );
-const refusalOf = (work: Promise<unknown>): Promise<KvError> =>
-  work.then(
-    () => assert.unreachable(),
-    (error) => error,
   );
 
 /** Release 0.1.0 leaves no note in a data directory. */
@@ -71,13 +67,13 @@ test('an upgraded cluster waits for its finish, and a member of an earlier relea
     await node.service.auth.change({ type: 'roleAdd', role: 'keepers' });
     const upgrade = answerAsRelease010(old);
     for (const use of [() => grant(node), () => node.features.finish()]) {
-      const error = await refusalOf(use());
+      const error = await failureOf(use());
       assert.is(error.code, 'UNSUPPORTED');
       assert.match(error.message, `node ${old.id} (memory:${old.id}) runs 0.1.0`);
       assert.match(error.message, 'kvorum upgrade finish');
     }
     upgrade();
-    assert.match((await refusalOf(grant(node))).message, 'run "kvorum upgrade finish"');
+    assert.match((await failureOf(grant(node))).message, 'run "kvorum upgrade finish"');
     const status = await node.features.status();
     assert.equal([status.level, status.heldBack.length], [0, Object.keys(FEATURES).length]);
     assert.match(status.waitingFor, 'run "kvorum upgrade finish"');

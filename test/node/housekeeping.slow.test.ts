@@ -5,7 +5,8 @@ import type { KvError } from '../../src/errors.ts';
 import { FollowerNeeds } from '../../src/node/background/housekeeping.ts';
 import type { RaftCore } from '../../src/raft/types.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab } from './cluster_lab.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;

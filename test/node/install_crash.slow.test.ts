@@ -8,9 +8,10 @@ import type { ConfigInput } from '../../src/config.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { timeBudgetMs } from '../budget.ts';
+import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
-import { seeded } from './chaos.ts';
-import { ClusterLab, type LabNode, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab, type LabNode } from './cluster_lab.ts';
 import { assertSameState } from './state_dump.ts';
 
 const KIB = 1024;

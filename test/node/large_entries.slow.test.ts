@@ -2,7 +2,8 @@
 
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import { ClusterLab, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab } from './cluster_lab.ts';
 import { assertSameState } from './state_dump.ts';
 
 const KIB = 1024;

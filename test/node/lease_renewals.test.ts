@@ -1,8 +1,8 @@
 /** Keep-alives gathered into few commands. */
 
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../src/errors.ts';
 import { LeaseRenewals } from '../../src/node/calls/lease_renewals.ts';
+import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
 class Bench {
@@ -36,13 +36,6 @@ class Bench {
     this.timers = this.timers.filter(({ atMs }) => atMs > this.nowMs);
     for (const { run } of due) run();
   }
-}
-
-async function codeOf(promise: Promise<unknown>): Promise<string> {
-  return promise.then(
-    () => 'fine',
-    (error: KvError) => error.code,
-  );
 }
 
 test('the first goes at once, those that follow together; each gets its own answer', async () => {

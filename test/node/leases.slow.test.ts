@@ -6,9 +6,11 @@ import type { CommandResult } from '../../src/kv/model/command.ts';
 import { userKey } from '../../src/kv/model/keyspace.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../src/wire/commands/write_id.ts';
+import { text } from '../bytes.ts';
 import { put } from '../kv/commands.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, LAB_CONFIG, type LabNode, text, until } from './cluster_lab.ts';
+import { sleep, until } from '../waiting.ts';
+import { ClusterLab, LAB_CONFIG, type LabNode } from './cluster_lab.ts';
 
 const LEASES_CONFIG = { ...LAB_CONFIG, limits: { minLeaseTtlMs: 50 } };
 
@@ -45,7 +47,7 @@ test('a lease ends after its time with its keys; one that is kept alive through 
       for (let at = 0; !stop; at++) {
         const { service } = (at % 2 === 0 ? leader : follower).node;
         assert.is((await service.leases.keepAlive(kept)).ttlMs, 400);
-        await new Promise((resolve) => setTimeout(resolve, 60));
+        await sleep(60);
       }
     })();
     const states = await follower.node.service.leases.timeToLive(short, true);

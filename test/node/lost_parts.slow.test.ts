@@ -3,9 +3,11 @@
 import * as assert from 'uvu/assert';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { text } from '../bytes.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, text, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab } from './cluster_lab.ts';
 
 /** A node that has flushed and was stopped. */
 async function stopped(): Promise<ClusterLab> {

@@ -2,10 +2,11 @@
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { type ConfigInput, parseConfig } from '../../src/config.ts';
-import type { KvError } from '../../src/errors.ts';
 import { encodeState } from '../../src/wire/state_codec.ts';
+import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, LAB_CONFIG, type LabNode, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab, LAB_CONFIG, type LabNode } from './cluster_lab.ts';
 import { assertSameState } from './state_dump.ts';
 
 const KIB = 1024;
@@ -91,12 +92,6 @@ async function assertRefusals(store: Store): Promise<void> {
   assert.is(await codeOf(store.auth.addUser('dan', undefined)), 'REQUEST_TOO_LARGE');
   assert.is(await codeOf(store.auth.addRole('dan')), 'REQUEST_TOO_LARGE');
 }
-
-const codeOf = (call: Promise<unknown>): Promise<string> =>
-  call.then(
-    () => 'done',
-    (error: KvError) => error.code,
-  );
 
 test('a start with lower limits takes nothing back, and refuses what goes beyond them', async () => {
   const lab = await ClusterLab.start(1);

@@ -6,11 +6,11 @@ import type { Alarm } from '../../src/kv/model/maintenance_command.ts';
 import type { KvService } from '../../src/node/calls/kv_service.ts';
 import { findDiffering } from '../../src/node/calls/maintenance_service.ts';
 import type { MemberHash } from '../../src/wire/messages/maintenance_messages.ts';
+import { bytes, text } from '../bytes.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { type ClusterLab, text, until, withLab } from './cluster_lab.ts';
-
-const bytes = (words: string): Uint8Array => new TextEncoder().encode(words);
+import { until } from '../waiting.ts';
+import { type ClusterLab, withLab } from './cluster_lab.ts';
 
 function servicesOf(lab: ClusterLab): KvService[] {
   return [...lab.nodes.values()].map(({ node }) => node.service);

@@ -2,8 +2,10 @@
 
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
+import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, type LabNode, persistentPut, text, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab, type LabNode, persistentPut } from './cluster_lab.ts';
 
 const MIB = 1024 * 1024;
 

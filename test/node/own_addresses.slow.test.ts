@@ -7,7 +7,8 @@ import type { MemberAddRequest } from '../../src/wire/messages/messages.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
-import { type ClusterLab, type LabNode, until, withLab } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { type ClusterLab, type LabNode, withLab } from './cluster_lab.ts';
 
 const HOSTS: Readonly<Record<string, readonly string[]>> = {
   memory: ['10.0.0.2', '10.0.0.9'],

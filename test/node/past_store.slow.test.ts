@@ -11,9 +11,10 @@ import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { salvageEntries } from '../../src/storage/log/salvage.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { EntryBuilder, EntryReader } from '../../src/wire/commands/entry_codec.ts';
+import { text } from '../bytes.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, LAB_CONFIG, text } from './cluster_lab.ts';
+import { ClusterLab, LAB_CONFIG } from './cluster_lab.ts';
 
 const config = parseConfig(LAB_CONFIG);
 const ports = realPorts();

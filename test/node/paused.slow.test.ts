@@ -2,11 +2,12 @@
 
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
+import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, text, until } from './cluster_lab.ts';
+import { sleep, until } from '../waiting.ts';
+import { ClusterLab } from './cluster_lab.ts';
 
 const SLEEP_MS = 500;
-const nap = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
 /** undefined: refused. */
 async function read(
@@ -33,7 +34,7 @@ for (const who of ['leader', 'follower'] as const) {
         );
         const awake = [...lab.nodes.values()].find(({ id }) => id !== sleeper.id && id !== leader.id)!;
         lab.sleep(sleeper.id);
-        await nap(SLEEP_MS);
+        await sleep(SLEEP_MS);
         await until(
           () =>
             awake.store.put('x', 'new', { timeoutMs: 300 }).then(
@@ -47,7 +48,7 @@ for (const who of ['leader', 'follower'] as const) {
         lab.wake(sleeper.id, first);
         for (let i = 0; i < 40; i++) {
           for (const level of ['linearizable', 'sequential']) answers.push(read(sleeper.store, level));
-          await nap(i < 20 ? 0 : 5);
+          await sleep(i < 20 ? 0 : 5);
         }
         for (const answer of await Promise.all(answers))
           assert.ok(answer === undefined || answer === 'new', `a stale answer: ${answer}`);
@@ -71,14 +72,14 @@ test('a node that slept and finds itself cut off answers neither', async () => {
     const sleeper = lab.follower(leader);
     const others = [...lab.nodes.keys()].filter((id) => id !== sleeper.id);
     lab.sleep(sleeper.id);
-    await nap(SLEEP_MS);
+    await sleep(SLEEP_MS);
     await leader.store.put('x', 'new');
     for (const other of others) lab.network.setLink(other, sleeper.id, { blocked: true });
     sleeper.ports.wake();
     for (let i = 0; i < 30; i++) {
       const started = read(sleeper.store, 'sequential');
-      assert.not.equal(await Promise.race([started, nap(5).then(() => 'no answer yet')]), 'old');
-      await nap(2);
+      assert.not.equal(await Promise.race([started, sleep(5).then(() => 'no answer yet')]), 'old');
+      await sleep(2);
     }
     lab.network.heal();
     await until(async () => (await read(sleeper.store, 'sequential')) === 'new', 'reads to go on');

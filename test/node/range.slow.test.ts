@@ -1,11 +1,11 @@
 /** Ranges outside of transactions, on running nodes: at one revision, bounded, and the same as the plainest evaluation of what they ask. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
 import type { SortOrder, SortTarget } from '../../src/kv/model/command.ts';
 import { storedKey, USER_SPACE_END, USER_SPACE_START } from '../../src/kv/model/keyspace.ts';
 import { PLAIN_SELECTION } from '../../src/wire/commands/selection_codec.ts';
 import type { RangeRequest, RangeResponse } from '../../src/wire/messages/messages.ts';
+import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
@@ -22,13 +22,6 @@ const request = (more: Partial<RangeRequest> = {}): RangeRequest => ({
 });
 const names = ({ records }: RangeResponse): string[] =>
   records.map((record) => Buffer.from(record.key.subarray(1)).toString());
-
-async function codeOf(work: Promise<unknown>): Promise<string> {
-  return work.then(
-    () => 'fine',
-    (error: unknown) => (error instanceof KvError ? error.code : String(error)),
-  );
-}
 
 test('a range answers as filtering, sorting and cutting all keys of its revision would', async () => {
   const lab = await ClusterLab.start(1);

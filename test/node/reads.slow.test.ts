@@ -1,17 +1,12 @@
 /** What the three read levels promise, on a healthy cluster, on a follower that lags, and on a node that is cut off. */
 
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../src/errors.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
+import { text } from '../bytes.ts';
+import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, persistentPut, text, until } from './cluster_lab.ts';
-
-function codeOf(promise: Promise<unknown>): Promise<string> {
-  return promise.then(
-    () => 'answered',
-    (error: KvError) => error.code,
-  );
-}
+import { until } from '../waiting.ts';
+import { ClusterLab, persistentPut } from './cluster_lab.ts';
 
 test('a linearizable read through any node sees every write that was acknowledged before it', async () => {
   const lab = await ClusterLab.start(3);
@@ -45,7 +40,7 @@ test('a node that is cut off refuses linearizable and sequential reads and still
     assert.is(text(await cut.store.get('x', { level: 'eventual' })), 'old');
     const linearizable = codeOf(cut.store.get('x'));
     lab.network.heal();
-    assert.is(await linearizable, 'answered');
+    assert.is(await linearizable, 'fine');
     assert.is(text(await cut.store.get('x')), 'new');
   } finally {
     await lab.stop();

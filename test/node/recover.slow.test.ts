@@ -9,10 +9,12 @@ import { realPorts } from '../../src/real_ports.ts';
 import { DiskError } from '../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
+import { text } from '../bytes.ts';
 import { failureOf } from '../outcomes.ts';
+import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
-import { seeded } from './chaos.ts';
-import { ClusterLab, LAB_CONFIG, text, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab, LAB_CONFIG } from './cluster_lab.ts';
 
 const PATH = 'node-2';
 const KEYS = 30;

@@ -5,7 +5,9 @@ import { KvError } from '../../src/errors.ts';
 import type { Operation } from '../../src/history/model/history.ts';
 import type { JsonValue } from '../../src/history/model/json_value.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { type ClusterLab, text } from './cluster_lab.ts';
+import { text } from '../bytes.ts';
+import { sleep } from '../waiting.ts';
+import type { ClusterLab } from './cluster_lab.ts';
 import { RetryingChannel } from './retrying_channel.ts';
 
 const SLOTS = 3;
@@ -69,7 +71,7 @@ export class RegisterClients {
       const register = this.#register(slot);
       const dice = this.#random();
       await this.#operate(store, register, dice < 0.4 ? 'read' : dice < 0.75 ? 'write' : 'cas', 1_500);
-      await new Promise((resolve) => setTimeout(resolve, this.#random() * 4));
+      await sleep(this.#random() * 4);
     }
   }
 

@@ -12,10 +12,11 @@ import type { Member } from '../../src/raft/types.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import type { StreamTransport } from '../../transports/stream_transport.ts';
-import { freePorts } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { tcpTransport } from '../transports/tcp_lab.ts';
-import { LAB_CONFIG, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { LAB_CONFIG } from './cluster_lab.ts';
 import { diskOfThisLife } from './disk_of_this_life.ts';
 
 const config = parseConfig(LAB_CONFIG);

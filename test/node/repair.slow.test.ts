@@ -5,11 +5,13 @@
 
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
-import { KvError } from '../../src/errors.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { text } from '../bytes.ts';
+import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, type LabNode, persistentPut, text, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab, health, type LabNode, persistentPut } from './cluster_lab.ts';
 
 const KEYS = 1_500;
 const CONFIG: ConfigInput = {
@@ -59,18 +61,6 @@ async function rot(lab: ClusterLab, id: number, i: number): Promise<void> {
     `${keyOf(i)} in a table of node ${id}`,
   );
 }
-
-async function codeOf(call: Promise<unknown>): Promise<string> {
-  try {
-    await call;
-    return 'ok';
-  } catch (error) {
-    if (!(error instanceof KvError)) throw error;
-    return error.code;
-  }
-}
-
-const health = ({ node }: LabNode): string => node.service.status().health;
 
 async function mended(lab: ClusterLab, id: number): Promise<void> {
   await until(() => lab.nodes.has(id) && health(lab.node(id)) === 'ok', `node ${id} to be whole`);
@@ -159,7 +149,7 @@ for (const role of ['leader', 'follower'] as const) {
     const changed = new Map([3, 7, 9].map((i) => [keyOf(i), `changed ${i}`]));
     const batch = [...changed].map(([key, value]) => ({ type: 'put' as const, key, value }));
     await until(
-      async () => (await codeOf(other.store.batch(batch, { timeoutMs: 2_000 }))) === 'ok',
+      async () => (await codeOf(other.store.batch(batch, { timeoutMs: 2_000 }))) === 'fine',
       'the batch',
     );
     await mended(lab, node.id);
@@ -196,7 +186,7 @@ test('a repair outlives the crash of the node that it is made from, and a restar
   await put;
   await until(async () => {
     const code = await codeOf(again.store.get(keyOf(9), { level: 'eventual', timeoutMs: 500 }));
-    return code === 'ok';
+    return code === 'fine';
   }, 'the damage to be mended');
   await mended(lab, node.id);
   await holdsAll(again, new Map([[keyOf(9), 'nine']]));

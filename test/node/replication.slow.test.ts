@@ -2,8 +2,10 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
+import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, persistentPut, text, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab, persistentPut } from './cluster_lab.ts';
 
 test('a write through a follower is read through every node', async () => {
   const lab = await ClusterLab.start(3);

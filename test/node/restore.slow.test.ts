@@ -11,6 +11,7 @@ import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { sizeWithTrailer, withTrailer } from '../../src/storage/snapshot/trailer.ts';
 import { encodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { MemoryNetwork } from '../../transports/memory.ts';
+import { bytes } from '../bytes.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { ClusterLab, LAB_CONFIG } from './cluster_lab.ts';
@@ -18,8 +19,6 @@ import { ClusterLab, LAB_CONFIG } from './cluster_lab.ts';
 const ports = realPorts();
 const config = parseConfig(LAB_CONFIG);
 const MEMBERS = [1, 2, 3].map((id) => ({ id, peerAddress: `memory:${id}`, clientAddress: `client:${id}` }));
-
-const bytes = (words: string): Uint8Array => new TextEncoder().encode(words);
 
 async function joined(chunks: AsyncIterable<Uint8Array>): Promise<Buffer> {
   const parts: Uint8Array[] = [];

@@ -16,6 +16,7 @@ import type {
   WatchBatch,
   WatchRequest,
 } from '../../src/wire/messages/messages.ts';
+import { sleep } from '../waiting.ts';
 import type { ClusterLab, LabNode } from './cluster_lab.ts';
 
 const ATTEMPT_MS = 700;
@@ -109,7 +110,7 @@ function channelTo({ node }: LabNode): EmbeddedChannel {
 }
 
 function pause(): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
+  return sleep(PAUSE_MS);
 }
 
 /** As a connection's: an answer that comes later finds nobody. */

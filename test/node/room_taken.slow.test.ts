@@ -8,8 +8,11 @@ import type { ConfigInput } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { timeBudgetMs } from '../budget.ts';
+import { text } from '../bytes.ts';
+import { spreadOrder } from '../storage/trees/crash_harness.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, type LabNode, text, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab, type LabNode } from './cluster_lab.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -44,12 +47,6 @@ async function putPatiently(node: LabNode, key: string, value: string): Promise<
   }
 }
 
-/** Every number up to `total` once, spread over the whole range from the beginning on. */
-function spread(total: number): number[] {
-  const place = (at: number): number => (at * 0.618034) % 1;
-  return Array.from({ length: total }, (_, i) => i + 1).sort((a, b) => place(a) - place(b));
-}
-
 for (const copyOnWrite of [false, true]) {
   test(`a node whose disk is filled at any operation goes on when there is room (copy on write: ${copyOnWrite})`, async () => {
     const run = async (at: number): Promise<number> => {
@@ -78,7 +75,7 @@ for (const copyOnWrite of [false, true]) {
     const total = await run(0);
     const started = performance.now();
     let runs = 0;
-    for (const at of spread(total)) {
+    for (const at of spreadOrder(total)) {
       if (runs >= MIN_RUNS && performance.now() - started > BUDGET_MS) break;
       await run(at).catch((error: unknown) => {
         throw new Error(`room taken at operation ${at} of ${total}: ${String((error as Error).stack)}`);

@@ -6,11 +6,12 @@ import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { type Salvaged, salvageLog } from '../../src/node/offline/salvage_log.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
+import { text } from '../bytes.ts';
 import { failureOf } from '../outcomes.ts';
+import { seeded } from '../seeded.ts';
 import { VirtualPorts } from '../storage/log/log_fixture.ts';
 import { test } from '../suite.ts';
-import { seeded } from './chaos.ts';
-import { ClusterLab, text } from './cluster_lab.ts';
+import { ClusterLab } from './cluster_lab.ts';
 
 const KIB = 1024;
 const KEYS = 40;

@@ -5,7 +5,7 @@ import { createStore } from '../../src/client/store.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { type ConfigInput, parseConfig } from '../../src/config.ts';
 import { EmbeddedChannel } from '../../src/embedded/embedded_channel.ts';
-import { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/errors.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
@@ -24,9 +24,11 @@ import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { decodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { SingleEntry } from '../../src/wire/commands/entry_codec.ts';
 import { MemoryNetwork } from '../../transports/memory.ts';
+import { text } from '../bytes.ts';
+import { failureOf } from '../outcomes.ts';
 import { LateTree } from '../storage/late_tree.ts';
 import { test } from '../suite.ts';
-import { until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
 
 const MIB = 1024 * 1024;
 
@@ -81,19 +83,6 @@ async function start(
     maxSessionResults: parsed.limits.maxSessionResults,
   });
   return { node, store, ended: () => ended };
-}
-
-const text = (bytes: Uint8Array | undefined): string | undefined =>
-  bytes === undefined ? undefined : Buffer.from(bytes).toString();
-
-async function errorOf(work: Promise<unknown>): Promise<KvError> {
-  try {
-    await work;
-  } catch (error) {
-    if (error instanceof KvError) return error;
-    throw error;
-  }
-  throw new Error('expected a KvError');
 }
 
 test('a write is applied when the call returns, and a read of the same turn sees it', async () => {
@@ -190,13 +179,13 @@ test('a failed write to the log ends the node: nothing is applied, and the outco
   await store.put('a', '1');
   const { revision } = node.service.status();
   disk.failWrite(1);
-  const error = await errorOf(store.put('a', '2'));
+  const error = await failureOf(store.put('a', '2'));
   assert.is(error.code, 'UNAVAILABLE');
   assert.is(error.maybeApplied, true);
   assert.is(ended()?.code, 'STORAGE_FAILED');
   assert.is(node.service.status().revision, revision);
-  assert.is((await errorOf(store.put('a', '3'))).code, 'UNAVAILABLE');
-  assert.is((await errorOf(store.get('a'))).code, 'UNAVAILABLE');
+  assert.is((await failureOf(store.put('a', '3'))).code, 'UNAVAILABLE');
+  assert.is((await failureOf(store.get('a'))).code, 'UNAVAILABLE');
   await store.close();
 });
 
@@ -204,15 +193,15 @@ test('limits and refusals are those of the ordinary way', async () => {
   const config = { limits: { maxKeyBytes: 10, maxValueBytes: 20 } };
   for (const batching of ['turn', 'io'] as const) {
     const { store } = await start(new MemoryDisk(), config, batching);
-    assert.is((await errorOf(store.put('', 'v'))).code, 'INVALID_ARGUMENT');
-    assert.is((await errorOf(store.put('k'.repeat(11), 'v'))).code, 'KEY_TOO_LARGE');
-    assert.is((await errorOf(store.put('k', 'v'.repeat(21)))).code, 'VALUE_TOO_LARGE');
-    assert.is((await errorOf(store.get(''))).code, 'INVALID_ARGUMENT');
+    assert.is((await failureOf(store.put('', 'v'))).code, 'INVALID_ARGUMENT');
+    assert.is((await failureOf(store.put('k'.repeat(11), 'v'))).code, 'KEY_TOO_LARGE');
+    assert.is((await failureOf(store.put('k', 'v'.repeat(21)))).code, 'VALUE_TOO_LARGE');
+    assert.is((await failureOf(store.get(''))).code, 'INVALID_ARGUMENT');
     await store.put('ä'.repeat(5), 'ß'.repeat(10));
     assert.is(text(await store.get('ä'.repeat(5))), 'ß'.repeat(10));
     await store.close();
-    assert.is((await errorOf(store.put('k', 'v'))).code, 'CLOSED');
-    assert.is((await errorOf(store.get('k'))).code, 'CLOSED');
+    assert.is((await failureOf(store.put('k', 'v'))).code, 'CLOSED');
+    assert.is((await failureOf(store.get('k'))).code, 'CLOSED');
   }
 });
 
@@ -232,7 +221,7 @@ test('batches of any size: one revision, a key stands in them once, and their me
     assert.is(node.service.status().revision, before + round + (count < 300 ? 1 : 0));
     value.fill(99);
     assert.is((await done).revision, before + round + 1);
-    const twice = await errorOf(store.batch([...operations, { type: 'delete', key: `${count}/0` }]));
+    const twice = await failureOf(store.batch([...operations, { type: 'delete', key: `${count}/0` }]));
     assert.is(twice.code, 'DUPLICATE_KEY');
     assert.is(twice.details['key'], `${count}/0`);
   }

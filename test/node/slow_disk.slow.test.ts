@@ -3,8 +3,10 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, text, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab } from './cluster_lab.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;

@@ -4,7 +4,8 @@ import type { ConfigInput } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, type LabNode, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab, type LabNode } from './cluster_lab.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;

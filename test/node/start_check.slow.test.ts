@@ -6,9 +6,11 @@
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { text } from '../bytes.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, type LabNode, persistentPut, text, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab, type LabNode, persistentPut } from './cluster_lab.ts';
 
 const labs: ClusterLab[] = [];
 

@@ -1,6 +1,8 @@
 /** What a node holds, for comparing nodes: every live key, and every event since the oldest revision that is kept. */
 import * as assert from 'uvu/assert';
-import { type ClusterLab, type LabNode, text, until } from './cluster_lab.ts';
+import { text } from '../bytes.ts';
+import { until } from '../waiting.ts';
+import type { ClusterLab, LabNode } from './cluster_lab.ts';
 
 /** Live keys as of now with all that is known about them. Values are shortened. */
 export async function liveKeys({ store }: LabNode): Promise<string[]> {

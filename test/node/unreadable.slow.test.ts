@@ -5,11 +5,14 @@
 
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
-import { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/errors.ts';
 import { DiskError } from '../../src/storage/disk/disk.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { text } from '../bytes.ts';
+import { failureIfAny } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, type LabNode, text, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab, type LabNode } from './cluster_lab.ts';
 
 const KIB = 1024;
 const KEYS = 120;
@@ -60,17 +63,6 @@ async function tables(disk: MemoryDisk): Promise<string[]> {
 function busyFor(ms: number): void {
   const endMs = performance.now() + ms;
   while (performance.now() < endMs);
-}
-
-/** The error of a call; undefined: there was none. Anything but a KvError fails the test. */
-async function failureOf(call: () => Promise<unknown>): Promise<KvError | undefined> {
-  try {
-    await call();
-    return undefined;
-  } catch (error) {
-    if (error instanceof KvError) return error;
-    throw new Error(`not a KvError: ${String(error)}`, { cause: error });
-  }
 }
 
 function assertUnreadable(failure: KvError | undefined, what: string): void {
@@ -149,7 +141,7 @@ for (const slow of [false, true]) {
         const needed = await refusal.needed(call);
         assert.ok(needed > 0, `${name} reads the disk`);
         for (let nth = 1; nth <= (name.startsWith('transaction') ? 1 : Math.min(needed, 8)); nth++) {
-          const failure = await refusal.during(nth, () => failureOf(call));
+          const failure = await refusal.during(nth, () => failureIfAny(call));
           assertUnreadable(failure, `${name}, read ${nth} of ${needed}`);
           await call();
         }
@@ -187,7 +179,7 @@ for (const slow of [false, true]) {
       };
       for (const [name, write] of Object.entries(writes)) {
         const before = positions(node);
-        assertUnreadable(await refusal.during(1, () => failureOf(write)), name);
+        assertUnreadable(await refusal.during(1, () => failureIfAny(write)), name);
         assert.equal(positions(node), before, `${name}: nothing was logged`);
         assert.is(await store.get('fresh'), undefined, name);
       }
@@ -195,7 +187,7 @@ for (const slow of [false, true]) {
       for (const i of [20, 21, 22, 23, 30, 31, 32, 40])
         assert.is(text(await store.get(keyOf(i))), contentOf(i));
       for (const [name, write] of Object.entries(writes))
-        assert.is((await failureOf(write))?.message, undefined, name);
+        assert.is((await failureIfAny(write))?.message, undefined, name);
       assert.is(text(await store.get(keyOf(20))), 'new');
       assert.is(await store.get(keyOf(31)), undefined);
     } finally {
@@ -212,7 +204,7 @@ for (const slow of [false, true]) {
       const old = store.watch({ key: keyOf(5), fromRevision: 1 })[Symbol.asyncIterator]();
       const fresh = store.watch({ prefix: 'later' })[Symbol.asyncIterator]();
       const next = fresh.next();
-      const failure = await refusal.during(1, () => failureOf(() => old.next()));
+      const failure = await refusal.during(1, () => failureIfAny(() => old.next()));
       assertUnreadable(failure, 'the watch');
       await store.put('later', 'on');
       assert.is((await next).done, false);
@@ -243,11 +235,11 @@ for (const met of ['a read', 'an entry that is applied', 'a watch from history']
       };
       const changed = keyOf(5);
       if (met === 'a read') {
-        const failure = await failureOf(() => store.get(changed, { level: 'eventual' }));
+        const failure = await failureIfAny(() => store.get(changed, { level: 'eventual' }));
         assert.is(failure?.code, 'CORRUPT', failure?.message);
       } else if (met === 'a watch from history') {
         const watch = store.watch({ key: changed, fromRevision: 1 })[Symbol.asyncIterator]();
-        const failure = await failureOf(() => watch.next());
+        const failure = await failureIfAny(() => watch.next());
         assert.is(failure?.code, 'UNAVAILABLE', failure?.message);
         assert.is(failure?.retryable, true);
       }

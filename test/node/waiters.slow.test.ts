@@ -10,7 +10,8 @@ import { BoundedWarnings } from '../../src/observability/bounded_warnings.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { test } from '../suite.ts';
-import { ClusterLab, until } from './cluster_lab.ts';
+import { until } from '../waiting.ts';
+import { ClusterLab } from './cluster_lab.ts';
 
 const outcome = (promise: Promise<unknown>): Promise<string> =>
   promise.then(

@@ -2,14 +2,10 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { Waiters } from '../../src/node/waiters.ts';
+import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
 const late = (): KvError => new KvError('TIMEOUT', 'late');
-const codeOf = (waiting: Promise<void>): Promise<string> =>
-  waiting.then(
-    () => 'done',
-    (error: unknown) => (error instanceof KvError ? error.code : String(error)),
-  );
 
 test('whoever begins to wait after the node has ended is told so at once, as those before are', async () => {
   const waiters = new Waiters();
@@ -17,7 +13,7 @@ test('whoever begins to wait after the node has ended is told so at once, as tho
   waiters.close();
   assert.is(await before, 'UNAVAILABLE');
   assert.is(await codeOf(waiters.until(() => false, Number.POSITIVE_INFINITY, late)), 'UNAVAILABLE');
-  assert.is(await codeOf(waiters.until(() => true, Number.POSITIVE_INFINITY, late)), 'done');
+  assert.is(await codeOf(waiters.until(() => true, Number.POSITIVE_INFINITY, late)), 'fine');
 });
 
 test.run();

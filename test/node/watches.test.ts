@@ -6,6 +6,7 @@ import { Watches } from '../../src/node/calls/reads/watches.ts';
 import type { ScanPage, VersionsRequest } from '../../src/record.ts';
 import { key, put, Store, write } from '../kv/commands.ts';
 import { test } from '../suite.ts';
+import { turns } from '../waiting.ts';
 
 const config: Config = parseConfig({});
 
@@ -68,10 +69,6 @@ class Lab {
   }
 }
 
-async function turns(): Promise<void> {
-  for (let turn = 0; turn < 50; turn++) await new Promise((resolve) => setImmediate(resolve));
-}
-
 test('history that is read while the content is replaced is read again: nothing is left out', async () => {
   const lab = new Lab();
   for (const value of ['a', 'b', 'c']) lab.store.run(write(put('k', value)));
@@ -84,10 +81,10 @@ test('history that is read while the content is replaced is read again: nothing 
   const content = chains.splice(0);
   lab.watches.beforeRestore();
   read();
-  await turns();
+  await turns(50);
   chains.push(...content);
   (await lab.readBegun())();
-  await turns();
+  await turns(50);
   assert.is(lab.failure, undefined);
   assert.equal(lab.seen, wanted);
 });
@@ -107,20 +104,20 @@ test('no history is read, and none that was read is believed, while the store is
   };
   notWhole();
   lab.watch(revision - 1);
-  await turns();
+  await turns(50);
   assert.is(lab.reads.length, 0);
   mended();
   const read = await lab.readBegun();
   notWhole();
   const content = lab.store.engine.chains.splice(0);
   read();
-  await turns();
+  await turns(50);
   assert.equal(lab.seen, []);
   lab.watches.beforeRestore();
   lab.store.engine.chains.push(...content);
   mended();
   (await lab.readBegun())();
-  await turns();
+  await turns(50);
   assert.equal(lab.seen, [revision - 1, revision]);
   lab.watches.close();
 });

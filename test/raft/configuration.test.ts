@@ -14,6 +14,7 @@ import {
 } from '../../src/raft/configuration.ts';
 import { ConfigurationHistory } from '../../src/raft/state/configuration_history.ts';
 import type { Configuration } from '../../src/raft/types.ts';
+import { codeOfSync } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { configurationOf, memberOf } from './cluster.ts';
 
@@ -142,7 +143,7 @@ for (const [what, text] of [
   test(`bytes with ${what} are refused as corrupt`, () => {
     assert.not(text === good, 'the case must differ from the good one');
     assert.is(
-      codeOf(() => decodeConfiguration(new TextEncoder().encode(text))),
+      codeOfSync(() => decodeConfiguration(new TextEncoder().encode(text))),
       'CORRUPT',
     );
   });
@@ -151,11 +152,11 @@ for (const [what, text] of [
 test('the good one is good; bytes that are not UTF-8, or far too many, are not', () => {
   assert.equal(decodeConfiguration(new TextEncoder().encode(good)).voters, [1]);
   assert.is(
-    codeOf(() => decodeConfiguration(new Uint8Array([0xff, 0xfe]))),
+    codeOfSync(() => decodeConfiguration(new Uint8Array([0xff, 0xfe]))),
     'CORRUPT',
   );
   assert.is(
-    codeOf(() => decodeConfiguration(new Uint8Array(2 * 1024 * 1024))),
+    codeOfSync(() => decodeConfiguration(new Uint8Array(2 * 1024 * 1024))),
     'CORRUPT',
   );
 });
@@ -182,19 +183,10 @@ test('an invalid configuration is not encoded; two members cannot share an addre
   const twice = configurationOf([1, 2]);
   const members = [memberOf(1), { ...memberOf(1), id: 2 }];
   assert.is(
-    codeOf(() => encodeConfiguration({ ...twice, members })),
+    codeOfSync(() => encodeConfiguration({ ...twice, members })),
     'INVALID_ARGUMENT',
   );
 });
-
-function codeOf(run: () => unknown): string {
-  try {
-    run();
-  } catch (error) {
-    return error instanceof KvError ? error.code : String(error);
-  }
-  return 'none';
-}
 
 test('the history keeps what may still be rolled back, and no more', () => {
   const [a, b, c] = [configurationOf([1]), configurationOf([1, 2]), configurationOf([1, 2, 3])];

@@ -1,7 +1,7 @@
 /** What an attempt to come to the front of a line leaves behind when it fails: nothing that it put, and nothing gone that was there before. */
 import * as assert from 'uvu/assert';
 import { recipeStoreOf } from '../../src/api/contender.ts';
-import { type ErrorCode, KvError } from '../../src/errors.ts';
+import { KvError } from '../../src/errors.ts';
 import type { TxnBody, TxnResult } from '../../src/kv/model/command.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { Contention } from '../../src/recipes/contention.ts';
@@ -10,7 +10,9 @@ import type { RecipeStore } from '../../src/recipes/recipe_store.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../src/wire/commands/write_id.ts';
 import { type OneServer, startOneServer } from '../api/conformance/one_server.ts';
+import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 
 const VALUE = new Uint8Array(0);
 let one: OneServer;
@@ -27,14 +29,6 @@ test.before(async () => {
 test.after(() => one.stop());
 
 const keys = (name: string): Promise<number> => one.embedded().count({ prefix: `${name}/` });
-
-async function fails(attempt: Promise<unknown>, code: ErrorCode): Promise<void> {
-  const error = await attempt.then(
-    () => undefined,
-    (reason: unknown) => reason,
-  );
-  assert.ok(error instanceof KvError && error.code === code, String(error));
-}
 
 /** A store whose first transaction ends so. */
 function once(txn: (body: TxnBody) => Promise<TxnResult>): RecipeStore {
@@ -55,7 +49,7 @@ test('a place whose putting had no answer is given up', async () => {
     await real.txn(body);
     throw new KvError('TIMEOUT', 'no answer', { maybeApplied: true });
   });
-  await fails(contention.reachFront(store, VALUE, never), 'TIMEOUT');
+  await rejects(contention.reachFront(store, VALUE, never), 'TIMEOUT');
   assert.is(await keys('unanswered'), 1);
   await contention.leave(real);
   assert.is(await keys('unanswered'), 0);
@@ -66,10 +60,10 @@ test('a lease that has its place keeps it when another attempt was certainly ref
   const { place } = await new Contention(line, 1n).reachFront(real, VALUE, never);
   const refused = new Contention(line, 1n);
   const store = once(() => Promise.reject(new KvError('OVERLOADED', 'not now')));
-  await fails(refused.reachFront(store, VALUE, never), 'OVERLOADED');
+  await rejects(refused.reachFront(store, VALUE, never), 'OVERLOADED');
   await refused.leave(real);
   const unmade = new Contention(line, 1n);
-  await fails(unmade.reachFront(real, VALUE, AbortSignal.abort()), 'CANCELLED');
+  await rejects(unmade.reachFront(real, VALUE, AbortSignal.abort()), 'CANCELLED');
   await unmade.leave(real);
   assert.is(await keys('kept'), 1);
   const again = await new Contention(line, 1n).reachFront(real, VALUE, never);
@@ -82,9 +76,9 @@ test('who waits and gives up leaves the line, the one in front of it stays', asy
   const stop = new AbortController();
   const contention = new Contention(line, 2n);
   const waiting = contention.reachFront(real, VALUE, stop.signal);
-  while ((await keys('waited')) < 2) await new Promise((resolve) => setTimeout(resolve, 1));
+  await until(async () => (await keys('waited')) >= 2);
   stop.abort();
-  await fails(waiting, 'CANCELLED');
+  await rejects(waiting, 'CANCELLED');
   await contention.leave(real);
   assert.is(await keys('waited'), 1);
 });

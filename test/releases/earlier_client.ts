@@ -2,6 +2,7 @@
 import { KvError } from '../../src/errors.ts';
 import type { Store } from '../../src/index.ts';
 import type { Recorder } from '../chaos/recorder.ts';
+import { sleep } from '../waiting.ts';
 
 const NAME = 'earlier';
 const VALUE_BYTES = 60;
@@ -43,7 +44,7 @@ export class EarlierClient {
       } catch (error) {
         this.#recorder.failed(operation, asOfToday(error));
       }
-      await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
+      await sleep(PAUSE_MS);
     }
   }
 }

@@ -6,14 +6,8 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
 import { ROOT } from '../docs/blocks.ts';
-import {
-  endAll,
-  freePorts,
-  kvorum,
-  type ServedNode,
-  serve,
-  temporaryDirectory,
-} from '../end_to_end/processes.ts';
+import { endAll, kvorum, type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 
 const PROGRAMS = fileURLToPath(new URL('../../../test/releases/programs', import.meta.url));

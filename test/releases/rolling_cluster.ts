@@ -3,13 +3,9 @@ import { type AdminClient, connectAdmin } from '../../src/client/cluster/admin.t
 import { realPorts } from '../../src/real_ports.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { DirectNode, type HeldEntry, type HeldEvent } from '../chaos/direct_node.ts';
-import {
-  eventually,
-  freePorts,
-  type ServedNode,
-  serve,
-  temporaryDirectory,
-} from '../end_to_end/processes.ts';
+import { type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
+import { eventually } from '../waiting.ts';
 
 export interface RollingMember {
   readonly id: number;

@@ -11,8 +11,9 @@ import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { Etcdctl } from '../api/grpc/etcdctl.ts';
 import { requireBinaries } from '../binaries.ts';
-import { endAll, eventually, kvorum } from '../end_to_end/processes.ts';
+import { endAll, kvorum } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 import { type Files, newAuthority, newSigningKey, PASSWORD, SecuredTrio } from './secured_trio.ts';
 
 const run = promisify(execFile);

@@ -8,13 +8,9 @@ import { type CertificateAndKey, issueCertificate, makeAuthority } from '../../s
 import type { ConnectOptions } from '../../src/client/connect.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { connect } from '../../src/connect.ts';
-import {
-  eventually,
-  freePorts,
-  type ServedNode,
-  serve,
-  temporaryDirectory,
-} from '../end_to_end/processes.ts';
+import { type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
+import { eventually } from '../waiting.ts';
 
 const IDS = [1, 2, 3] as const;
 const HOST = '127.0.0.1';

@@ -7,9 +7,10 @@ import * as assert from 'uvu/assert';
 import { connect, type Store } from '../../src/index.ts';
 import { highestUse } from '../../src/server/metrics/node_metrics.ts';
 import { type Server, startServer } from '../../src/server.ts';
-import { eventually, temporaryDirectory } from '../end_to_end/processes.ts';
+import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 import { Scrape } from './scrape.ts';
 
 const loopback = '127.0.0.1:0';

@@ -8,8 +8,9 @@ import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
 import { Trio } from '../api/grpc/etcdctl.ts';
 import { requireBinaries } from '../binaries.ts';
-import { endAll, eventually } from '../end_to_end/processes.ts';
+import { endAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 import { Scrape } from './scrape.ts';
 
 let trio: Trio;

@@ -7,8 +7,9 @@ import { connect } from '../../src/index.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
 import { type Server, startServer } from '../../src/server.ts';
 import { testCertificates } from '../certificates.ts';
-import { eventually, temporaryDirectory } from '../end_to_end/processes.ts';
+import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 import { Scrape } from './scrape.ts';
 
 const loopback = '127.0.0.1:0';

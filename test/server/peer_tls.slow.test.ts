@@ -13,9 +13,11 @@ import { type Server, startServer } from '../../src/server.ts';
 import { probePeer } from '../../transports/probe.ts';
 import { TcpWay } from '../../transports/tcp.ts';
 import { testCertificates } from '../certificates.ts';
-import { endAll, eventually, freePorts, temporaryDirectory } from '../end_to_end/processes.ts';
+import { endAll, temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 
 const IDS = [1, 2, 3];
 const KEYS = ['a', 'b'];

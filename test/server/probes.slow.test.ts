@@ -9,8 +9,9 @@ import { connect } from '../../src/index.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
 import { type Server, type ServerOptions, startServer } from '../../src/server.ts';
 import { testCertificates } from '../certificates.ts';
-import { eventually, freePorts } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 
 const door = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: 'none' };
 

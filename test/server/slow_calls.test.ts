@@ -9,9 +9,10 @@ import { throughPipeline } from '../../src/service/pipeline.ts';
 import type { CallOptions } from '../../src/service/service.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
-import { ClusterLab, until } from '../node/cluster_lab.ts';
+import { ClusterLab } from '../node/cluster_lab.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 
 const SLOW_MS = 60;
 const STUCK_MS = 100;

@@ -13,9 +13,9 @@ import {
   describeScanned,
 } from '../../src/sim/timeline/call_text.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
+import { bytes } from '../bytes.ts';
 import { test } from '../suite.ts';
 
-const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const key = (text: string): Uint8Array => storedKey(bytes(text));
 const id = { session: 0, sequence: 0, acknowledgedBelow: 0 };
 

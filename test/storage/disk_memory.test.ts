@@ -4,9 +4,10 @@ import * as assert from 'uvu/assert';
 import { DiskError } from '../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
+import { thrownBy } from '../outcomes.ts';
+import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
 import { diskConformance } from './disk_conformance.ts';
-import { seededRandom } from './log/log_fixture.ts';
 
 diskConformance(test, 'MemoryDisk', async () => {
   const disk = new MemoryDisk();
@@ -18,13 +19,6 @@ const isCode =
   (code: string) =>
   (error: unknown): boolean =>
     error instanceof DiskError && error.code === code;
-
-async function failureOf(work: Promise<unknown>): Promise<unknown> {
-  return work.then(
-    () => undefined,
-    (error: unknown) => error,
-  );
-}
 
 /** A disk with /d/a holding 1024 durable bytes of 1, and then 1024 unsynced bytes of 2 over all of it. */
 async function halfSynced(): Promise<MemoryDisk> {
@@ -97,7 +91,7 @@ test('random loss takes whole sectors in any order; torn512 keeps a prefix up to
   for (let seed = 1; seed <= 200; seed++) {
     for (const rule of ['random', 'torn512', 'torn1'] as const) {
       const disk = await halfSynced();
-      disk.crash(rule, seededRandom(seed));
+      disk.crash(rule, seeded(seed));
       const bytes = await disk.readFile('/d/a');
       const shape = bytes.reduce(
         (text, byte, i) => (i > 0 && bytes[i - 1] === byte ? text : `${text}${byte}@${i} `),
@@ -146,7 +140,7 @@ test('a rename between directories may leave one file under both names or none',
     await disk.makeDirectory('/e');
     await disk.syncDirectory('/');
     await disk.rename('/d/a', '/e/a');
-    disk.crash('random', seededRandom(seed));
+    disk.crash('random', seeded(seed));
     outcomes.add(`${(await disk.list('/d')).join()}|${(await disk.list('/e')).join()}`);
   }
   assert.equal([...outcomes].sort(), ['a|', 'a|a', '|', '|a']);
@@ -173,7 +167,7 @@ test('files and locks of before a crash are unusable, and the directory can be l
   assert.throws(() => file.sizeBytes(), isCode('IO'));
   const again = await disk.lock('/d');
   await held.release();
-  assert.ok(isCode('LOCKED')(await failureOf(disk.lock('/d'))), 'an old holder frees nothing');
+  assert.ok(isCode('LOCKED')(await thrownBy(disk.lock('/d'))), 'an old holder frees nothing');
   await again.release();
 });
 
@@ -191,10 +185,10 @@ test('failAt, failWrite and failSync strike the nth operation from now, once', a
   assert.throws(write, isCode('IO'));
   disk.failSync(2);
   await file.sync();
-  assert.ok(isCode('IO')(await failureOf(file.sync())));
+  assert.ok(isCode('IO')(await thrownBy(file.sync())));
   await file.sync();
   disk.failSync(1);
-  assert.ok(isCode('IO')(await failureOf(disk.syncDirectory('/d'))));
+  assert.ok(isCode('IO')(await thrownBy(disk.syncDirectory('/d'))));
   assert.ok(disk.counts.get('write')! >= 5);
 });
 
@@ -202,7 +196,7 @@ test('what a failed sync should have made durable stays visible, and no later sy
   const disk = await halfSynced();
   const file = await disk.open('/d/a', 'open');
   disk.failSync(1);
-  assert.ok(isCode('IO')(await failureOf(file.sync())));
+  assert.ok(isCode('IO')(await thrownBy(file.sync())));
   assert.ok((await disk.readFile('/d/a')).every((byte) => byte === 2));
   await file.sync();
   disk.crash('all', () => 0);
@@ -216,7 +210,7 @@ test('after crashAt has struck the disk is down until crash is called', async ()
   assert.throws(() => file.writeSync([Uint8Array.of(9)], 0), isCode('IO'));
   assert.is(disk.down, true);
   assert.throws(() => file.readSync(new Uint8Array(1), 0), isCode('IO'));
-  assert.ok(isCode('IO')(await failureOf(disk.list('/d'))));
+  assert.ok(isCode('IO')(await thrownBy(disk.list('/d'))));
   disk.crash('all', () => 0);
   assert.is(disk.down, false);
   assert.equal(await disk.list('/d'), ['a']);
@@ -228,7 +222,7 @@ test('a full disk takes what fits and then says NO_SPACE; freed space counts aga
   const file = await disk.open('/d/b', 'create');
   assert.throws(() => file.writeSync([new Uint8Array(60), new Uint8Array(60)], 0), isCode('NO_SPACE'));
   assert.is(file.sizeBytes(), 100);
-  assert.ok(isCode('NO_SPACE')(await failureOf(file.truncate(200))));
+  assert.ok(isCode('NO_SPACE')(await thrownBy(file.truncate(200))));
   assert.is(await disk.spaceLeftBytes('/d'), 0);
   file.writeSync([new Uint8Array(50).fill(3)], 50);
   await disk.remove('/d/a');
@@ -270,7 +264,7 @@ test('an unsynced link comes undone, and a file is lost with its last durable na
     const disk = await halfSynced();
     await disk.link('/d/a', '/d/b');
     await disk.remove('/d/a');
-    disk.crash('random', seededRandom(seed));
+    disk.crash('random', seeded(seed));
     outcomes.add((await disk.list('/d')).join());
   }
   assert.equal([...outcomes].sort(), ['', 'a', 'a,b', 'b']);
@@ -292,10 +286,10 @@ test('failRead strikes the nth read', async () => {
   const file = await disk.open('/d/a', 'read');
   disk.failRead(2);
   assert.is(file.readSync(new Uint8Array(4), 0), 4);
-  assert.ok(isCode('IO')(await failureOf(file.read(new Uint8Array(4), 0))));
+  assert.ok(isCode('IO')(await thrownBy(file.read(new Uint8Array(4), 0))));
   assert.is(file.readSync(new Uint8Array(4), 0), 4);
   disk.failRead(1);
-  assert.ok(isCode('IO')(await failureOf(disk.readFile('/d/a'))));
+  assert.ok(isCode('IO')(await thrownBy(disk.readFile('/d/a'))));
 });
 
 test('from the operation that fillAt names the disk is full, for new names too, until something is removed', async () => {
@@ -303,9 +297,9 @@ test('from the operation that fillAt names the disk is full, for new names too, 
   disk.fillAt(2);
   const file = await disk.open('/d/b', 'create');
   assert.throws(() => file.writeSync([Uint8Array.of(1)], 0), isCode('NO_SPACE'));
-  assert.ok(isCode('NO_SPACE')(await failureOf(disk.open('/d/c', 'create'))));
-  assert.ok(isCode('NO_SPACE')(await failureOf(disk.link('/d/a', '/d/c'))));
-  assert.ok(isCode('NO_SPACE')(await failureOf(disk.makeDirectory('/e'))));
+  assert.ok(isCode('NO_SPACE')(await thrownBy(disk.open('/d/c', 'create'))));
+  assert.ok(isCode('NO_SPACE')(await thrownBy(disk.link('/d/a', '/d/c'))));
+  assert.ok(isCode('NO_SPACE')(await thrownBy(disk.makeDirectory('/e'))));
   const old = await disk.open('/d/a', 'open');
   old.writeSync([Uint8Array.of(1)], 0);
   await disk.rename('/d/a', '/d/c');
@@ -324,7 +318,7 @@ test('another program takes and gives back room at any moment, also between a lo
   assert.throws(() => file.writeSync([new Uint8Array(100)], 1024), isCode('NO_SPACE'));
   assert.is(file.sizeBytes(), 1034, 'what was left is written');
   assert.is(await disk.spaceLeftBytes('/d'), 0);
-  assert.ok(isCode('NO_SPACE')(await failureOf(disk.open('/d/c', 'create'))));
+  assert.ok(isCode('NO_SPACE')(await thrownBy(disk.open('/d/c', 'create'))));
   disk.giveRoom(90);
   file.writeSync([new Uint8Array(100)], 1024);
   disk.crash('none', () => 0);
@@ -343,7 +337,7 @@ test('where writes copy, a full disk does not even take what overwrites', async 
   disk.giveRoom(1);
   file.writeSync([Uint8Array.of(1)], 0);
   disk.failSync(1, 'NO_SPACE');
-  assert.ok(isCode('NO_SPACE')(await failureOf(file.sync())));
+  assert.ok(isCode('NO_SPACE')(await thrownBy(file.sync())));
 });
 
 test('a fork goes its own way from the same state, unsynced changes included', async () => {
@@ -413,7 +407,7 @@ test('a delay comes before the operation, and an operation that a crash overtake
   release();
   await write;
   assert.is(file.sizeBytes(), 1);
-  const removal = failureOf(disk.remove('/d/a'));
+  const removal = thrownBy(disk.remove('/d/a'));
   disk.crash('none', () => 0);
   release();
   assert.ok(isCode('IO')(await removal));

@@ -15,6 +15,7 @@ import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { MemtablePool } from '../../src/storage/memtable/memtable_pool.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import type { Tree } from '../../src/storage/tree.ts';
+import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
 import { ColdTree, LateTree } from './late_tree.ts';
 import {
@@ -23,7 +24,6 @@ import {
   randomKey,
   randomScan,
   randomVersions,
-  seededRandom,
   show,
   showAll,
 } from './record_model.ts';
@@ -70,7 +70,7 @@ class EngineTrial {
 
   constructor(engine: StorageEngine, seed: number) {
     this.engine = engine;
-    this.random = seededRandom(seed);
+    this.random = seeded(seed);
   }
 
   /** One entry: loads, reads as a state machine would, writes. */

@@ -3,7 +3,6 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
 import type { ScanRequest } from '../../src/record.ts';
 import {
   MAX_STORED_KEY_BYTES,
@@ -13,6 +12,7 @@ import {
 import { MAX_STAGED_BYTES } from '../../src/storage/memtable/memtable_memory.ts';
 import { MemtablePool } from '../../src/storage/memtable/memtable_pool.ts';
 import { createWasmMemory, instantiateWasm } from '../../src/storage/wasm_module.ts';
+import { failureOfSync } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
 const EMPTY = new Uint8Array(0);
@@ -30,16 +30,6 @@ const EVERYTHING: ScanRequest = {
 
 function put(memtable: Memtable, key: string | Uint8Array, value: Uint8Array, revision: number): void {
   memtable.put(typeof key === 'string' ? Buffer.from(key) : key, value, revision, revision, 1, 0, 0, 0n, 0);
-}
-
-function thrownBy(work: () => void): KvError {
-  try {
-    work();
-  } catch (error) {
-    assert.instance(error, KvError);
-    return error as KvError;
-  }
-  throw new Error('nothing was thrown');
 }
 
 /** Everything that a caller can see of a memtable. */
@@ -65,14 +55,14 @@ for (const build of ['release', 'debug'] as const) {
     assert.is(Buffer.compare(memtable.getView(key)!, value), 0);
     const before = state(memtable);
     assert.is(
-      thrownBy(() => put(memtable, Buffer.alloc(MAX_STORED_KEY_BYTES + 1), EMPTY, 3)).code,
+      failureOfSync(() => put(memtable, Buffer.alloc(MAX_STORED_KEY_BYTES + 1), EMPTY, 3)).code,
       'KEY_TOO_LARGE',
     );
     assert.is(
-      thrownBy(() => put(memtable, 'k', Buffer.alloc(MAX_STORED_VALUE_BYTES + 1), 3)).code,
+      failureOfSync(() => put(memtable, 'k', Buffer.alloc(MAX_STORED_VALUE_BYTES + 1), 3)).code,
       'VALUE_TOO_LARGE',
     );
-    assert.is(thrownBy(() => put(memtable, EMPTY, EMPTY, 3)).code, 'INVALID_ARGUMENT');
+    assert.is(failureOfSync(() => put(memtable, EMPTY, EMPTY, 3)).code, 'INVALID_ARGUMENT');
     assert.equal(state(memtable), before);
   });
 
@@ -82,7 +72,7 @@ for (const build of ['release', 'debug'] as const) {
     const before = state(memtable);
     const used = memtable.usedBytes;
     for (const revision of [5, 4]) {
-      assert.is(thrownBy(() => put(memtable, 'a', Buffer.from('2'), revision)).code, 'INTERNAL');
+      assert.is(failureOfSync(() => put(memtable, 'a', Buffer.from('2'), revision)).code, 'INTERNAL');
     }
     assert.equal(state(memtable), before);
     assert.is(memtable.usedBytes, used);
@@ -115,11 +105,11 @@ for (const build of ['release', 'debug'] as const) {
     const memtable = new Memtable({ sizeBytes: MIB, build, maximumBytes: 3 * MIB });
     put(memtable, 'a', Buffer.alloc(MIB, 1), 1);
     const before = state(memtable);
-    assert.is(thrownBy(() => put(memtable, 'b', Buffer.alloc(2 * MIB), 2)).code, 'REQUEST_TOO_LARGE');
+    assert.is(failureOfSync(() => put(memtable, 'b', Buffer.alloc(2 * MIB), 2)).code, 'REQUEST_TOO_LARGE');
     assert.equal(state(memtable), before);
     put(memtable, 'b', Buffer.alloc(MIB, 2), 2);
     let revision = 2;
-    const error = thrownBy(() => {
+    const error = failureOfSync(() => {
       for (;;) put(memtable, `c${revision}`, EMPTY, ++revision);
     });
     assert.is(error.code, 'REQUEST_TOO_LARGE');
@@ -133,7 +123,7 @@ for (const build of ['release', 'debug'] as const) {
     const memtable = new Memtable({ sizeBytes: 256 * 1024, build, maximumBytes: 448 * 1024 });
     put(memtable, 'padding', Buffer.alloc(10_000), 1);
     const keys: string[] = [];
-    const error = thrownBy(() => {
+    const error = failureOfSync(() => {
       for (;;) {
         put(memtable, `key-${keys.length}`, EMPTY, keys.length + 1);
         keys.push(`key-${keys.length}`);
@@ -169,25 +159,25 @@ test('a key too long to exist is not found; a range bound too long to exist is r
   const long = Buffer.alloc(MAX_STAGED_BYTES + 1, 0x61);
   assert.is(memtable.find(long), 0);
   assert.is(memtable.findAt(long, 9), 0);
-  assert.is(thrownBy(() => memtable.scan({ ...EVERYTHING, start: long })).code, 'KEY_TOO_LARGE');
+  assert.is(failureOfSync(() => memtable.scan({ ...EVERYTHING, start: long })).code, 'KEY_TOO_LARGE');
 });
 
 test('impossible sizes are refused', () => {
   for (const sizeBytes of [0, 1000, 2 ** 30 + 1, 1.5 * MIB + 0.5, Number.NaN]) {
-    assert.is(thrownBy(() => new Memtable({ sizeBytes })).code, 'CONFIG_INVALID');
+    assert.is(failureOfSync(() => new Memtable({ sizeBytes })).code, 'CONFIG_INVALID');
   }
   assert.is(
-    thrownBy(() => new Memtable({ sizeBytes: 64 * MIB, maximumBytes: 65536 * 2 })).code,
+    failureOfSync(() => new Memtable({ sizeBytes: 64 * MIB, maximumBytes: 65536 * 2 })).code,
     'CONFIG_INVALID',
   );
-  assert.is(thrownBy(() => createWasmMemory(2 ** 40, 2 ** 40)).code, 'UNAVAILABLE');
+  assert.is(failureOfSync(() => createWasmMemory(2 ** 40, 2 ** 40)).code, 'UNAVAILABLE');
 });
 
 test('an assertion of the debug build comes out as an error; the release build has none', () => {
   const memory = createWasmMemory(MIB, MIB);
   const debug = instantiateWasm(memory, 'debug');
   assert.is(debug.reset(6, 0n, 1), 1);
-  const error = thrownBy(() => debug.find(MAX_STAGED_BYTES + 1000));
+  const error = failureOfSync(() => debug.find(MAX_STAGED_BYTES + 1000));
   assert.is(error.code, 'INTERNAL');
   assert.match(error.message, /assertion .* at line \d+/);
   assert.is(instantiateWasm(memory, 'release').find(MAX_STAGED_BYTES + 1000), 0);
@@ -230,8 +220,8 @@ test('the pool keeps no more than it may, drops memories that grew far, and refu
   pool.release(a);
   pool.release(b);
   assert.is(pool.pooled, 1);
-  assert.is(thrownBy(() => pool.release(a)).code, 'INTERNAL');
-  assert.is(thrownBy(() => pool.release(new Memtable({ sizeBytes: MIB }))).code, 'INTERNAL');
+  assert.is(failureOfSync(() => pool.release(a)).code, 'INTERNAL');
+  assert.is(failureOfSync(() => pool.release(new Memtable({ sizeBytes: MIB }))).code, 'INTERNAL');
   assert.is(pool.acquire(), a);
 });
 

@@ -9,21 +9,7 @@ import {
   type VersionsRequest,
 } from '../../src/record.ts';
 import type { Run } from '../../src/storage/tree.ts';
-
-/** mulberry32: the same numbers for the same seed. */
-export function seededRandom(seed: number): () => number {
-  let state = seed >>> 0;
-  return () => {
-    state = (state + 0x6d2b79f5) >>> 0;
-    let mixed = Math.imul(state ^ (state >>> 15), state | 1);
-    mixed ^= mixed + Math.imul(mixed ^ (mixed >>> 7), mixed | 61);
-    return ((mixed ^ (mixed >>> 14)) >>> 0) / 4294967296;
-  };
-}
-
-export function bytesOf(text: string): Uint8Array {
-  return new TextEncoder().encode(text);
-}
+import { bytes } from '../bytes.ts';
 
 /** A record in one line that can be compared and read. */
 export function show(record: StoredRecord | undefined): string {
@@ -52,8 +38,8 @@ export function randomKey(random: () => number): Uint8Array {
   const kind = Math.floor(random() * 10);
   if (kind === 0) return Uint8Array.of(1, 0, Math.floor(random() * 3));
   if (kind === 1) return Uint8Array.of(1, 255, 255, Math.floor(random() * 3) + 253);
-  if (kind === 2) return bytesOf(`\u0001${'p'.repeat(Math.floor(random() * 30))}`);
-  return bytesOf(`\u0001key-${String(Math.floor(random() * 150)).padStart(4, '0')}`);
+  if (kind === 2) return bytes(`\u0001${'p'.repeat(Math.floor(random() * 30))}`);
+  return bytes(`\u0001key-${String(Math.floor(random() * 150)).padStart(4, '0')}`);
 }
 
 export class RecordModel {
@@ -171,7 +157,7 @@ export function tombstone(key: Uint8Array, modRevision: number): StoredRecord {
 
 export function plainRecord(key: string | Uint8Array, modRevision: number, value: Uint8Array): StoredRecord {
   return {
-    key: typeof key === 'string' ? bytesOf(key) : key,
+    key: typeof key === 'string' ? bytes(key) : key,
     value,
     modRevision,
     createRevision: modRevision,

@@ -24,9 +24,10 @@ import {
   encodeState,
   Row,
 } from '../../src/storage/rocksdb/row_codec.ts';
+import { bytes } from '../bytes.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { bytesOf, plainRecord, runOf, show } from './record_model.ts';
+import { plainRecord, runOf, show } from './record_model.ts';
 import { disk, ports } from './rocksdb_lab.ts';
 
 const NEWEST = Number.MAX_SAFE_INTEGER;
@@ -142,7 +143,7 @@ test('a record comes back from its row, and a row with one byte changed does not
 
 test('row keys and states of another form are called damage', () => {
   const row = new Row();
-  const key = encodeRowKey(plainRecord('abc', 5, bytesOf('v')), 1);
+  const key = encodeRowKey(plainRecord('abc', 5, bytes('v')), 1);
   for (const wrong of [
     Buffer.alloc(0),
     Buffer.from([1, 2, 3]),
@@ -155,7 +156,7 @@ test('row keys and states of another form are called damage', () => {
   const huge = Buffer.from(key);
   huge.fill(0xff, key.length - 17, key.length - 9);
   assert.throws(() => row.parse(huge), /impossible number/);
-  const state = encodeState({ flushId: 3, applied: { index: 4, term: 2, state: bytesOf('blob') } });
+  const state = encodeState({ flushId: 3, applied: { index: 4, term: 2, state: bytes('blob') } });
   assert.is(decodeState(state).applied.index, 4);
   for (let i = 0; i < state.length; i++) {
     const damaged = Buffer.from(state);
@@ -228,14 +229,14 @@ async function withFake(run: (tree: RocksDbTree, database: FakeDatabase) => Prom
   }
 }
 
-const APPLIED = { index: 1, term: 1, state: bytesOf('s') };
+const APPLIED = { index: 1, term: 1, state: bytes('s') };
 
 test('after a write that failed nothing more is written, and what was there can still be read', async () => {
   await withFake(async (tree, database) => {
-    await tree.flush(runOf([plainRecord('a', 1, bytesOf('x'))]), APPLIED);
+    await tree.flush(runOf([plainRecord('a', 1, bytes('x'))]), APPLIED);
     database.failWrites = true;
     const error = await failureOf(
-      tree.flush(runOf([plainRecord('b', 2, bytesOf('y'))]), { ...APPLIED, index: 2 }),
+      tree.flush(runOf([plainRecord('b', 2, bytes('y'))]), { ...APPLIED, index: 2 }),
     );
     assert.is(error.code, 'STORAGE_FAILED');
     assert.match(error.message, 'No space left');
@@ -244,14 +245,14 @@ test('after a write that failed nothing more is written, and what was there can 
     assert.is((await failureOf(tree.flush(runOf([]), { ...APPLIED, index: 2 }))).code, 'STORAGE_FAILED');
     assert.is((await failureOf(tree.install(APPLIED, (async function* () {})()))).code, 'STORAGE_FAILED');
     assert.is(database.batches, batches);
-    assert.is((await tree.get(bytesOf('a'), NEWEST))?.modRevision, 1);
+    assert.is((await tree.get(bytes('a'), NEWEST))?.modRevision, 1);
     assert.is(tree.durable?.index, 1);
   });
 });
 
 test('a failure in the background is told by the next flush', async () => {
   await withFake(async (tree, database) => {
-    await tree.flush(runOf([plainRecord('a', 2, bytesOf('y')), plainRecord('a', 1, bytesOf('x'))]), APPLIED);
+    await tree.flush(runOf([plainRecord('a', 2, bytes('y')), plainRecord('a', 1, bytes('x'))]), APPLIED);
     database.failWrites = true;
     tree.compact(2);
     await tree.settled();
@@ -261,9 +262,9 @@ test('a failure in the background is told by the next flush', async () => {
 
 test('a block that cannot be read is damage, and the tree that has one at open does not open', async () => {
   await withFake(async (tree, database) => {
-    await tree.flush(runOf([plainRecord('a', 1, bytesOf('x'))]), APPLIED);
+    await tree.flush(runOf([plainRecord('a', 1, bytes('x'))]), APPLIED);
     database.failReads = true;
-    assert.is((await failureOf(tree.get(bytesOf('a'), 1))).code, 'CORRUPT');
+    assert.is((await failureOf(tree.get(bytes('a'), 1))).code, 'CORRUPT');
     const root = await mkdtemp(join(tmpdir(), 'kvorum-fake-'));
     database.rows.delete('00');
     const binding: LevelOpen = async (directory) => {

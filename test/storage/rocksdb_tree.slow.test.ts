@@ -1,12 +1,13 @@
 /** The tree on RocksDB: the suite of all trees and what is its own: unfinished flushes, directories, damage. */
 import { mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
 import type { StoredRecord } from '../../src/record.ts';
 import type { RocksDbTree } from '../../src/storage/rocksdb/rocksdb_tree.ts';
 import type { Run } from '../../src/storage/tree.ts';
+import { bytes } from '../bytes.ts';
+import { codeOf } from '../outcomes.ts';
 import { suite, test } from '../suite.ts';
-import { bytesOf, plainRecord, runOf, show, showAll, tombstone } from './record_model.ts';
+import { plainRecord, runOf, show, showAll, tombstone } from './record_model.ts';
 import { disk, loadOrSkip, TreePlace } from './rocksdb_lab.ts';
 import { treeConformance } from './tree_conformance.ts';
 
@@ -31,16 +32,6 @@ const ALL_LIVE = {
 
 function stateAt(index: number): { index: number; term: number; state: Uint8Array } {
   return { index, term: 1, state: Buffer.from(`state ${index}`) };
-}
-
-async function codeOf(work: Promise<unknown>): Promise<string> {
-  try {
-    await work;
-  } catch (error) {
-    if (error instanceof KvError) return error.code;
-    throw error;
-  }
-  return 'none';
 }
 
 /** A run whose records end with an error. */
@@ -82,7 +73,7 @@ if (binding !== undefined) {
     const long = new Uint8Array(1000);
     await place.tree.flush(runOf([plainRecord('a', 1, long), plainRecord('b', 2, long)]), stateAt(2));
     // The second flush rewrites a version of the first (as internal records may) and is long enough for several batches.
-    const second = [plainRecord('a', 1, bytesOf('rewritten'))];
+    const second = [plainRecord('a', 1, bytes('rewritten'))];
     for (let i = 0; i < 5000; i++) second.push(plainRecord(`a${String(i).padStart(5, '0')}`, 3 + i, long));
     await place.tree.flush(brokenRun(second), stateAt(5003)).then(
       () => assert.unreachable('the run broke'),
@@ -90,8 +81,8 @@ if (binding !== undefined) {
     );
     const check = async (tree: RocksDbTree) => {
       assert.equal(await revisionsOf(tree), [1, 2]);
-      assert.is((await tree.get(bytesOf('a'), NEWEST))?.value.length, 1000);
-      assert.is(await tree.get(bytesOf('a00000'), NEWEST), undefined);
+      assert.is((await tree.get(bytes('a'), NEWEST))?.value.length, 1000);
+      assert.is(await tree.get(bytes('a00000'), NEWEST), undefined);
       assert.is((await tree.scan(ALL_LIVE)).records.length, 2);
       assert.is((await tree.scan({ ...ALL_LIVE, reverse: true })).records.length, 2);
       assert.is(tree.durable?.index, 2);
@@ -109,11 +100,11 @@ if (binding !== undefined) {
     await place.reopen();
     await check(place.tree);
     assert.is(place.tree.stats().recordCount, 2, 'what was left of it is gone');
-    assert.not(place.tree.mayContain(bytesOf('a04000')));
+    assert.not(place.tree.mayContain(bytes('a04000')));
     // The log brings the same flush again, under the same number.
     await place.tree.flush(runOf(second), stateAt(5003));
     assert.is((await place.tree.versions(ALL_VERSIONS)).records.length, 5002);
-    assert.is((await place.tree.get(bytesOf('a'), NEWEST))?.value.length, 9, 'the newer flush counts');
+    assert.is((await place.tree.get(bytes('a'), NEWEST))?.value.length, 9, 'the newer flush counts');
   });
 
   withPlace(
@@ -150,14 +141,14 @@ if (binding !== undefined) {
   );
 
   withPlace('a key with many versions is passed over quickly and found at each revision', async (place) => {
-    const hot = Array.from({ length: 3000 }, (_, i) => plainRecord('hot', 6000 - 2 * i, bytesOf(`${i}`)));
-    await place.tree.flush(runOf([...hot, plainRecord('later', 7, bytesOf('x'))]), stateAt(1));
+    const hot = Array.from({ length: 3000 }, (_, i) => plainRecord('hot', 6000 - 2 * i, bytes(`${i}`)));
+    await place.tree.flush(runOf([...hot, plainRecord('later', 7, bytes('x'))]), stateAt(1));
     for (const revision of [2, 3, 777, 5999, 6000, NEWEST])
       assert.is(
-        (await place.tree.get(bytesOf('hot'), revision))?.modRevision,
+        (await place.tree.get(bytes('hot'), revision))?.modRevision,
         Math.min(6000, revision - (revision % 2)),
       );
-    assert.is(await place.tree.get(bytesOf('hot'), 1), undefined);
+    assert.is(await place.tree.get(bytes('hot'), 1), undefined);
     for (const reverse of [false, true]) {
       const page = await place.tree.scan({ ...ALL_LIVE, revision: 1000, reverse });
       const revisions = page.records.map((record) => record.modRevision);
@@ -169,8 +160,8 @@ if (binding !== undefined) {
     const records: StoredRecord[] = [];
     for (let i = 0; i < 600; i++) {
       const key = `k${String(i).padStart(4, '0')}`;
-      if (i % 2 === 0) records.push(tombstone(bytesOf(key), 3000 + i));
-      records.push(plainRecord(key, 2000 + i, bytesOf('new')), plainRecord(key, 1000 + i, bytesOf('old')));
+      if (i % 2 === 0) records.push(tombstone(bytes(key), 3000 + i));
+      records.push(plainRecord(key, 2000 + i, bytes('new')), plainRecord(key, 1000 + i, bytes('old')));
     }
     await place.tree.flush(runOf(records), stateAt(1));
     place.tree.compact(500);
@@ -197,7 +188,7 @@ if (binding !== undefined) {
     await place.tree.install(
       stateAt(9),
       (async function* () {
-        yield [plainRecord('only', 5, bytesOf('x'))];
+        yield [plainRecord('only', 5, bytes('x'))];
       })(),
     );
     assert.is((await reading).records.length, 500);
@@ -213,7 +204,7 @@ if (binding !== undefined) {
   });
 
   withPlace('what a crash during an install left over is removed at open', async (place) => {
-    await place.tree.flush(runOf([plainRecord('a', 1, bytesOf('x'))]), stateAt(1));
+    await place.tree.flush(runOf([plainRecord('a', 1, bytes('x'))]), stateAt(1));
     await place.tree.close();
     await mkdir(`${place.path}/rocksdb-2`);
     await writeFile(`${place.path}/rocksdb-2/000001.log`, 'half');
@@ -228,7 +219,7 @@ if (binding !== undefined) {
   });
 
   withPlace('a CURRENT that is missing, damaged or names nothing refuses to open', async (place) => {
-    await place.tree.flush(runOf([plainRecord('a', 1, bytesOf('x'))]), stateAt(1));
+    await place.tree.flush(runOf([plainRecord('a', 1, bytes('x'))]), stateAt(1));
     await place.tree.close();
     const open = () => codeOf(place.open());
     const current = `${place.path}/CURRENT`;
@@ -252,14 +243,14 @@ if (binding !== undefined) {
 
   withPlace('a closed tree and one without a flush say so', async (place) => {
     assert.is(await codeOf(place.tree.snapshot()), 'NOT_FOUND');
-    await place.tree.flush(runOf([plainRecord('a', 1, bytesOf('x'))]), stateAt(1));
+    await place.tree.flush(runOf([plainRecord('a', 1, bytes('x'))]), stateAt(1));
     const snapshot = await place.tree.snapshot();
     await place.tree.close();
     await place.tree.close();
     place.tree.compact(5);
     assert.is(await codeOf(Promise.resolve(snapshot.next(1))), 'CLOSED', 'closing ends snapshots');
     assert.is(await codeOf(place.tree.snapshot()), 'CLOSED');
-    assert.is(await codeOf(place.tree.get(bytesOf('a'), 1)), 'CLOSED');
+    assert.is(await codeOf(place.tree.get(bytes('a'), 1)), 'CLOSED');
     assert.is(await codeOf(place.tree.flush(runOf([]), stateAt(2))), 'CLOSED');
   });
 
@@ -271,7 +262,7 @@ if (binding !== undefined) {
     const check = () => {
       for (const record of records) assert.ok(place.tree.mayContain(record.key));
       let wrong = 0;
-      for (let i = 0; i < 4000; i++) if (place.tree.mayContain(bytesOf(`absent ${i}`))) wrong++;
+      for (let i = 0; i < 4000; i++) if (place.tree.mayContain(bytes(`absent ${i}`))) wrong++;
       assert.ok(wrong < 200, `${wrong} of 4000 absent keys may be there`);
     };
     check();

@@ -2,7 +2,6 @@
 import { crc32 } from 'node:zlib';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
 import { compareRecords, copyRecord, type StoredRecord } from '../../src/record.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodeRecord, RecordReader, recordSizeBound } from '../../src/storage/snapshot/record_codec.ts';
@@ -10,8 +9,10 @@ import { encodeHeader } from '../../src/storage/snapshot/snapshot_format.ts';
 import { openSnapshot, verifySnapshot } from '../../src/storage/snapshot/snapshot_reader.ts';
 import { writeSnapshot } from '../../src/storage/snapshot/snapshot_writer.ts';
 import { openPortable } from '../../src/storage/snapshot/trailer.ts';
+import { codeOrMessageOf } from '../outcomes.ts';
+import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
-import { plainRecord, RecordModel, seededRandom, show, showAll } from './record_model.ts';
+import { plainRecord, RecordModel, show, showAll } from './record_model.ts';
 
 const APPLIED = { index: 2 ** 40 + 3, term: 7, state: Uint8Array.from({ length: 300 }, (_, i) => i % 256) };
 
@@ -33,15 +34,8 @@ async function readAll(disk: MemoryDisk, path: string): Promise<StoredRecord[]> 
   return records;
 }
 
-async function codeOf(work: Promise<unknown>): Promise<string> {
-  return work.then(
-    () => 'done',
-    (error: unknown) => (error instanceof KvError ? error.code : String(error)),
-  );
-}
-
 function randomRecords(count: number, maxValueBytes: number): StoredRecord[] {
-  const random = seededRandom(count);
+  const random = seeded(count);
   const model = new RecordModel();
   for (let i = 0; i < count; i++) model.add(model.randomWrite(random, maxValueBytes));
   return [...model.records];
@@ -122,7 +116,7 @@ test('a flipped bit at any offset is found', async () => {
     const problems = await verifySnapshot(disk, '/s');
     assert.is(problems.length, 1, `offset ${offset}`);
     assert.is(problems[0]?.file, '/s');
-    assert.is(await codeOf(readAll(disk, '/s')), 'CORRUPT');
+    assert.is(await codeOrMessageOf(readAll(disk, '/s')), 'CORRUPT');
     disk.damage('/s', offset, mask);
   }
   assert.equal(await verifySnapshot(disk, '/s'), []);
@@ -184,20 +178,26 @@ test('a file of another kind or version is refused', async () => {
   view.setUint32(later.length - 4, crc32(later.subarray(0, -4)), true);
   const other = await disk.open('/later', 'create');
   await other.write([later, new Uint8Array(100)], 0);
-  assert.is(await codeOf(openSnapshot(disk, '/later')), 'UNSUPPORTED_VERSION');
-  assert.is(await codeOf(openPortable(disk, '/later')), 'UNSUPPORTED_VERSION');
-  assert.is(await codeOf(openSnapshot(disk, '/nowhere')), 'DiskError: /nowhere: no such file or directory');
+  assert.is(await codeOrMessageOf(openSnapshot(disk, '/later')), 'UNSUPPORTED_VERSION');
+  assert.is(await codeOrMessageOf(openPortable(disk, '/later')), 'UNSUPPORTED_VERSION');
+  assert.is(
+    await codeOrMessageOf(openSnapshot(disk, '/nowhere')),
+    'DiskError: /nowhere: no such file or directory',
+  );
 });
 
 test('the writer refuses records out of order, and leaves no half file behind', async () => {
   const disk = new MemoryDisk();
   const records = randomRecords(20, 10);
   for (const wrong of [[...records].sort((a, b) => compareRecords(b, a)), [records[0]!, records[0]!]]) {
-    assert.is(await codeOf(writeSnapshot(disk, '/s', APPLIED, pages(wrong, 5))), 'INTERNAL');
+    assert.is(await codeOrMessageOf(writeSnapshot(disk, '/s', APPLIED, pages(wrong, 5))), 'INTERNAL');
     assert.not(await disk.exists('/s'));
   }
   disk.capacityBytes = 1_000;
-  assert.match(await codeOf(writeSnapshot(disk, '/s', APPLIED, pages(randomRecords(100, 100), 5))), 'space');
+  assert.match(
+    await codeOrMessageOf(writeSnapshot(disk, '/s', APPLIED, pages(randomRecords(100, 100), 5))),
+    'space',
+  );
   assert.not(await disk.exists('/s'));
 });
 

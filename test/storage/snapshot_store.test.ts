@@ -1,14 +1,17 @@
 /** The snapshots of a node: made, sent piece by piece, received piece by piece, over crashes. */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/errors.ts';
 import { copyRecord, type StoredRecord } from '../../src/record.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { SnapshotStore } from '../../src/storage/snapshot/snapshot_store.ts';
 import type { TreeSnapshot } from '../../src/storage/tree.ts';
+import { codeOrMessageOf } from '../outcomes.ts';
+import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
-import { plainRecord, seededRandom, showAll } from './record_model.ts';
+import { turns } from '../waiting.ts';
+import { plainRecord, showAll } from './record_model.ts';
 
 const CHUNK_BYTES = 3_000;
 
@@ -32,18 +35,6 @@ function viewAt(index: number): TreeSnapshot {
 }
 
 const open = (disk: MemoryDisk): Promise<SnapshotStore> => SnapshotStore.open({ disk, path: '/snapshots' });
-
-/** What the store does in the background has come to its end. */
-async function settled(): Promise<void> {
-  for (let turn = 0; turn < 100; turn++) await new Promise((resolve) => setImmediate(resolve));
-}
-
-async function codeOf(work: Promise<unknown>): Promise<string> {
-  return work.then(
-    () => 'done',
-    (error: unknown) => (error instanceof KvError ? error.code : String(error)),
-  );
-}
 
 /** The bytes of the snapshot at an index, as a sender would read them. */
 function bytesOfSnapshot(store: SnapshotStore, index: number): Uint8Array {
@@ -95,7 +86,7 @@ test('a snapshot is made, survives a restart, and is not made twice', async () =
   const records: StoredRecord[] = [];
   for await (const page of reader.records()) records.push(...page.map(copyRecord));
   assert.equal(showAll(records), showAll(recordsFor(5)));
-  assert.is(await codeOf(again.open(4)), 'NOT_FOUND');
+  assert.is(await codeOrMessageOf(again.open(4)), 'NOT_FOUND');
   await again.close();
 });
 
@@ -130,7 +121,7 @@ test('chunks out of order, doubled or too large change nothing; the wanted offse
   assert.is(store.receive(key, 0, bytes.subarray(0, 100)), 100);
   assert.is(store.receive(key, 300, bytes.subarray(300, 400)), 100);
   assert.throws(() => store.receive(key, key.sizeBytes - 1, new Uint8Array(2)), /outside its snapshot/);
-  assert.is(await codeOf(store.finishIncoming()), 'INVALID_ARGUMENT');
+  assert.is(await codeOrMessageOf(store.finishIncoming()), 'INVALID_ARGUMENT');
   send(store, key, bytes);
   const file = await store.finishIncoming();
   assert.is(file.index, 8);
@@ -140,7 +131,7 @@ test('chunks out of order, doubled or too large change nothing; the wanted offse
   assert.is(store.receive(key, 0, new Uint8Array(0)), 0, 'the next transfer begins anew');
   await store.close();
   assert.throws(() => store.receive(key, 0, new Uint8Array(0)), /closed/);
-  assert.is(await codeOf(store.create(viewAt(9))), 'CLOSED');
+  assert.is(await codeOrMessageOf(store.create(viewAt(9))), 'CLOSED');
 });
 
 test('a transfer goes on after a restart, and another snapshot begins anew', async () => {
@@ -165,9 +156,9 @@ test('a damaged transfer is noticed, thrown away, and can be sent again', async 
   const wrong = Uint8Array.from(bytes);
   wrong[5_000]! ^= 1;
   send(store, key, wrong);
-  assert.is(await codeOf(store.finishIncoming()), 'CORRUPT');
+  assert.is(await codeOrMessageOf(store.finishIncoming()), 'CORRUPT');
   send(store, { ...key, index: 7 }, bytes);
-  assert.is(await codeOf(store.finishIncoming()), 'CORRUPT', 'announced as another one');
+  assert.is(await codeOrMessageOf(store.finishIncoming()), 'CORRUPT', 'announced as another one');
   send(store, key, bytes);
   assert.is((await store.finishIncoming()).index, 8);
   await store.close();
@@ -177,9 +168,9 @@ test('a full disk refuses a chunk or a snapshot for now', async () => {
   const { key, bytes } = await sourceAt(8);
   const disk = new MemoryDisk({ capacityBytes: 5_000 });
   const store = await open(disk);
-  assert.is(await codeOf(store.create(viewAt(3))), 'NO_SPACE');
+  assert.is(await codeOrMessageOf(store.create(viewAt(3))), 'NO_SPACE');
   send(store, key, bytes);
-  assert.is(await codeOf(store.finishIncoming()), 'NO_SPACE');
+  assert.is(await codeOrMessageOf(store.finishIncoming()), 'NO_SPACE');
   assert.is(store.receive(key, 0, new Uint8Array(0)), 0);
   store.receive(key, 0, bytes.subarray(0, 20_000));
   while ((await disk.list('/snapshots')).length === 0) await new Promise((resolve) => setImmediate(resolve));
@@ -220,8 +211,8 @@ test('a crash at any disk operation leaves a store that opens with a whole snaps
         send(store, key, bytes);
         await store.finishIncoming();
       };
-      const failed = (await codeOf(work())) !== 'done';
-      disk.crash(rule, seededRandom(operation));
+      const failed = (await codeOrMessageOf(work())) !== 'fine';
+      disk.crash(rule, seeded(operation));
       const again = await open(disk);
       const latest = again.latest()!;
       assert.ok(
@@ -235,7 +226,7 @@ test('a crash at any disk operation leaves a store that opens with a whole snaps
       if (latest.index < 8) {
         // Whatever came in before the crash: the transfer can be ended, if need be from the start.
         send(again, key, bytes);
-        if ((await codeOf(again.finishIncoming())) !== 'done') {
+        if ((await codeOrMessageOf(again.finishIncoming())) !== 'fine') {
           send(again, key, bytes);
           assert.is((await again.finishIncoming()).index, 8);
         }
@@ -257,14 +248,14 @@ test('a finished snapshot that is damaged is sent once, and thrown away when it 
   const { path, index, sizeBytes } = await store.create(viewAt(7));
   const whole = bytesOfSnapshot(store, index);
   bytesOfSnapshot(store, index);
-  await settled();
+  await turns(100);
   assert.is(store.latest()?.index, 7, 'a whole one stays, however often it is asked for');
 
   disk.damage(path, sizeBytes >> 1, 4);
   for (let beginning = 0; beginning < 4 && store.latest() !== undefined; beginning++) {
     const bytes = bytesOfSnapshot(store, index);
     assert.is.not(Buffer.compare(bytes, whole), 0);
-    await settled();
+    await turns(100);
   }
   assert.is(store.latest(), undefined);
   assert.is(store.readSync(index, 0, 10), undefined);
@@ -285,10 +276,10 @@ test('a snapshot goes when its last reader has it, unless other nodes read it to
   const [one, other] = [store.claim(5)!, store.claim(5)!];
   assert.is(one.read(0, 10)?.length, 10);
   one.release();
-  await settled();
+  await turns(100);
   assert.is((await names()).length, 1);
   other.release();
-  await settled();
+  await turns(100);
   assert.equal(await names(), []);
   assert.is(store.latest(), undefined);
   assert.is(other.read(0, 10), undefined);
@@ -297,7 +288,7 @@ test('a snapshot goes when its last reader has it, unless other nodes read it to
   const third = store.claim(6)!;
   store.readSync(6, 0, 10);
   third.release();
-  await settled();
+  await turns(100);
   assert.is((await names()).length, 1);
   await store.close();
 });
@@ -319,7 +310,7 @@ test('a snapshot that nobody reads any more goes, sooner while room is short, al
     }
     assert.is(store.latest()?.index, 5);
     for (let round = 0; round < rounds; round++) store.sweep(isShort);
-    await settled();
+    await turns(100);
     assert.equal(await disk.list('/snapshots'), []);
     assert.is((await store.create(viewAt(5))).index, 5, 'it is made again when it is needed');
     await store.close();

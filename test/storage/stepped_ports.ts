@@ -1,6 +1,6 @@
 /** Ports whose time stands still until a test moves it, and whose `afterIo` a test may hold back. */
 import type { Ports, TimerHandle } from '../../src/ports.ts';
-import { seededRandom } from './record_model.ts';
+import { seeded } from '../seeded.ts';
 
 export class SteppedPorts implements Ports {
   nowMs = 1_000;
@@ -23,7 +23,7 @@ export class SteppedPorts implements Ports {
   };
 
   constructor(seed = 1) {
-    const next = seededRandom(seed);
+    const next = seeded(seed);
     this.random = { next, bytes: (count) => new Uint8Array(count).map(() => Math.floor(next() * 256)) };
   }
 

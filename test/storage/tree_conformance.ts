@@ -9,15 +9,15 @@ import {
   type StoredRecord,
 } from '../../src/record.ts';
 import type { Tree, TreeSnapshot } from '../../src/storage/tree.ts';
+import { bytes } from '../bytes.ts';
+import { seeded } from '../seeded.ts';
 import {
-  bytesOf,
   plainRecord,
   RecordModel,
   randomKey,
   randomScan,
   randomVersions,
   runOf,
-  seededRandom,
   show,
   showAll,
 } from './record_model.ts';
@@ -34,7 +34,7 @@ export interface TreeFixture {
 }
 
 function stateAt(index: number): AppliedState {
-  return { index, term: 1 + Math.floor(index / 3), state: bytesOf(`state ${index}`) };
+  return { index, term: 1 + Math.floor(index / 3), state: bytes(`state ${index}`) };
 }
 
 async function allVersions(tree: Tree): Promise<StoredRecord[]> {
@@ -139,15 +139,15 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
 
   withTree('an empty tree answers nothing, durably nothing', async ({ tree }) => {
     assert.is(tree.durable, undefined);
-    assert.is(await tree.get(bytesOf('a'), NEWEST), undefined);
-    assert.equal(await tree.scan(randomScan(seededRandom(1), 1, 2)), { records: [], more: false });
+    assert.is(await tree.get(bytes('a'), NEWEST), undefined);
+    assert.equal(await tree.scan(randomScan(seeded(1), 1, 2)), { records: [], more: false });
     assert.equal(await allVersions(tree), []);
   });
 
   withTree('every field of a record comes back as it was written', async ({ tree }) => {
     const records = [
       {
-        ...plainRecord('a', 5, bytesOf('x')),
+        ...plainRecord('a', 5, bytes('x')),
         createRevision: 2,
         version: 3,
         subRevision: 7,
@@ -155,7 +155,7 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
       },
       { ...plainRecord('b', NEWEST, new Uint8Array(0)), expiresAtMs: 1_800_000_000_123 },
       plainRecord('c', 2 ** 33, new Uint8Array(400_000).fill(9)),
-      plainRecord(new Uint8Array(65_537).fill(255), 7, bytesOf('long key')),
+      plainRecord(new Uint8Array(65_537).fill(255), 7, bytes('long key')),
     ];
     await tree.flush(runOf(records), stateAt(1));
     for (const record of records) assert.is(show(await tree.get(record.key, NEWEST)), show(record));
@@ -163,7 +163,7 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
   });
 
   withTree('flushes, reads and pages agree with a plain model at every revision', async ({ tree }) => {
-    const random = seededRandom(42);
+    const random = seeded(42);
     const model = new RecordModel();
     for (let index = 1; index <= 12; index++) {
       await tree.flush(runOf(writeSome(model, random, 20 + Math.floor(random() * 300))), stateAt(index));
@@ -181,7 +181,7 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
   withTree(
     'compaction keeps what is readable at or above its revision and brings nothing back',
     async ({ tree }) => {
-      const random = seededRandom(7);
+      const random = seeded(7);
       const model = new RecordModel();
       let compactRevision = 0;
       for (let index = 1; index <= 20; index++) {
@@ -202,7 +202,7 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
   withTree(
     'a snapshot shows the moment it was taken, whatever is flushed and compacted meanwhile',
     async ({ tree }) => {
-      const random = seededRandom(3);
+      const random = seeded(3);
       const model = new RecordModel();
       await tree.flush(runOf(writeSome(model, random, 400)), stateAt(1));
       await tree.flush(runOf(writeSome(model, random, 300)), stateAt(2));
@@ -223,7 +223,7 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
   withTree(
     'an install replaces everything; one whose stream fails changes nothing',
     async ({ tree, reopen }) => {
-      const random = seededRandom(9);
+      const random = seeded(9);
       const model = new RecordModel();
       await tree.flush(runOf(writeSome(model, random, 500)), stateAt(4));
       await tree.checkpoint();
@@ -250,7 +250,7 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
   );
 
   withTree('a reopened tree holds exactly what `durable` says', async ({ tree, reopen }) => {
-    const random = seededRandom(11);
+    const random = seeded(11);
     const model = new RecordModel();
     await tree.flush(runOf(writeSome(model, random, 600)), stateAt(5));
     await tree.checkpoint();
@@ -267,7 +267,7 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
   });
 
   withTree('the statistics follow the content', async ({ tree }) => {
-    const random = seededRandom(13);
+    const random = seeded(13);
     await tree.flush(runOf(writeSome(new RecordModel(), random, 300)), stateAt(1));
     const { recordCount, sizeBytes } = tree.stats();
     assert.ok(recordCount > 0 && recordCount <= 300 && sizeBytes >= 0);

@@ -9,7 +9,9 @@ import { Doorbell, Mailbox, REQUEST, type ReaderHandle } from '../../src/threads
 import { MailboxClient } from '../../src/threads/mailbox_client.ts';
 import { MailboxServer } from '../../src/threads/mailbox_server.ts';
 import { decodeResult } from '../../src/wire/commands/result_codec.ts';
+import { failureOf, failureOfSync } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { turns } from '../waiting.ts';
 
 const { clock } = realPorts();
 const NO_SERVICE = {
@@ -55,37 +57,12 @@ function lab(service: Partial<Service> = {}): Lab {
   };
 }
 
-function errorOf(run: () => unknown): KvError {
-  try {
-    run();
-  } catch (error) {
-    if (error instanceof KvError) return error;
-    throw error;
-  }
-  throw new Error('nothing was thrown');
-}
-
-const rejection = (promise: Promise<unknown>): Promise<KvError> =>
-  promise.then(
-    () => {
-      throw new Error('it did not fail');
-    },
-    (error: unknown) => {
-      if (error instanceof KvError) return error;
-      throw error;
-    },
-  );
-
-async function turns(count: number): Promise<void> {
-  for (let i = 0; i < count; i++) await new Promise((resolve) => setImmediate(resolve));
-}
-
 test('a request that nobody answers times out; a write says that it may have been applied', () => {
   const { client, end } = lab();
-  const write = errorOf(() => client.callSync(REQUEST.WRITE, new Uint8Array(5), decodeResult, 20));
+  const write = failureOfSync(() => client.callSync(REQUEST.WRITE, new Uint8Array(5), decodeResult, 20));
   assert.is(write.code, 'TIMEOUT');
   assert.ok(write.maybeApplied);
-  const read = errorOf(() => client.get(Uint8Array.of(1, 65), 7, 20));
+  const read = failureOfSync(() => client.get(Uint8Array.of(1, 65), 7, 20));
   assert.is(read.code, 'TIMEOUT');
   assert.not(read.maybeApplied);
   end();
@@ -95,7 +72,7 @@ test('an answer that comes after the time-out is dropped', async () => {
   const { client, server, state, end } = lab({
     write: async () => ({ type: 'put', revision: 9 }) as CommandResult,
   });
-  errorOf(() => client.callSync(REQUEST.WRITE, new Uint8Array(5), decodeResult, 10));
+  failureOfSync(() => client.callSync(REQUEST.WRITE, new Uint8Array(5), decodeResult, 10));
   assert.is(server.drain(), 1);
   await turns(1);
   assert.is(state.told, 1);
@@ -114,7 +91,7 @@ test('what waits is bounded; the end of the store settles all of it', async () =
   let overloaded = 0;
   for (let i = 0; i < 400; i++) {
     waiting.push(
-      rejection(client.call(REQUEST.WRITE, piece, decodeResult, 1000)).then((error) => {
+      failureOf(client.call(REQUEST.WRITE, piece, decodeResult, 1000)).then((error) => {
         if (error.code === 'OVERLOADED') overloaded++;
         return error;
       }),
@@ -126,8 +103,8 @@ test('what waits is bounded; the end of the store settles all of it', async () =
   client.close();
   const codes = (await Promise.all(waiting)).filter((error) => error.code !== 'OVERLOADED');
   assert.ok(codes.every((error) => error.code === 'CLOSED' && error.maybeApplied));
-  assert.is((await rejection(client.call(REQUEST.WRITE, piece, decodeResult, 1000))).code, 'CLOSED');
-  assert.is(errorOf(() => client.get(Uint8Array.of(1), 1, 1000)).code, 'CLOSED');
+  assert.is((await failureOf(client.call(REQUEST.WRITE, piece, decodeResult, 1000))).code, 'CLOSED');
+  assert.is(failureOfSync(() => client.get(Uint8Array.of(1), 1, 1000)).code, 'CLOSED');
   end();
 });
 
@@ -172,7 +149,7 @@ test('failures come over with code and details; unknown kinds and malformed byte
     [REQUEST.SCAN, Uint8Array.of(2, 0, 0, 0, 1, 65, 1, 1)],
     [77, new Uint8Array(0)],
   ];
-  const all = kinds.map(([kind, payload]) => rejection(client.call(kind, payload, decodeResult, undefined)));
+  const all = kinds.map(([kind, payload]) => failureOf(client.call(kind, payload, decodeResult, undefined)));
   server.drain();
   await turns(1);
   server.flush();
@@ -187,7 +164,7 @@ test('failures come over with code and details; unknown kinds and malformed byte
 
 test('a reply that is not what was asked for fails the request', async () => {
   const { client, server, end } = lab({ write: async () => ({ type: 'put', revision: 9 }) as CommandResult });
-  const odd = rejection(
+  const odd = failureOf(
     client.call(
       REQUEST.WRITE,
       new Uint8Array(1),
@@ -205,7 +182,7 @@ test('a reply that is not what was asked for fails the request', async () => {
   const after = client.call(REQUEST.WRITE, new Uint8Array(1), decodeResult, undefined);
   assert.is(server.drain(), 0, 'it ended');
   client.close();
-  assert.is((await rejection(after)).code, 'CLOSED');
+  assert.is((await failureOf(after)).code, 'CLOSED');
   assert.throws(() => new Mailbox(new SharedArrayBuffer(8)), /a mailbox of 8 bytes/);
   end();
 });

@@ -10,6 +10,7 @@ import type { ConfigInput } from '../../src/config.ts';
 import { type EmbeddedStore, open } from '../../src/embedded.ts';
 import { KvError } from '../../src/errors.ts';
 import { attachReader } from '../../src/readers.ts';
+import { codeOrMessageOf } from '../outcomes.ts';
 import { suite } from '../suite.ts';
 
 const encoder = new TextEncoder();
@@ -39,13 +40,6 @@ async function withStore(
     await store.close();
     rmSync(path, { recursive: true, force: true });
   }
-}
-
-async function codeOf(promise: Promise<unknown>): Promise<string> {
-  return promise.then(
-    () => 'nothing',
-    (error: unknown) => (error instanceof KvError ? error.code : String(error)),
-  );
 }
 
 interface Seen {
@@ -82,7 +76,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       assert.equal(result.before, ['CANCELLED', 'CANCELLED', 'CANCELLED', 'CANCELLED']);
       assert.is(result.during, 'CANCELLED');
       assert.is((await store.getEntry('a'))?.modRevision, revision);
-      assert.is(await codeOf(store.getMany(['a'], { signal: AbortSignal.abort() })), 'CANCELLED');
+      assert.is(await codeOrMessageOf(store.getMany(['a'], { signal: AbortSignal.abort() })), 'CANCELLED');
     }));
 
   test('a reader sees what was written before, and what it writes itself', () =>
@@ -244,12 +238,15 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
         (thrown: unknown) => thrown,
       );
       assert.ok(error instanceof RangeError && error.message === 'mine');
-      assert.is(await codeOf(thread!.run(code('reader.at(12345);'))), 'FUTURE_REVISION');
-      assert.is(await codeOf(thread!.run('data:text/javascript,export default 5')), 'INVALID_ARGUMENT');
-      assert.is(await codeOf(thread!.run('./relative.js')), 'INVALID_ARGUMENT');
-      assert.match(await codeOf(thread!.run('file:///nowhere/at/all.js')), /Cannot find module/);
-      assert.match(await codeOf(thread!.run(code('return () => 1;'))), /could not be cloned/);
-      assert.match(await codeOf(thread!.run(code('return 1;'), () => 1)), /could not be cloned/);
+      assert.is(await codeOrMessageOf(thread!.run(code('reader.at(12345);'))), 'FUTURE_REVISION');
+      assert.is(
+        await codeOrMessageOf(thread!.run('data:text/javascript,export default 5')),
+        'INVALID_ARGUMENT',
+      );
+      assert.is(await codeOrMessageOf(thread!.run('./relative.js')), 'INVALID_ARGUMENT');
+      assert.match(await codeOrMessageOf(thread!.run('file:///nowhere/at/all.js')), /Cannot find module/);
+      assert.match(await codeOrMessageOf(thread!.run(code('return () => 1;'))), /could not be cloned/);
+      assert.match(await codeOrMessageOf(thread!.run(code('return 1;'), () => 1)), /could not be cloned/);
       assert.is(await thread!.run(code('return args + 1;'), 41), 42);
     }));
 
@@ -259,21 +256,21 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       const [thread] = store.readers;
       assert.not(thread!.running);
       await thread!.terminate();
-      assert.is(await codeOf(thread!.run(code('process.exit(3);'))), 'UNAVAILABLE');
-      const busy = codeOf(thread!.run(code('for (;;) reader.get("a");')));
+      assert.is(await codeOrMessageOf(thread!.run(code('process.exit(3);'))), 'UNAVAILABLE');
+      const busy = codeOrMessageOf(thread!.run(code('for (;;) reader.get("a");')));
       await thread!.terminate();
       assert.is(await busy, 'UNAVAILABLE');
       assert.not(thread!.running);
       // At moments from before the thread has begun to when it reads.
       for (let turns = 0; turns < 40; turns += 8) {
-        const early = codeOf(thread!.run(code('for (;;) reader.get("a");')));
+        const early = codeOrMessageOf(thread!.run(code('for (;;) reader.get("a");')));
         for (let i = 0; i < turns; i++) await store.put('a', '1');
         await thread!.terminate();
         assert.is(await early, 'UNAVAILABLE');
       }
       assert.is(await thread!.run(code('return text(reader.get("a"));')), '1');
       assert.is(
-        await codeOf(
+        await codeOrMessageOf(
           thread!.run(code('setImmediate(() => { throw new Error("late"); }); await new Promise(() => {});')),
         ),
         'UNAVAILABLE',
@@ -309,7 +306,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
             () => thread!.handle(),
             (error: unknown) => error instanceof KvError && error.code === 'LOCKED',
           );
-          assert.is(await codeOf(thread!.run(code('return 1;'))), 'LOCKED');
+          assert.is(await codeOrMessageOf(thread!.run(code('return 1;'))), 'LOCKED');
         }
         // By the end of the thread the first time, by the close of the reader the second time.
         if (!close) await once(worker, 'exit');
@@ -334,14 +331,14 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
     const store = await open({ path, readers: 3, config: { storage: { durability: 'os', tree } } });
     await store.put('a', '1');
     const [first, second, third] = store.readers;
-    const spinning = codeOf(first!.run(code('for (;;) reader.get("a");')));
-    const asking = codeOf(second!.run(code('for (;;) reader.get("absent");')));
+    const spinning = codeOrMessageOf(first!.run(code('for (;;) reader.get("a");')));
+    const asking = codeOrMessageOf(second!.run(code('for (;;) reader.get("absent");')));
     assert.is(await second!.running, true);
     const handle = third!.handle();
     await store.close();
     assert.ok(['CLOSED', 'UNAVAILABLE'].includes(await spinning));
     assert.ok(['CLOSED', 'UNAVAILABLE'].includes(await asking));
-    assert.is(await codeOf(first!.run(code('return 1;'))), 'CLOSED');
+    assert.is(await codeOrMessageOf(first!.run(code('return 1;'))), 'CLOSED');
     assert.throws(() => third!.handle(), /closed/);
     handle.port.close();
     rmSync(path, { recursive: true, force: true });
@@ -400,13 +397,13 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       await Promise.all(store.readers.map((thread) => thread.run(code('return 1;'))));
       assert.equal(await values(), wanted);
       assert.equal(await store.getMany([]), []);
-      assert.is(await codeOf(store.getMany(['a', ''])), 'INVALID_ARGUMENT');
+      assert.is(await codeOrMessageOf(store.getMany(['a', ''])), 'INVALID_ARGUMENT');
     }));
 
   test('an impossible number of readers is refused, and the directory is free again', async () => {
     const path = mkdtempSync(join(tmpdir(), 'kvorum-readers-'));
-    assert.is(await codeOf(open({ path, readers: 61 })), 'CONFIG_INVALID');
-    assert.is(await codeOf(open({ path, readers: -1 })), 'CONFIG_INVALID');
+    assert.is(await codeOrMessageOf(open({ path, readers: 61 })), 'CONFIG_INVALID');
+    assert.is(await codeOrMessageOf(open({ path, readers: -1 })), 'CONFIG_INVALID');
     await (await open({ path, readers: 0 })).close();
     rmSync(path, { recursive: true, force: true });
   });

@@ -12,8 +12,9 @@ import { startOneServer } from '../api/conformance/one_server.ts';
 import { Etcdctl, seen } from '../api/grpc/etcdctl.ts';
 import { findBinary, requireBinaries } from '../binaries.ts';
 import { testCertificates } from '../certificates.ts';
-import { endAll, eventually } from '../end_to_end/processes.ts';
+import { endAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 
 const certificates = testCertificates();
 const { ca, client, server: shown, directory } = certificates;

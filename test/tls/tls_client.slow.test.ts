@@ -8,10 +8,10 @@ import { type ConnectOptions, connect } from '../../src/index.ts';
 import type { TlsOptions } from '../../src/tls/tls_options.ts';
 import { startOneServer } from '../api/conformance/one_server.ts';
 import { type CertificateFiles, testCertificates } from '../certificates.ts';
-import { eventually } from '../end_to_end/processes.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 
 const DAY_MS = 86_400_000;
 const certificates = testCertificates();

@@ -2,7 +2,8 @@
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { testCertificates } from '../certificates.ts';
-import { endAll, freePorts, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { endAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 
 const certificates = testCertificates();

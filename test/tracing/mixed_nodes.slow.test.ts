@@ -3,8 +3,10 @@ import * as assert from 'uvu/assert';
 import { connect } from '../../src/connect.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
 import { type Server, startServer } from '../../src/server.ts';
-import { eventually, freePorts, temporaryDirectory } from '../end_to_end/processes.ts';
+import { temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 import { RecordedTracer } from './recorded_tracer.ts';
 
 test('a leader without a tracer is forwarded plain writes, and a client tells it no trace', async () => {

@@ -11,16 +11,18 @@ import type { TraceContext } from '../../src/observability/tracing/tracer.ts';
 import { tracing } from '../../src/otel.ts';
 import { type Server, startServer } from '../../src/server.ts';
 import { requireBinaries } from '../binaries.ts';
-import { eventually, freePorts, temporaryDirectory } from '../end_to_end/processes.ts';
+import { base64 } from '../bytes.ts';
+import { temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { NatsServer } from '../nats/nats_server.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 import { type ReceivedSpan, SpanReceiver } from './span_receiver.ts';
 
 const binaries = requireBinaries(['nats-server']);
 const IDS = [1, 2, 3];
 const VALUE = 'the-secret-value';
 const SLACK_MS = 3;
-const base64 = (text: string): string => Buffer.from(text).toString('base64');
 const bytesField = (number: number, text: string): Buffer =>
   Buffer.concat([Buffer.from([(number << 3) | 2, text.length]), Buffer.from(text)]);
 

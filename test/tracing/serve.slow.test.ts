@@ -3,8 +3,10 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { startTracing, wantsTraces } from '../../src/cli/start_tracing.ts';
-import { Command, eventually, freePorts, temporaryDirectory } from '../end_to_end/processes.ts';
+import { Command, temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
+import { eventually } from '../waiting.ts';
 import { SpanReceiver } from './span_receiver.ts';
 
 test('the usual variables say whether there are traces', () => {

@@ -4,6 +4,7 @@ import { NatsWay } from '../../transports/nats.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { BrokerLab } from '../sim/broker_lab.ts';
 import { test } from '../suite.ts';
+import { sleep } from '../waiting.ts';
 import { transportConformance } from './conformance.ts';
 import { QUICK } from './tcp_lab.ts';
 
@@ -19,7 +20,7 @@ transportConformance(test, async (options) => {
   const passTime = async (): Promise<void> => {
     while (isOpen) {
       await lab.scheduler.drive(() => lab.sleep(1));
-      await new Promise((resolve) => setTimeout(resolve, 0));
+      await sleep(0);
     }
   };
   const passing = passTime();

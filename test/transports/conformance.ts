@@ -4,6 +4,7 @@
 import type { Test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Transport } from '../../transports/transport.ts';
+import { until } from '../waiting.ts';
 
 export interface HarnessOptions {
   readonly maxQueuedBytes?: number;
@@ -22,15 +23,6 @@ export interface TransportHarness {
   stall(id: number): void;
   resume(id: number): void;
   close(): Promise<void>;
-}
-
-/** Waits until something holds, letting I/O happen; a failure after ten seconds. */
-export async function until(what: string, holds: () => boolean, limitMs = 10_000): Promise<void> {
-  const start = performance.now();
-  while (!holds()) {
-    if (performance.now() - start > limitMs) throw new Error(`waited in vain: ${what}`);
-    await new Promise((resolve) => setTimeout(resolve, 1));
-  }
 }
 
 /** A started transport with what it received. */
@@ -71,7 +63,7 @@ export class TestNode {
 
   /** Sends until the transport takes it. */
   async sendSurely(to: number, parts: readonly Uint8Array[]): Promise<void> {
-    await until(`node ${this.id} can send to ${to}`, () => this.transport.send(to, parts));
+    await until(() => this.transport.send(to, parts), `node ${this.id} can send to ${to}`);
   }
 }
 
@@ -80,7 +72,7 @@ async function pair(harness: TransportHarness): Promise<[TestNode, TestNode]> {
   const b = await new TestNode(2, harness.create(2)).start(harness);
   a.transport.setPeer(2, b.address);
   b.transport.setPeer(1, a.address);
-  await until('both are connected', () => a.connected.has(2) && b.connected.has(1));
+  await until(() => a.connected.has(2) && b.connected.has(1), 'both are connected');
   return [a, b];
 }
 
@@ -139,11 +131,11 @@ export function transportConformance(
       const [a, b] = await pair(harness);
       const c = await new TestNode(3, harness.create(3)).start(harness);
       a.transport.setPeer(3, c.address);
-      await until('the third is connected', () => a.connected.has(3));
+      await until(() => a.connected.has(3), 'the third is connected');
       a.unreachable.clear();
       harness.stall(3);
       await b.transport.close();
-      await until('the loss is reported', () => !a.connected.has(2) && a.unreachable.has(2));
+      await until(() => !a.connected.has(2) && a.unreachable.has(2), 'the loss is reported');
       assert.equal([...a.unreachable], [2]);
       harness.resume(3);
       await Promise.all([a.transport.close(), c.transport.close()]);
@@ -156,7 +148,7 @@ export function transportConformance(
       await a.sendSurely(2, numbered(i, i % 50));
       await b.sendSurely(1, numbered(i, i % 70));
     }
-    await until('all arrived', () => a.inbox.length === 500 && b.inbox.length === 500);
+    await until(() => a.inbox.length === 500 && b.inbox.length === 500, 'all arrived');
     for (const node of [a, b]) {
       node.inbox.forEach(({ from, payload }, i) => {
         assert.is(from, 3 - node.id);
@@ -183,10 +175,10 @@ export function transportConformance(
       const cut = Math.floor(body.length / 3);
       await a.sendSurely(2, [head, body.subarray(0, cut), new Uint8Array(0), body.subarray(cut)]);
     }
-    await until('all arrived', () => got === sizes.length);
+    await until(() => got === sizes.length, 'all arrived');
     b.onFrame = undefined;
     await a.sendSurely(2, []);
-    await until('an empty frame arrived', () => b.inbox.length === 1);
+    await until(() => b.inbox.length === 1, 'an empty frame arrived');
     assert.is(b.inbox[0]!.payload.length, 0);
   });
 
@@ -194,7 +186,7 @@ export function transportConformance(
     const [a, b] = await pair(harness);
     for (let round = 0; round < 20; round++) {
       for (let i = 0; i < 20; i++) await a.sendSurely(2, numbered(round * 20 + i, 3000));
-      await until('the round arrived', () => b.inbox.length === (round + 1) * 20);
+      await until(() => b.inbox.length === (round + 1) * 20, 'the round arrived');
     }
     b.inbox.forEach(({ payload }, i) => {
       assert.is(check(payload), i);
@@ -206,7 +198,7 @@ export function transportConformance(
     assert.ok(a.transport.send(2, numbered(0, 10)));
     assert.is(b.inbox.length, 0);
     a.transport.flush();
-    await until('it arrived', () => b.inbox.length === 1);
+    await until(() => b.inbox.length === 1, 'it arrived');
   });
 
   scenario(
@@ -219,7 +211,6 @@ export function transportConformance(
       let refused = 0;
       // The operating system may take some megabytes before anything piles up here.
       await until(
-        'send says no',
         () => {
           for (let i = 0; i < 16; i++) {
             if (a.transport.send(2, frame)) taken++;
@@ -227,15 +218,16 @@ export function transportConformance(
           }
           return refused > 100;
         },
+        'send says no',
         20_000,
       );
       const { queuedBytes, framesDropped } = a.transport.stats();
       assert.ok(queuedBytes <= MIB + 64 * 1024, `${queuedBytes} bytes queued`);
       assert.is(framesDropped, refused);
       harness.resume(2);
-      await until('everything that was taken arrived', () => b.inbox.length === taken);
+      await until(() => b.inbox.length === taken, 'everything that was taken arrived');
       await a.sendSurely(2, numbered(1, 5));
-      await until('it goes on', () => b.inbox.length === taken + 1);
+      await until(() => b.inbox.length === taken + 1, 'it goes on');
     },
     { maxQueuedBytes: MIB },
   );
@@ -247,7 +239,7 @@ export function transportConformance(
       assert.not(a.transport.send(2, [new Uint8Array(60_000), new Uint8Array(60_000)]));
       assert.is(a.transport.stats().framesDropped, 1);
       await a.sendSurely(2, [new Uint8Array(100_000)]);
-      await until('a frame at the limit arrived', () => b.inbox.length === 1);
+      await until(() => b.inbox.length === 1, 'a frame at the limit arrived');
       assert.is(a.lost.length, 0);
     },
     { maxFrameBytes: 100_000 },
@@ -256,29 +248,29 @@ export function transportConformance(
   scenario('a peer that restarts is found again, by both', async (harness) => {
     const [a, b] = await pair(harness);
     await a.sendSurely(2, numbered(0, 10));
-    await until('the first arrived', () => b.inbox.length === 1);
+    await until(() => b.inbox.length === 1, 'the first arrived');
     await b.transport.close();
-    await until('the loss is noticed', () => !a.connected.has(2));
+    await until(() => !a.connected.has(2), 'the loss is noticed');
     assert.not(a.transport.send(2, numbered(1, 10)), 'frames for a lost peer are not queued');
     const again = await new TestNode(2, harness.create(2)).start(harness);
     again.transport.setPeer(1, a.address);
-    await until('both are connected again', () => a.connected.has(2) && again.connected.has(1));
+    await until(() => a.connected.has(2) && again.connected.has(1), 'both are connected again');
     await a.sendSurely(2, numbered(2, 10));
     await again.sendSurely(1, numbered(3, 10));
-    await until('both arrived', () => again.inbox.length === 1 && a.inbox.length === 1);
+    await until(() => again.inbox.length === 1 && a.inbox.length === 1, 'both arrived');
     assert.is(check(again.inbox[0]!.payload), 2);
   });
 
   scenario('a peer that starts later than its address was set is found', async (harness) => {
     const [a, b] = await pair(harness);
     await b.transport.close();
-    await until('the loss is noticed', () => !a.connected.has(2));
+    await until(() => !a.connected.has(2), 'the loss is noticed');
     const c = new TestNode(1, a.transport);
     assert.is(c.transport.stats().queuedBytes, 0);
     const again = await new TestNode(2, harness.create(2)).start(harness);
-    await until('it is found', () => a.connected.has(2));
+    await until(() => a.connected.has(2), 'it is found');
     await a.sendSurely(2, numbered(7, 1));
-    await until('it hears', () => again.inbox.length === 1);
+    await until(() => again.inbox.length === 1, 'it hears');
   });
 
   scenario('setPeer with a new address leads there', async (harness) => {
@@ -288,11 +280,11 @@ export function transportConformance(
     const moved = await new TestNode(2, harness.create(2)).start(harness);
     assert.is.not(moved.address, b.address);
     // Until then the old connection counts as one.
-    await until('the loss is noticed', () => !a.connected.has(2));
+    await until(() => !a.connected.has(2), 'the loss is noticed');
     a.transport.setPeer(2, moved.address);
-    await until('the new place is connected', () => a.connected.has(2));
+    await until(() => a.connected.has(2), 'the new place is connected');
     await a.sendSurely(2, numbered(1, 10));
-    await until('it arrived there', () => moved.inbox.length === 1);
+    await until(() => moved.inbox.length === 1, 'it arrived there');
     assert.is(b.inbox.length, 0);
   });
 
@@ -325,7 +317,7 @@ export function transportConformance(
     for (let i = 0; i < 200; i++) a.transport.send(2, numbered(i, 20_000));
     await a.transport.close();
     assert.not(a.transport.send(2, numbered(200, 1)));
-    await until('the other side notices', () => !b.connected.has(1));
+    await until(() => !b.connected.has(1), 'the other side notices');
     assert.ok(last < 200);
   });
 
@@ -333,10 +325,10 @@ export function transportConformance(
     const ids = [1, 2, 3, 4, 5];
     const nodes = await Promise.all(ids.map((id) => new TestNode(id, harness.create(id)).start(harness)));
     for (const a of nodes) for (const b of nodes) if (a !== b) a.transport.setPeer(b.id, b.address);
-    await until('all are connected', () => nodes.every((node) => node.connected.size === 4));
+    await until(() => nodes.every((node) => node.connected.size === 4), 'all are connected');
     for (let i = 0; i < 50; i++)
       for (const a of nodes) for (const b of nodes) if (a !== b) await a.sendSurely(b.id, numbered(i, 100));
-    await until('all arrived', () => nodes.every((node) => node.inbox.length === 200));
+    await until(() => nodes.every((node) => node.inbox.length === 200), 'all arrived');
     for (const node of nodes) {
       for (const from of ids) {
         const sequences = node.inbox

@@ -6,7 +6,8 @@ import type { Ports } from '../../src/ports.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { Backoff } from '../../transports/backoff.ts';
 import { test } from '../suite.ts';
-import { rejects, transportConformance, until } from './conformance.ts';
+import { until } from '../waiting.ts';
+import { rejects, transportConformance } from './conformance.ts';
 import { tcpHarness } from './tcp_harness.ts';
 import { QUICK, scenariosOf, type TcpOptions, tcpTransport } from './tcp_lab.ts';
 
@@ -19,10 +20,10 @@ scenario('whoever receives a large frame hears of it before its end', async (lab
   const b = await lab.node(2);
   a.transport.setPeer(2, b.address);
   await a.sendSurely(2, [new Uint8Array(10)]);
-  await until('the small one', () => b.inbox.length === 1);
+  await until(() => b.inbox.length === 1, 'the small one');
   assert.is(b.receiving.size, 0);
   await a.sendSurely(2, [new Uint8Array(8 * 1024 * 1024)]);
-  await until('the large one', () => b.inbox.length === 2);
+  await until(() => b.inbox.length === 2, 'the large one');
   assert.equal([...b.receiving], [[1, 1]]);
 });
 
@@ -32,15 +33,16 @@ scenario('a half-open connection is noticed by both ends although nobody closes 
   const b = await lab.node(2, quick);
   const { proxy, address } = await lab.proxy(b.address);
   a.transport.setPeer(2, address);
-  await until('connected', () => a.connected.has(2));
+  await until(() => a.connected.has(2), 'connected');
   proxy.freeze();
-  await until('the dialing end notices', () => a.lost.some((reason) => /nothing heard/.test(reason)));
-  await until('the accepting end notices', () =>
-    lab.events.some((event) => event.type === 'incomingClosed' && /nothing heard/.test(event.reason)),
+  await until(() => a.lost.some((reason) => /nothing heard/.test(reason)), 'the dialing end notices');
+  await until(
+    () => lab.events.some((event) => event.type === 'incomingClosed' && /nothing heard/.test(event.reason)),
+    'the accepting end notices',
   );
   assert.not(a.transport.send(2, [new Uint8Array(1)]));
   proxy.thaw();
-  await until('connected again', () => a.connected.has(2));
+  await until(() => a.connected.has(2), 'connected again');
 });
 
 scenario('an idle connection is kept alive by pings', async (lab) => {
@@ -48,9 +50,9 @@ scenario('an idle connection is kept alive by pings', async (lab) => {
   const a = await lab.node(1, quick);
   const b = await lab.node(2, quick);
   a.transport.setPeer(2, b.address);
-  await until('connected', () => a.connected.has(2));
+  await until(() => a.connected.has(2), 'connected');
   const startMs = performance.now();
-  await until('five times the dead line has passed', () => performance.now() - startMs > 300);
+  await until(() => performance.now() - startMs > 300, 'five times the dead line has passed');
   assert.is(a.lost.length, 0);
   assert.equal(
     lab.events.filter((event) => event.type === 'incomingClosed'),
@@ -68,12 +70,12 @@ scenario('a process that was paused does not blame its peers for the silence', a
   const a = await lab.node(1, { keepAliveMs: 20, deadAfterMs: 5000, ports });
   const b = await lab.node(2);
   a.transport.setPeer(2, b.address);
-  await until('connected', () => a.connected.has(2));
+  await until(() => a.connected.has(2), 'connected');
   skippedMs = 60_000;
   await a.sendSurely(2, [Buffer.from('still there')]);
-  await until('heard', () => b.inbox.length === 1);
+  await until(() => b.inbox.length === 1, 'heard');
   const startMs = performance.now();
-  await until('some keep-alives have passed', () => performance.now() - startMs > 100);
+  await until(() => performance.now() - startMs > 100, 'some keep-alives have passed');
   assert.is(a.lost.length, 0);
 });
 
@@ -85,12 +87,12 @@ scenario('a peer that is not where the record has it is found where a list has i
     // A refusal by another node is no reason to wait long before the listed address is tried.
     const a = await lab.node(1, { listed: new Map([[2, b.address]]), refusedRetryMs: 60_000 });
     a.transport.setPeer(2, recorded);
-    await until('connected', () => a.connected.has(2));
+    await until(() => a.connected.has(2), 'connected');
     await a.tcp.close();
   }
   const c = await lab.node(4, { listed: new Map([[2, silent.address]]) });
   c.transport.setPeer(2, b.address);
-  await until('the address on record to be tried first', () => c.connected.has(2));
+  await until(() => c.connected.has(2), 'the address on record to be tried first');
 });
 
 scenario('a connection that breaks in the middle of a frame loses that frame alone', async (lab) => {
@@ -99,13 +101,13 @@ scenario('a connection that breaks in the middle of a frame loses that frame alo
   const { proxy, address } = await lab.proxy(b.address);
   a.transport.setPeer(2, address);
   for (let round = 0; round < 10; round++) {
-    await until('connected', () => a.connected.has(2));
+    await until(() => a.connected.has(2), 'connected');
     const losses = a.lost.length;
     for (let i = 0; i < 20; i++) a.transport.send(2, [Buffer.alloc(100_000, round)]);
     a.transport.flush();
     if (round % 2 === 0) await new Promise((resolve) => setImmediate(resolve));
     proxy.cut();
-    await until('the loss is noticed', () => a.lost.length > losses);
+    await until(() => a.lost.length > losses, 'the loss is noticed');
   }
   for (const { payload } of b.inbox) {
     assert.is(payload.length, 100_000);
@@ -117,11 +119,13 @@ scenario('an address that cannot be one is reported, and a better one later is t
   const a = await lab.node(1);
   const b = await lab.node(2);
   a.transport.setPeer(2, 'nowhere');
-  await until('reported', () =>
-    lab.events.some((event) => event.type === 'connectFailed' && event.error.code === 'INVALID_ARGUMENT'),
+  await until(
+    () =>
+      lab.events.some((event) => event.type === 'connectFailed' && event.error.code === 'INVALID_ARGUMENT'),
+    'reported',
   );
   a.transport.setPeer(2, b.address);
-  await until('connected', () => a.connected.has(2));
+  await until(() => a.connected.has(2), 'connected');
   a.transport.setPeer(2, b.address);
   assert.is(a.lost.length, 0, 'the same address again changes nothing');
 });
@@ -133,18 +137,18 @@ scenario(
     const b = await lab.node(2);
     const old = await lab.proxy(b.address);
     a.transport.setPeer(2, old.address);
-    await until('connected', () => a.connected.has(2));
+    await until(() => a.connected.has(2), 'connected');
     const { proxy, address } = await lab.proxy(b.address);
     a.transport.setPeer(2, address);
     await a.sendSurely(2, [Buffer.from('still there')]);
-    await until('heard', () => b.inbox.length === 1);
+    await until(() => b.inbox.length === 1, 'heard');
     assert.is(a.lost.length, 0);
     assert.is(proxy.accepted, 0);
     old.proxy.cut();
-    await until('connected anew', () => a.lost.length === 1 && a.connected.has(2));
+    await until(() => a.lost.length === 1 && a.connected.has(2), 'connected anew');
     assert.is(proxy.accepted, 1);
     await a.sendSurely(2, [Buffer.from('there now')]);
-    await until('heard again', () => b.inbox.length === 2);
+    await until(() => b.inbox.length === 2, 'heard again');
   },
 );
 
@@ -152,9 +156,9 @@ scenario('a peer that cannot be reached is dialed at its new address at once', a
   const a = await lab.node(1, { reconnectMinMs: 3_600_000, reconnectMaxMs: 3_600_000 });
   const b = await lab.node(2);
   a.transport.setPeer(2, 'nowhere');
-  await until('reported', () => lab.events.some((event) => event.type === 'connectFailed'));
+  await until(() => lab.events.some((event) => event.type === 'connectFailed'), 'reported');
   a.transport.setPeer(2, b.address);
-  await until('connected', () => a.connected.has(2));
+  await until(() => a.connected.has(2), 'connected');
 });
 
 scenario('after close nothing is left: no socket, no server, no timer', async (lab) => {
@@ -204,13 +208,13 @@ scenario('after close nothing is left: no socket, no server, no timer', async (l
   a.setPeer(2, addressB);
   b.setPeer(1, addressA);
   a.setPeer(3, '127.0.0.1:1');
-  await until('connected', () => a.stats().connectedPeers === 1 && b.stats().connectedPeers === 1);
+  await until(() => a.stats().connectedPeers === 1 && b.stats().connectedPeers === 1, 'connected');
   lab.stranger(addressA);
   a.send(2, [new Uint8Array(1_000_000)]);
   await Promise.all([a.close(), b.close()]);
   assert.is(timers, 0);
   assert.is(a.stats().connections + b.stats().connections, 0);
-  await until('no handle is left', () => handles() <= before, 2000);
+  await until(() => handles() <= before, 'no handle is left', 2000);
 });
 
 scenario('start: an address in use, a second start, closing at once', async (lab) => {

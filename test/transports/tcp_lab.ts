@@ -6,7 +6,8 @@ import { FrameDecoder } from '../../src/wire/bytes/frame.ts';
 import type { PeerEvent, StreamTransportOptions } from '../../transports/stream_options.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { TcpWay, type TcpWayOptions } from '../../transports/tcp.ts';
-import { TestNode, until } from './conformance.ts';
+import { until } from '../waiting.ts';
+import { TestNode } from './conformance.ts';
 import { TcpProxy } from './tcp_proxy.ts';
 
 export const QUICK = {
@@ -138,5 +139,5 @@ export async function stillServes(lab: Lab, node: TestNode): Promise<void> {
   peer.transport.setPeer(node.id, node.address);
   const before = node.inbox.length;
   await peer.sendSurely(node.id, [Buffer.from('well?')]);
-  await until('others are served', () => node.inbox.length === before + 1);
+  await until(() => node.inbox.length === before + 1, 'others are served');
 }

@@ -3,7 +3,7 @@
 import * as assert from 'uvu/assert';
 import { realPorts } from '../../src/real_ports.ts';
 import { test } from '../suite.ts';
-import { until } from './conformance.ts';
+import { until } from '../waiting.ts';
 import { QUICK, tcpTransport } from './tcp_lab.ts';
 
 test('a removed member is refused and told; others are let in', async () => {
@@ -23,7 +23,7 @@ test('a removed member is refused and told; others are let in', async () => {
       });
       transport.setPeer(1, address);
     }
-    await until('both to be answered', () => told.length > 0 && connected.length > 0);
+    await until(() => told.length > 0 && connected.length > 0, 'both to be answered');
     assert.equal(connected, ['joining']);
     assert.is(told[0], 'removed by 1');
     assert.is(removed.send(1, [new Uint8Array(1)]), false);

@@ -5,7 +5,7 @@ import { KvError } from '../../src/errors.ts';
 import { parseAddress } from '../../src/foundation/address.ts';
 import { encodeHello, encodeRefusal, encodeWelcome } from '../../transports/peer_handshake.ts';
 import { test } from '../suite.ts';
-import { until } from './conformance.ts';
+import { until } from '../waiting.ts';
 import { framed, Stranger, scenariosOf, stillServes } from './tcp_lab.ts';
 
 const scenario = scenariosOf(test);
@@ -27,7 +27,7 @@ for (const [name, bytes, reason] of [
     const node = await lab.node(1);
     const stranger = lab.stranger(node.address);
     stranger.socket.write(bytes);
-    await until('the connection is closed', () => stranger.closed);
+    await until(() => stranger.closed, 'the connection is closed');
     assert.is(stranger.heard.length, 0);
     const event = lab.events.find((candidate) => candidate.type === 'incomingClosed');
     assert.match(event?.type === 'incomingClosed' ? event.reason : '', reason);
@@ -46,10 +46,10 @@ scenario('after the handshake, too, bad frames end the connection and nothing el
   for (const bytes of noise) {
     const stranger = lab.stranger(node.address);
     stranger.socket.write(framed(encodeHello(77n, 5, 1)));
-    await until('welcome', () => stranger.heard.length === 1);
+    await until(() => stranger.heard.length === 1, 'welcome');
     stranger.socket.write(framed(Buffer.from([6, 42])));
     stranger.socket.write(bytes);
-    await until('the connection is closed', () => stranger.closed);
+    await until(() => stranger.closed, 'the connection is closed');
   }
   assert.is(node.inbox.length, noise.length, 'what came before was delivered');
   await stillServes(lab, node);
@@ -62,7 +62,7 @@ scenario('a payload that the node above finds malformed ends the connection that
   };
   const stranger = lab.stranger(node.address);
   stranger.socket.write(Buffer.concat([framed(encodeHello(77n, 5, 1)), framed(Buffer.from([6, 1]))]));
-  await until('the connection is closed', () => stranger.closed);
+  await until(() => stranger.closed, 'the connection is closed');
   node.onFrame = undefined;
   await stillServes(lab, node);
 });
@@ -72,7 +72,7 @@ scenario('another cluster is refused with a typed reason, and tried again at a s
   const other = await lab.node(2, { clusterId: '78', refusedRetryMs: 200 });
   other.transport.setPeer(1, node.address);
   const failures = () => lab.events.filter((event) => event.type === 'connectFailed');
-  await until('two attempts were refused', () => failures().length === 2);
+  await until(() => failures().length === 2, 'two attempts were refused');
   for (const event of failures()) {
     if (event.type !== 'connectFailed') continue;
     assert.is(event.error.code, 'CLUSTER_MISMATCH');
@@ -91,14 +91,18 @@ scenario('another protocol version is told so, in both directions', async (lab) 
   const hello = Buffer.from(encodeHello(77n, 5, 1));
   hello[5] = 9;
   stranger.socket.write(framed(hello));
-  await until('it was refused', () => stranger.closed);
+  await until(() => stranger.closed, 'it was refused');
   assert.is(Buffer.from(stranger.heard[0]!).readUInt16LE(1), 21, 'UNSUPPORTED_VERSION');
   const { address } = await lab.server((socket) =>
     socket.write(framed(encodeRefusal('UNSUPPORTED_VERSION', 'I speak version 9'))),
   );
   node.transport.setPeer(3, address);
-  await until('the refusal is reported', () =>
-    lab.events.some((event) => event.type === 'connectFailed' && event.error.code === 'UNSUPPORTED_VERSION'),
+  await until(
+    () =>
+      lab.events.some(
+        (event) => event.type === 'connectFailed' && event.error.code === 'UNSUPPORTED_VERSION',
+      ),
+    'the refusal is reported',
   );
 });
 
@@ -106,12 +110,14 @@ scenario('an address where another node lives is refused', async (lab) => {
   const node = await lab.node(1);
   const two = await lab.node(2);
   two.transport.setPeer(3, node.address);
-  await until('refused', () =>
-    lab.events.some((event) => event.type === 'connectFailed' && event.error.code === 'MEMBER_NOT_FOUND'),
+  await until(
+    () =>
+      lab.events.some((event) => event.type === 'connectFailed' && event.error.code === 'MEMBER_NOT_FOUND'),
+    'refused',
   );
   const impostor = lab.stranger(node.address);
   impostor.socket.write(framed(encodeHello(77n, 1, 1)));
-  await until('somebody with our own id is refused', () => impostor.closed);
+  await until(() => impostor.closed, 'somebody with our own id is refused');
 });
 
 scenario('a wrong answer to the hello is not trusted', async (lab) => {
@@ -122,7 +128,7 @@ scenario('a wrong answer to the hello is not trusted', async (lab) => {
     socket.write(framed(answers[next++ % answers.length]!));
   });
   node.transport.setPeer(3, address);
-  await until('every answer was tried', () => next > answers.length);
+  await until(() => next > answers.length, 'every answer was tried');
   assert.is(node.connected.size, 0);
   const codes = new Set(lab.events.map((event) => (event.type === 'connectFailed' ? event.error.code : '')));
   assert.ok(codes.has('CLUSTER_MISMATCH'));
@@ -135,7 +141,7 @@ scenario('data from the accepting end closes the connection', async (lab) => {
     socket.write(framed(Buffer.from([6, 1])));
   });
   node.transport.setPeer(3, address);
-  await until('it was lost', () => node.lost.length > 0);
+  await until(() => node.lost.length > 0, 'it was lost');
   assert.is(node.inbox.length, 0);
 });
 
@@ -146,13 +152,15 @@ scenario('a handshake that drips in or never comes is cut off, on both ends', as
   const hello = framed(encodeHello(77n, 5, 1));
   let at = 0;
   const drip = setInterval(() => dripping.socket.write(hello.subarray(at, ++at)), 20);
-  await until('both are closed', () => silent.closed && dripping.closed);
+  await until(() => silent.closed && dripping.closed, 'both are closed');
   clearInterval(drip);
   assert.ok(at < hello.length);
   const { address } = await lab.server(() => {});
   node.transport.setPeer(3, address);
-  await until('the attempt was given up', () =>
-    lab.events.some((event) => event.type === 'connectFailed' && /no handshake/.test(event.error.message)),
+  await until(
+    () =>
+      lab.events.some((event) => event.type === 'connectFailed' && /no handshake/.test(event.error.message)),
+    'the attempt was given up',
   );
   await stillServes(lab, node);
 });
@@ -162,16 +170,16 @@ scenario('one that was refused and does not hang up is cut off, too', async (lab
   const socket = connect({ ...parseAddress(node.address), allowHalfOpen: true });
   const stranger = new Stranger(socket);
   socket.write(framed(encodeHello(1n, 5, 1)));
-  await until('refused', () => stranger.heard.length === 1);
+  await until(() => stranger.heard.length === 1, 'refused');
   socket.on('error', () => {});
-  await until('the node has let go', () => node.tcp.stats().connections === 0);
+  await until(() => node.tcp.stats().connections === 0, 'the node has let go');
   socket.destroy();
 });
 
 scenario('strangers without a handshake are bounded, and the newest gets its turn', async (lab) => {
   const node = await lab.node(1, { maxConnections: 4 });
   const crowd = Array.from({ length: 20 }, () => lab.stranger(node.address));
-  await until('all but four are closed', () => crowd.filter(({ closed }) => closed).length >= 16);
+  await until(() => crowd.filter(({ closed }) => closed).length >= 16, 'all but four are closed');
   assert.ok(node.tcp.stats().connections <= 5);
   await stillServes(lab, node);
 });
@@ -181,12 +189,13 @@ scenario('peers are bounded, too', async (lab) => {
   for (const id of [2, 3]) {
     const peer = await lab.node(id);
     peer.transport.setPeer(1, node.address);
-    await until('connected', () => peer.connected.has(1));
+    await until(() => peer.connected.has(1), 'connected');
   }
   const third = await lab.node(4);
   third.transport.setPeer(1, node.address);
-  await until('refused', () =>
-    lab.events.some((event) => event.type === 'connectFailed' && event.error.code === 'OVERLOADED'),
+  await until(
+    () => lab.events.some((event) => event.type === 'connectFailed' && event.error.code === 'OVERLOADED'),
+    'refused',
   );
 });
 
@@ -194,13 +203,13 @@ scenario("a peer's newer connection takes the place of its older one", async (la
   const node = await lab.node(1);
   const older = lab.stranger(node.address);
   older.socket.write(framed(encodeHello(77n, 5, 1)));
-  await until('welcome', () => older.heard.length === 1);
+  await until(() => older.heard.length === 1, 'welcome');
   const newer = lab.stranger(node.address);
   newer.socket.write(Buffer.concat([framed(encodeHello(77n, 5, 1)), framed(Buffer.from([6, 1]))]));
-  await until('the older is closed', () => older.closed);
-  await until('the newer is heard', () => node.inbox.length === 1);
+  await until(() => older.closed, 'the older is closed');
+  await until(() => node.inbox.length === 1, 'the newer is heard');
   node.transport.removePeer(5);
-  await until('a removed peer is closed', () => newer.closed);
+  await until(() => newer.closed, 'a removed peer is closed');
 });
 
 test.run();

@@ -8,7 +8,8 @@ import { issueRevocationList } from '../../src/certificates/revocation_list.ts';
 import { parseAddress } from '../../src/foundation/address.ts';
 import { type CertificateFiles, testCertificates } from '../certificates.ts';
 import { test } from '../suite.ts';
-import { type TestNode, until } from './conformance.ts';
+import { until } from '../waiting.ts';
+import type { TestNode } from './conformance.ts';
 import { type Lab, scenariosOf } from './tcp_lab.ts';
 import { closeCredentials, type TlsNodeOptions, tlsSockets } from './tls_lab.ts';
 
@@ -57,7 +58,7 @@ function refusals(lab: Lab): { dialer: string; acceptor: string } {
 async function refused(lab: Lab, from: TestNode, to: TestNode, reason: RegExp): Promise<void> {
   lab.events.length = 0;
   from.transport.setPeer(to.id, to.address);
-  await until('both ends know why', () => refusals(lab).dialer !== '' && refusals(lab).acceptor !== '');
+  await until(() => refusals(lab).dialer !== '' && refusals(lab).acceptor !== '', 'both ends know why');
   const { dialer, acceptor } = refusals(lab);
   assert.match(dialer, reason);
   assert.match(acceptor, reason);
@@ -88,8 +89,9 @@ scenario('a node is refused with a certificate that is not its own, and both end
     'error',
     () => {},
   );
-  await until('an earlier version of TLS is reported', () =>
-    /the TLS handshake failed/.test(refusals(lab).acceptor),
+  await until(
+    () => /the TLS handshake failed/.test(refusals(lab).acceptor),
+    'an earlier version of TLS is reported',
   );
   const plain = await lab.node(6);
   await refused(lab, plain, acceptor, /a connection without TLS/);
@@ -112,9 +114,9 @@ scenario('a peer without TLS is reached without it, and over TLS once it has som
   const { proxy, address } = await lab.proxy(plain.address);
   modern.transport.setPeer(2, address);
   plain.transport.setPeer(1, modern.address);
-  await until('both are connected', () => modern.connected.has(2) && plain.connected.has(1));
+  await until(() => modern.connected.has(2) && plain.connected.has(1), 'both are connected');
   await modern.sendSurely(2, [Buffer.from('plain')]);
-  await until('it arrived', () => plain.inbox.length === 1);
+  await until(() => plain.inbox.length === 1, 'it arrived');
   const connectedAt = () =>
     lab.events
       .flatMap((event) => (event.type === 'connected' && event.peer === 2 ? [event.address] : []))
@@ -123,9 +125,9 @@ scenario('a peer without TLS is reached without it, and over TLS once it has som
   // The connection that stands stays; new ones meet a node with TLS, as after a restart that the dialer missed.
   const next = await tls(lab, 2, two, { allowsPlain: true });
   proxy.target = next.address;
-  await until('it is reached over TLS', () => connectedAt() === address);
+  await until(() => connectedAt() === address, 'it is reached over TLS');
   await modern.sendSurely(2, [Buffer.from('over TLS')]);
-  await until('it arrived', () => next.inbox.length === 1);
+  await until(() => next.inbox.length === 1, 'it arrived');
 });
 
 scenario('a refused certificate is no reason to connect without TLS', async (lab) => {
@@ -160,17 +162,17 @@ scenario('after a change of certificates connections are renewed and no frame is
   const { proxy, address } = await lab.proxy(b.address);
   a.transport.setPeer(2, address);
   b.transport.setPeer(1, a.address);
-  await until('both are connected', () => a.connected.has(2) && b.connected.has(1));
+  await until(() => a.connected.has(2) && b.connected.has(1), 'both are connected');
   live.use(nodeCertificate(1));
   const sent = { a: 0, b: 0 };
-  await until('the connection was renewed, and more was sent', () => {
+  await until(() => {
     for (let i = 0; i < 20; i++) {
       if (a.transport.send(2, [Buffer.from(String(sent.a)), Buffer.alloc(1000, ' ')])) sent.a++;
       if (b.transport.send(1, [Buffer.from(String(sent.b))])) sent.b++;
     }
     return proxy.accepted > 1 && a.tcp.stats().connections === 2 && b.tcp.stats().connections === 2;
-  });
-  await until('everything has arrived', () => b.inbox.length === sent.a && a.inbox.length === sent.b);
+  }, 'the connection was renewed, and more was sent');
+  await until(() => b.inbox.length === sent.a && a.inbox.length === sent.b, 'everything has arrived');
   for (const { inbox } of [a, b])
     assert.ok(inbox.every(({ payload }, at) => Number(Buffer.from(payload).toString()) === at));
   assert.equal([a.lost, b.lost], [[], []]);
@@ -184,12 +186,12 @@ scenario('a node whose certificate is revoked loses its connections, both ways',
     a.transport.setPeer(peer.id, peer.address);
     peer.transport.setPeer(1, a.address);
   }
-  await until('all are connected', () => a.connected.size === 2 && b.connected.has(1) && c.connected.has(1));
+  await until(() => a.connected.size === 2 && b.connected.has(1) && c.connected.has(1), 'all are connected');
   writeFileSync(live.crl, issueRevocationList(certificates.ca, [two.certificatePem], { nowMs: Date.now() }));
-  await until('the revoked node is out', () => !a.connected.has(2) && !b.connected.has(1));
-  await until('it is told why', () => /node 2 .* is revoked/.test(refusals(lab).dialer));
+  await until(() => !a.connected.has(2) && !b.connected.has(1), 'the revoked node is out');
+  await until(() => /node 2 .* is revoked/.test(refusals(lab).dialer), 'it is told why');
   await c.sendSurely(1, [Buffer.from('still there')]);
-  await until('the other one is heard', () => a.inbox.length === 1);
+  await until(() => a.inbox.length === 1, 'the other one is heard');
   assert.equal([a.connected.has(3), a.lost.length, c.lost.length], [true, 1, 0]);
 });
 
@@ -198,10 +200,10 @@ scenario('many small frames of one turn leave in few TLS records', async (lab) =
   const { proxy, address } = await lab.proxy(b.address);
   a.transport.setPeer(2, address);
   await a.sendSurely(2, [new Uint8Array(1)]);
-  await until('it arrived', () => b.inbox.length === 1);
+  await until(() => b.inbox.length === 1, 'it arrived');
   const before = proxy.bytesPassed;
   for (let i = 0; i < 1000; i++) a.transport.send(2, [new Uint8Array(5)]);
-  await until('all have arrived', () => b.inbox.length === 1001);
+  await until(() => b.inbox.length === 1001, 'all have arrived');
   // 5 bytes, their kind and their length; a record of its own for each would add 22.
   const overhead = proxy.bytesPassed - before - 1000 * 10;
   assert.ok(overhead < 1000, `${overhead} bytes more`);

@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import { until } from './conformance.ts';
+import { until } from '../waiting.ts';
 import { type Lab, scenariosOf } from './tcp_lab.ts';
 
 const scenario = scenariosOf(test);
@@ -20,17 +20,17 @@ scenario('the first address that answers is used, and the best one again once it
   const { a, b, best, second } = await peerAtTwoPlaces(lab);
   const down = await lab.server((socket) => socket.destroy());
   a.transport.setPeer(2, `${down.address},${second.address}`);
-  await until('connected', () => a.connected.has(2));
+  await until(() => a.connected.has(2), 'connected');
   await a.sendSurely(2, [Buffer.from('by the second')]);
-  await until('it arrived', () => b.inbox.length === 1);
+  await until(() => b.inbox.length === 1, 'it arrived');
   assert.is(second.proxy.accepted, 1);
   assert.not(a.unreachable.has(2), 'a peer that has another place is not out of reach');
   a.transport.setPeer(2, `${best.address},${second.address}`);
-  await until('the best one is used', () => best.proxy.accepted === 1 && a.lost.length === 1);
+  await until(() => best.proxy.accepted === 1 && a.lost.length === 1, 'the best one is used');
   await a.sendSurely(2, [Buffer.from('by the best')]);
-  await until('it arrived', () => b.inbox.length === 2);
+  await until(() => b.inbox.length === 2, 'it arrived');
   best.proxy.cut();
-  await until('connected again, to the best one', () => a.connected.has(2) && best.proxy.accepted === 2);
+  await until(() => a.connected.has(2) && best.proxy.accepted === 2, 'connected again, to the best one');
 });
 
 scenario('frames pass in order and once while the address changes again and again', async (lab) => {
@@ -41,18 +41,18 @@ scenario('frames pass in order and once while the address changes again and agai
     const there = move % 2 === 0 ? best : second;
     a.transport.setPeer(2, there.address);
     const accepted = there.proxy.accepted;
-    await until('it is reached at the new place', () => {
+    await until(() => {
       if (a.transport.send(2, [Buffer.from(String(sent))])) sent++;
       return there.proxy.accepted > accepted && a.connected.has(2);
-    });
+    }, 'it is reached at the new place');
   }
   // Those that were on their way during a move may be lost.
   const before = sent;
   const numbers = (): number[] => b.inbox.map(({ payload }) => Number(Buffer.from(payload).toString()));
-  await until('new ones arrive', () => {
+  await until(() => {
     if (a.transport.send(2, [Buffer.from(String(sent))])) sent++;
     return (numbers().at(-1) ?? 0) > before;
-  });
+  }, 'new ones arrive');
   const seen = numbers();
   assert.equal(
     seen,
@@ -68,20 +68,20 @@ scenario('while a better address does not answer, the connection that works stay
     socket.destroy();
   });
   a.transport.setPeer(2, `${down.address},${second.address}`);
-  await until('the better one was tried again', () => a.connected.has(2) && tried.length > 3);
+  await until(() => a.connected.has(2) && tried.length > 3, 'the better one was tried again');
   assert.equal([a.lost.length, second.proxy.accepted], [0, 1]);
   await a.sendSurely(2, [Buffer.from('still there')]);
-  await until('it arrived', () => b.inbox.length === 1);
+  await until(() => b.inbox.length === 1, 'it arrived');
 });
 
 scenario('a peer is found where it was when its new address leads nowhere', async (lab) => {
   const { a, best } = await peerAtTwoPlaces(lab);
   const down = await lab.server((socket) => socket.destroy());
   a.transport.setPeer(2, best.address);
-  await until('connected', () => a.connected.has(2));
+  await until(() => a.connected.has(2), 'connected');
   a.transport.setPeer(2, down.address);
   best.proxy.cut();
-  await until('connected again', () => best.proxy.accepted === 2 && a.connected.has(2));
+  await until(() => best.proxy.accepted === 2 && a.connected.has(2), 'connected again');
 });
 
 test.run();

@@ -11,31 +11,11 @@ import {
   encodeCommand,
   encodePut,
 } from '../../src/wire/commands/command_codec.ts';
-import {
-  bytes,
-  compare,
-  key,
-  LIMITS,
-  nested,
-  put,
-  range,
-  remove,
-  touch,
-  txn,
-  write,
-} from '../kv/commands.ts';
+import { bytes } from '../bytes.ts';
+import { compare, key, LIMITS, nested, put, range, remove, touch, txn, write } from '../kv/commands.ts';
+import { codeOfSync } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { command, mutation, plain, spoil } from './command_arbitraries.ts';
-
-function codeOf(run: () => unknown): string {
-  try {
-    run();
-  } catch (error) {
-    if (error instanceof KvError) return error.code;
-    throw error;
-  }
-  return 'fine';
-}
 
 test('a command comes back as it was, its bytes end to end', () => {
   fc.assert(
@@ -125,7 +105,7 @@ test('every cut of a valid command is refused', () => {
   );
   for (let size = 0; size < encoded.length; size++) {
     assert.is(
-      codeOf(() => decodeCommand(encoded.subarray(0, size))),
+      codeOfSync(() => decodeCommand(encoded.subarray(0, size))),
       'PROTOCOL',
     );
   }
@@ -141,14 +121,14 @@ test('counts are checked against the bytes that are there before anything is all
     [1, 1, 0, 1, 0],
   ]) {
     assert.is(
-      codeOf(() => decodeCommand(Uint8Array.from([...head, ...huge, 1, 1, 1]))),
+      codeOfSync(() => decodeCommand(Uint8Array.from([...head, ...huge, 1, 1, 1]))),
       'PROTOCOL',
     );
   }
 });
 
 test('unknown versions, kinds and operations are told apart from garbage', () => {
-  const decode = (...list: number[]) => codeOf(() => decodeCommand(Uint8Array.from(list)));
+  const decode = (...list: number[]) => codeOfSync(() => decodeCommand(Uint8Array.from(list)));
   assert.is(decode(2, 3), 'UNSUPPORTED_VERSION');
   assert.is(decode(1, 99), 'UNSUPPORTED');
   assert.is(decode(1, 1, 0, 7, 0, 0), 'UNSUPPORTED');
@@ -182,7 +162,7 @@ test('an id that makes no sense is not written', () => {
 });
 
 test('what a client may send', () => {
-  const check = (one: Command, size?: number) => codeOf(() => checkClientCommand(one, LIMITS, size));
+  const check = (one: Command, size?: number) => codeOfSync(() => checkClientCommand(one, LIMITS, size));
   const raw = (...list: number[]) => Uint8Array.from(list);
   const within = { type: 'delete', key: USER_SPACE_START, end: USER_SPACE_END, prevKv: false } as const;
   assert.is(check(write(put('a', '1'))), 'fine');
@@ -213,7 +193,7 @@ test('what a client may send', () => {
 });
 
 test('what a client may send within transactions: every level is looked at', () => {
-  const check = (...operations: Operation[]) => codeOf(() => checkClientCommand(txn(operations), LIMITS));
+  const check = (...operations: Operation[]) => codeOfSync(() => checkClientCommand(txn(operations), LIMITS));
   const deep = (levels: number, inner: Operation): Operation =>
     levels === 0 ? inner : nested([], [], [deep(levels - 1, inner)]);
   assert.is(check(deep(LIMITS.maxTxnDepth, put('a', '1'))), 'fine');
@@ -235,12 +215,12 @@ test('transactions that nest too deep are neither written nor read', () => {
   const command = txn([operation]);
   assert.equal(plain(decodeCommand(encodeCommand(command))), plain(command));
   assert.is(
-    codeOf(() => encodeCommand(txn([nested([operation])]))),
+    codeOfSync(() => encodeCommand(txn([nested([operation])]))),
     'TXN_TOO_DEEP',
   );
   const levels = Array.from({ length: 100_000 }, () => [5, 0, 0, 1]).flat();
   assert.is(
-    codeOf(() => decodeCommand(Uint8Array.from([1, 2, 0, 0, 1, ...levels]))),
+    codeOfSync(() => decodeCommand(Uint8Array.from([1, 2, 0, 0, 1, ...levels]))),
     'TXN_TOO_DEEP',
   );
 });

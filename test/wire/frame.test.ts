@@ -1,7 +1,6 @@
 /** Frames survive any cutting of the stream, cost no more than one copy, and never more memory than the limit. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
 import {
   EAGER_WRITE_BYTES,
   FRAME_HEADER_BYTES,
@@ -10,22 +9,13 @@ import {
   GATHER_COPY_BYTES,
   type WritableSocket,
 } from '../../src/wire/bytes/frame.ts';
+import { codeOfSync } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
 function frame(payload: Uint8Array): Buffer {
   const header = Buffer.alloc(FRAME_HEADER_BYTES);
   header.writeUInt32LE(payload.length);
   return Buffer.concat([header, payload]);
-}
-
-function codeOf(run: () => void): string {
-  try {
-    run();
-  } catch (error) {
-    if (error instanceof KvError) return error.code;
-    throw error;
-  }
-  return 'none';
 }
 
 class FakeSocket implements WritableSocket {
@@ -108,14 +98,14 @@ test('a length above the limit is refused before the frame is there, and ends th
   const decoder = new FrameDecoder(1000);
   const header = Buffer.from([0xff, 0xff, 0xff, 0xff]);
   assert.is(
-    codeOf(() => decoder.push(header, () => assert.unreachable())),
+    codeOfSync(() => decoder.push(header, () => assert.unreachable())),
     'FRAME_TOO_LARGE',
   );
   decoder.push(frame(Buffer.from('later')), () => assert.unreachable());
   const bytewise = new FrameDecoder(1000);
   for (let i = 0; i < 3; i++) bytewise.push(header.subarray(i, i + 1), () => assert.unreachable());
   assert.is(
-    codeOf(() => bytewise.push(header.subarray(3), () => assert.unreachable())),
+    codeOfSync(() => bytewise.push(header.subarray(3), () => assert.unreachable())),
     'FRAME_TOO_LARGE',
   );
 });
@@ -134,14 +124,14 @@ test('a stream that ends inside a header or a payload is a protocol error', () =
   const inHeader = new FrameDecoder(100);
   inHeader.push(Buffer.from([1, 0]), () => assert.unreachable());
   assert.is(
-    codeOf(() => inHeader.end()),
+    codeOfSync(() => inHeader.end()),
     'PROTOCOL',
   );
   const inPayload = new FrameDecoder(100);
   inPayload.push(frame(Buffer.alloc(50)).subarray(0, 20), () => assert.unreachable());
   assert.not(inPayload.atBoundary);
   assert.is(
-    codeOf(() => inPayload.end()),
+    codeOfSync(() => inPayload.end()),
     'PROTOCOL',
   );
   inPayload.end();
@@ -169,13 +159,13 @@ test('random bytes give frames or FRAME_TOO_LARGE, nothing else', () => {
   fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 64 }), { maxLength: 20 }), (chunks) => {
       const decoder = new FrameDecoder(1 << 16);
-      const code = codeOf(() => {
+      const code = codeOfSync(() => {
         for (const chunk of chunks)
           decoder.push(chunk, (payload) => {
             if (payload.length > 1 << 16) throw new Error('above the limit');
           });
       });
-      assert.ok(code === 'none' || code === 'FRAME_TOO_LARGE', code);
+      assert.ok(code === 'fine' || code === 'FRAME_TOO_LARGE', code);
     }),
   );
 });
@@ -255,11 +245,11 @@ test('a frame above the limit is refused, and a destroyed socket takes nothing',
   const socket = new FakeSocket();
   const { writer, endTurn } = writerOn(socket, 1 << 20, 100);
   assert.is(
-    codeOf(() => void writer.writePayload(Buffer.alloc(101))),
+    codeOfSync(() => void writer.writePayload(Buffer.alloc(101))),
     'FRAME_TOO_LARGE',
   );
   assert.is(
-    codeOf(() => void writer.writeFrame([Buffer.alloc(60), Buffer.alloc(60)])),
+    codeOfSync(() => void writer.writeFrame([Buffer.alloc(60), Buffer.alloc(60)])),
     'FRAME_TOO_LARGE',
   );
   writer.writePayload(Buffer.alloc(10));

@@ -1,9 +1,10 @@
 /** Raft messages survive the wire unchanged, entry data is never copied, and no bytes make the decoder do anything but refuse. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
+import type { KvError } from '../../src/errors.ts';
 import type { AppendRequest, Entry, EntryKind, Message } from '../../src/raft/types.ts';
 import { decodeMessage, encodeMessage } from '../../src/wire/raft_codec.ts';
+import { failureIfAnySync } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { plainMessages } from './raft_arbitraries.ts';
 
@@ -73,15 +74,7 @@ function plain(value: unknown): unknown {
   return Object.fromEntries(Object.entries(value).map(([name, inner]) => [name, plain(inner)]));
 }
 
-function refusal(payload: Uint8Array): KvError | undefined {
-  try {
-    decodeMessage(payload);
-    return undefined;
-  } catch (error) {
-    if (error instanceof KvError) return error;
-    throw error;
-  }
-}
+const refusal = (payload: Uint8Array) => failureIfAnySync(() => decodeMessage(payload));
 
 test('every message comes back as it was sent', () => {
   fc.assert(

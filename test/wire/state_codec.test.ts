@@ -7,6 +7,7 @@ import type { KvState } from '../../src/kv/state_machine.ts';
 import type { TimeRows } from '../../src/kv/time_index.ts';
 import { decodeState, encodeState, STATE_VERSION } from '../../src/wire/state_codec.ts';
 import { put, remove, Store, txn, write } from '../kv/commands.ts';
+import { isProtocol } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { alarms, authState, mutation, plain, quotaStates, result, spoil } from './command_arbitraries.ts';
 import { leasesState } from './lease_arbitraries.ts';
@@ -170,10 +171,6 @@ test('a state of the first version, which had no sections, is read; a section th
 
 function leasesOf(...ids: bigint[]): KvState['leases'] {
   return { given: 1, rows: leaseRowsOf(ids.map((id) => ({ id, ttlMs: 5, expiresAtMs: 5, keys: 0 }))) };
-}
-
-function isProtocol(error: unknown): boolean {
-  return error instanceof KvError && error.code === 'PROTOCOL';
 }
 
 test.run();

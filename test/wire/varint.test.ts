@@ -1,14 +1,11 @@
 /** The reader and the writer under all codecs: round trips, bounds, one encoding per number. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { KvError } from '../../src/errors.ts';
 import { ByteReader, ByteWriter, putVarint, varintBytes } from '../../src/wire/bytes/varint.ts';
+import { isProtocol } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { safeInteger, someBytes } from './command_arbitraries.ts';
 
-function isProtocol(error: unknown): boolean {
-  return error instanceof KvError && error.code === 'PROTOCOL';
-}
 function refuses(bytes: number[], read: (reader: ByteReader) => unknown): void {
   assert.throws(() => read(new ByteReader(Uint8Array.from(bytes))), isProtocol);
 }

@@ -7,6 +7,7 @@
 import type { QuotaSettings } from '../../../src/client/types/maintenance_types.ts';
 import type { KeySelection, RangeView } from '../../../src/client/types/store_types.ts';
 import type { ErrorCode } from '../../../src/errors.ts';
+import { sleep } from '../../waiting.ts';
 import {
   type Answer,
   type Door,
@@ -143,7 +144,7 @@ async function sayQuotas({ quotas }: Door, request: QuotaRequest, names: Names):
       let all = await quotas.list();
       while (!all.every(({ counted }) => counted)) {
         // The store in this process answers within the turn, and would never come to the counting.
-        await new Promise((resolve) => setTimeout(resolve, 1));
+        await sleep(1);
         all = await quotas.list();
       }
       const own = all.filter(({ prefix }) => prefix.startsWith(names.prefix));

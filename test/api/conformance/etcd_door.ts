@@ -36,6 +36,7 @@ import type { MessageType } from '../../../src/api/grpc/protobuf/message_type.ts
 import type { KeySelection } from '../../../src/client/types/store_types.ts';
 import { type ErrorCode, KvError } from '../../../src/errors.ts';
 import { prefixEnd } from '../../../src/kv/model/keyspace.ts';
+import { bytes, text } from '../../bytes.ts';
 import {
   type Answer,
   type Door,
@@ -53,9 +54,6 @@ import {
 } from './door.ts';
 import { type EtcdMethod, EtcdRefusal, type EtcdTransport } from './etcd_transport.ts';
 
-const decoder = new TextDecoder();
-const text = (bytes: Uint8Array): string => decoder.decode(bytes);
-const utf8 = (value: string): Uint8Array => new Uint8Array(Buffer.from(value));
 const NO_BYTES = new Uint8Array(0);
 
 function method<Q extends object, R extends object>(
@@ -145,7 +143,7 @@ export class EtcdDoorClient implements Door {
       TIME_TO_LIVE,
       LeaseTimeToLiveRequest.create({ ID: id, keys: true }),
     );
-    return TTL < 0 ? undefined : { ttlMs: grantedTTL * 1_000, keys: keys.map(text) };
+    return TTL < 0 ? undefined : { ttlMs: grantedTTL * 1_000, keys: keys.map((key) => text(key)) };
   }
 
   async leases(): Promise<readonly bigint[]> {
@@ -216,18 +214,18 @@ function codeOf({ status, message }: EtcdRefusal): ErrorCode | undefined {
 /** Of a range without an end: the keys from its start on. */
 function bounds(keys: KeySelection): { key: Uint8Array; range_end: Uint8Array } {
   const { key, prefix, start, end } = keys;
-  if (key !== undefined) return { key: utf8(String(key)), range_end: NO_BYTES };
+  if (key !== undefined) return { key: bytes(String(key)), range_end: NO_BYTES };
   if (prefix !== undefined) {
-    const first = utf8(String(prefix));
+    const first = bytes(String(prefix));
     return { key: first, range_end: prefixEnd(first) ?? Uint8Array.of(0) };
   }
-  return { key: utf8(String(start)), range_end: utf8(String(end)) };
+  return { key: bytes(String(start)), range_end: bytes(String(end)) };
 }
 
 function putOf({ key, value, lease, ignoreLease, prevKv }: DoorPut): PutRequest {
   return PutRequest.create({
-    key: utf8(key),
-    value: utf8(value ?? ''),
+    key: bytes(key),
+    value: bytes(value ?? ''),
     ignore_value: value === undefined,
     lease: lease ?? 0n,
     ignore_lease: ignoreLease ?? false,
@@ -287,7 +285,8 @@ function compareOf(compare: DoorCompare): Compare {
     return CompareMessage.create({ ...message, target: 1, create_revision: compare.createRevision });
   if ('modRevision' in compare)
     return CompareMessage.create({ ...message, target: 2, mod_revision: compare.modRevision });
-  if ('value' in compare) return CompareMessage.create({ ...message, target: 3, value: utf8(compare.value) });
+  if ('value' in compare)
+    return CompareMessage.create({ ...message, target: 3, value: bytes(compare.value) });
   return CompareMessage.create({ ...message, target: 4, lease: compare.lease });
 }
 

@@ -13,8 +13,9 @@ import { WatchCreateRequest, WatchRequest, WatchResponse } from '../../../src/ap
 import type { MessageType } from '../../../src/api/grpc/protobuf/message_type.ts';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { type Running, startKvorum } from '../../differential/servers.ts';
-import { endAll, eventually } from '../../end_to_end/processes.ts';
+import { endAll } from '../../end_to_end/processes.ts';
 import { test } from '../../suite.ts';
+import { eventually } from '../../waiting.ts';
 
 const PUT = '/etcdserverpb.KV/Put';
 const RANGE = '/etcdserverpb.KV/Range';

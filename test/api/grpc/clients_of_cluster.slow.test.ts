@@ -5,10 +5,10 @@ import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { Etcd3, EtcdLockFailedError } from 'etcd3';
 import * as assert from 'uvu/assert';
+import { base64 } from '../../bytes.ts';
 import {
   endAllWithin,
   endWithTest,
-  eventually,
   type LocalCluster,
   localBasePort,
   signal,
@@ -17,6 +17,7 @@ import {
   temporaryDirectory,
 } from '../../end_to_end/processes.ts';
 import { test } from '../../suite.ts';
+import { eventually } from '../../waiting.ts';
 
 let cluster: LocalCluster;
 const clients: Etcd3[] = [];
@@ -30,7 +31,6 @@ function connect(...nodes: number[]): Etcd3 {
   return client;
 }
 
-const base64 = (text: string): string => Buffer.from(text).toString('base64');
 const plain = (text: string): string => Buffer.from(text, 'base64').toString();
 
 interface Curled {

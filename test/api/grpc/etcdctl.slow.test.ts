@@ -9,8 +9,6 @@ import { requireBinaries } from '../../binaries.ts';
 import {
   endAll,
   endWithTest,
-  eventually,
-  freePorts,
   kvorum,
   type LocalCluster,
   localBasePort,
@@ -20,7 +18,9 @@ import {
   statusOf,
   temporaryDirectory,
 } from '../../end_to_end/processes.ts';
+import { freePorts } from '../../free_ports.ts';
 import { test } from '../../suite.ts';
+import { eventually } from '../../waiting.ts';
 import { Etcdctl, type Run, type Running } from './etcdctl.ts';
 
 const binaries = requireBinaries(['etcdctl']);

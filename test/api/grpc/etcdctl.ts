@@ -9,13 +9,13 @@ import { nodeEnd, peerName } from '../../chaos/hello_names.ts';
 import type { Links } from '../../chaos/links.ts';
 import {
   endWithTest,
-  eventually,
-  freePorts,
   type ServedNode,
   serve,
   statusOf,
   temporaryDirectory,
 } from '../../end_to_end/processes.ts';
+import { freePorts } from '../../free_ports.ts';
+import { eventually } from '../../waiting.ts';
 
 const RUN_LIMIT_MS = 30_000;
 const env = { ...process.env, ETCDCTL_API: '3' };

@@ -3,17 +3,18 @@
 import { spawn } from 'node:child_process';
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../../binaries.ts';
+import { base64 } from '../../bytes.ts';
 import {
   endAll,
   endWithTest,
-  eventually,
-  freePorts,
   type ServedNode,
   serve,
   temporaryDirectory,
 } from '../../end_to_end/processes.ts';
+import { freePorts } from '../../free_ports.ts';
 import { ecKeys, file, privatePem, publicPem } from '../../security/jwt/jwt_lab.ts';
 import { test } from '../../suite.ts';
+import { eventually } from '../../waiting.ts';
 import { Etcdctl } from './etcdctl.ts';
 
 const binaries = requireBinaries(['etcd', 'etcdctl']);
@@ -22,7 +23,6 @@ const keys = ecKeys();
 const pub = file(directory, 'pub.pem', publicPem(keys));
 const priv = file(directory, 'priv.pem', privatePem(keys));
 const WORDS = `jwt,pub-key=${pub},priv-key=${priv},sign-method=ES256,ttl=10m`;
-const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
 /** Gives the answer of a JSON gateway, and the status. */
 async function ask(url: string, call: string, body: object, headers: Record<string, string> = {}) {

@@ -8,15 +8,10 @@
 import { statSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../../binaries.ts';
-import {
-  endAll,
-  eventually,
-  freePorts,
-  type ServedNode,
-  serve,
-  temporaryDirectory,
-} from '../../end_to_end/processes.ts';
+import { endAll, type ServedNode, serve, temporaryDirectory } from '../../end_to_end/processes.ts';
+import { freePorts } from '../../free_ports.ts';
 import { test } from '../../suite.ts';
+import { eventually } from '../../waiting.ts';
 import { Etcdctl, interrupted, type Running, seen, Trio } from './etcdctl.ts';
 
 /** A minute of it is etcdctl's own doing. */

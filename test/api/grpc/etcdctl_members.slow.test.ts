@@ -2,8 +2,10 @@
 // needs: etcdctl
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../../binaries.ts';
-import { endAll, eventually, freePorts, serve, temporaryDirectory } from '../../end_to_end/processes.ts';
+import { endAll, serve, temporaryDirectory } from '../../end_to_end/processes.ts';
+import { freePort, freePorts } from '../../free_ports.ts';
 import { test } from '../../suite.ts';
+import { eventually } from '../../waiting.ts';
 import { Etcdctl, Trio } from './etcdctl.ts';
 
 const binaries = requireBinaries(['etcdctl']);
@@ -13,7 +15,6 @@ let all: Etcdctl;
 
 const at = (endpoints: readonly string[]): Etcdctl =>
   new Etcdctl(binaries!.etcdctl, endpoints, ['--command-timeout', '25s']);
-const freePort = async (): Promise<number> => (await freePorts(1))[0]!;
 
 /** That a node is found by the others: without it there is no majority. */
 async function neededAndFound(id: number, value: string): Promise<void> {

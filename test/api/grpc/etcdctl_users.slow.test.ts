@@ -2,8 +2,9 @@
 // needs: etcdctl
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../../binaries.ts';
-import { endAll, eventually } from '../../end_to_end/processes.ts';
+import { endAll } from '../../end_to_end/processes.ts';
 import { test } from '../../suite.ts';
+import { eventually } from '../../waiting.ts';
 import { Etcdctl, interrupted, type Running, seen, Trio } from './etcdctl.ts';
 
 const ROOT = ['--user', 'root:secret'];

@@ -1,6 +1,7 @@
 /** Clients that work hard and honestly never meet what is there against floods: as many frames of theirs as real clients send, as fast as they can. */
 import * as assert from 'uvu/assert';
 import { test } from '../../suite.ts';
+import { sleep } from '../../waiting.ts';
 import {
   type H2Server,
   literalBlock,
@@ -77,8 +78,8 @@ test('deadlines that all requests pass', async () => {
   for (let round = 0; round < 4; round++) {
     const ids = Array.from({ length: 3_000 }, (_, i) => 2 * (round * 3_000 + i) + 1);
     client.send(...ids.map((id) => rawFrame(HEADERS, END, id, block)));
-    while (server.requests.length < (round + 1) * 3_000) await new Promise((done) => setTimeout(done, 5));
-    await new Promise((done) => setTimeout(done, 60));
+    while (server.requests.length < (round + 1) * 3_000) await sleep(5);
+    await sleep(60);
     client.send(...ids.map((id) => rawFrame(RST, 0, id, u32(CANCEL))));
   }
   client.send(rawFrame(PING, 0, 0, Buffer.alloc(8)));

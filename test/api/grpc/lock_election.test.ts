@@ -7,11 +7,11 @@ import * as assert from 'uvu/assert';
 import { LockRequest } from '../../../src/api/grpc/messages/lease.ts';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { connect } from '../../../src/connect.ts';
+import { silentLogger } from '../../../src/observability/logger.ts';
 import { type Server, startServer } from '../../../src/server.ts';
-import { until } from '../../node/cluster_lab.ts';
+import { base64 } from '../../bytes.ts';
 import { test } from '../../suite.ts';
-
-const silent = { debug: () => {}, info: () => {}, warn: () => {}, error: () => {} };
+import { pending, until } from '../../waiting.ts';
 
 /** What the gateway may answer, as far as it is looked at here. */
 interface Message {
@@ -66,12 +66,15 @@ class Client {
 
   async keys(prefix: string): Promise<string[]> {
     const end = `${prefix.slice(0, -1)}${String.fromCharCode(prefix.charCodeAt(prefix.length - 1) + 1)}`;
-    const { body } = await this.post('kv/range', { key: b64(prefix), range_end: b64(end), keys_only: true });
+    const { body } = await this.post('kv/range', {
+      key: base64(prefix),
+      range_end: base64(end),
+      keys_only: true,
+    });
     return (body.kvs ?? []).map(({ key }) => text(key));
   }
 }
 
-const b64 = (plain: string): string => Buffer.from(plain).toString('base64');
 const text = (encoded: string | undefined): string => Buffer.from(encoded ?? '', 'base64').toString();
 const hex = (lease: string): string => BigInt(lease).toString(16);
 
@@ -79,7 +82,7 @@ async function withServer(run: (client: Client, server: Server) => Promise<void>
   const path = mkdtempSync(join(tmpdir(), 'kvorum-locks-'));
   const door = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: '127.0.0.1:0' };
   const config = { door, storage: { durability: 'os' as const }, limits: { minLeaseTtlMs: 1_000 } };
-  const server = await startServer({ path, logger: silent, config });
+  const server = await startServer({ path, logger: silentLogger, config });
   try {
     await server.whenLed(10_000);
     await run(new Client(server), server);
@@ -89,21 +92,16 @@ async function withServer(run: (client: Client, server: Server) => Promise<void>
   }
 }
 
-async function pending(promise: Promise<unknown>): Promise<boolean> {
-  const waited = new Promise<'waits'>((resolve) => setTimeout(() => resolve('waits'), 100));
-  return (await Promise.race([promise, waited])) === 'waits';
-}
-
 test('a lock is had by one at a time, also against the client of this store', async () => {
   await withServer(async (client, server) => {
     const first = await client.lease(60);
     const second = await client.lease(60);
-    const had = await client.post('lock/lock', { name: b64('job'), lease: first });
+    const had = await client.post('lock/lock', { name: base64('job'), lease: first });
     assert.is(text(had.body.key), `job/${hex(first)}`);
     assert.ok(had.body.header);
-    const again = await client.post('lock/lock', { name: b64('job'), lease: first });
+    const again = await client.post('lock/lock', { name: base64('job'), lease: first });
     assert.is(again.body.key, had.body.key, 'the same lease has it already');
-    const waiting = client.post('lock/lock', { name: b64('job'), lease: second });
+    const waiting = client.post('lock/lock', { name: base64('job'), lease: second });
     await until(async () => (await client.keys('job/')).length === 2, 'a place in the line');
     assert.ok(await pending(waiting));
     const store = await connect({ endpoints: [server.clientAddress] });
@@ -115,7 +113,7 @@ test('a lock is had by one at a time, also against the client of this store', as
     assert.ok(await pending(ours));
     await client.post('lock/unlock', { key: next.body.key });
     const lock = await ours;
-    const blocked = client.post('lock/lock', { name: b64('job'), lease: first });
+    const blocked = client.post('lock/lock', { name: base64('job'), lease: first });
     assert.ok(await pending(blocked));
     await lock.release();
     assert.is((await blocked).status, 200);
@@ -125,10 +123,10 @@ test('a lock is had by one at a time, also against the client of this store', as
 
 test('without a lease the server takes one; an unknown one is named, and an empty key of an unlock', async () => {
   await withServer(async (client) => {
-    const had = await client.post('lock/lock', { name: b64('own') });
+    const had = await client.post('lock/lock', { name: base64('own') });
     assert.match(text(had.body.key), /^own\/[0-9a-f]+$/);
     assert.is((await client.post('lease/leases', {})).body.leases.length, 1);
-    const unknown = await client.post('lock/lock', { name: b64('own'), lease: '4711' });
+    const unknown = await client.post('lock/lock', { name: base64('own'), lease: '4711' });
     assert.is(unknown.status, 404);
     assert.is(unknown.body.message, 'etcdserver: requested lease not found');
     const empty = await client.post('lock/unlock', {});
@@ -139,9 +137,9 @@ test('without a lease the server takes one; an unknown one is named, and an empt
 test('who goes away while waiting leaves no place, and no lease of the server', async () => {
   await withServer(async (client) => {
     const first = await client.lease(60);
-    const had = await client.post('lock/lock', { name: b64('job'), lease: first });
+    const had = await client.post('lock/lock', { name: base64('job'), lease: first });
     const gone = new AbortController();
-    const waiting = client.post('lock/lock', { name: b64('job') }, gone.signal).catch(() => 'gone');
+    const waiting = client.post('lock/lock', { name: base64('job') }, gone.signal).catch(() => 'gone');
     await until(async () => (await client.keys('job/')).length === 2, 'a place in the line');
     gone.abort();
     assert.is(await waiting, 'gone');
@@ -152,7 +150,7 @@ test('who goes away while waiting leaves no place, and no lease of the server', 
     );
     // A place whose lease ends while it waits is told so once it is its turn.
     const short = await client.lease(60);
-    const late = client.post('lock/lock', { name: b64('job'), lease: short });
+    const late = client.post('lock/lock', { name: base64('job'), lease: short });
     await until(async () => (await client.keys('job/')).length === 2, 'another place');
     await client.post('lease/revoke', { ID: short });
     await client.post('lock/unlock', { key: had.body.key });
@@ -162,7 +160,7 @@ test('who goes away while waiting leaves no place, and no lease of the server', 
 
 test('a deadline ends the wait, and a node that closes does', async () => {
   await withServer(async (client, server) => {
-    await client.post('lock/lock', { name: b64('job') });
+    await client.post('lock/lock', { name: base64('job') });
     const session = connectHttp2(`http://${server.etcdAddress}`);
     session.on('error', () => undefined);
     const out = new ByteOutput();
@@ -199,21 +197,21 @@ test('a deadline ends the wait, and a node that closes does', async () => {
 
 test('an election: campaign, proclaim, leader, observe, resign', async () => {
   await withServer(async (client) => {
-    const name = b64('office');
+    const name = base64('office');
     assert.is((await client.post('election/leader', { name })).body.message, 'election: no leader');
     const stop = new AbortController();
     const seen: string[] = [];
     const observed = client.observe(name, stop.signal, (value) => seen.push(value)).catch(() => undefined);
     const lease = await client.lease(60);
-    const { leader } = (await client.post('election/campaign', { name, lease, value: b64('anna') })).body;
+    const { leader } = (await client.post('election/campaign', { name, lease, value: base64('anna') })).body;
     assert.is(text(leader.key), `office/${hex(lease)}`);
     assert.is(text(leader.name), 'office');
     assert.is(leader.lease, lease);
     await until(() => seen.length === 1, 'the first leader');
     const other = await client.lease(60);
-    const waiting = client.post('election/campaign', { name, lease: other, value: b64('bert') });
+    const waiting = client.post('election/campaign', { name, lease: other, value: base64('bert') });
     await until(async () => (await client.keys('office/')).length === 2, 'another candidate');
-    await client.post('election/proclaim', { leader, value: b64('anna again') });
+    await client.post('election/proclaim', { leader, value: base64('anna again') });
     assert.is(text((await client.post('election/leader', { name })).body.kv.value), 'anna again');
     await until(() => seen.length === 2, 'what she says');
     assert.ok(await pending(waiting));
@@ -221,11 +219,11 @@ test('an election: campaign, proclaim, leader, observe, resign', async () => {
     assert.is((await waiting).status, 200);
     await until(() => seen.length === 3, 'the next leader');
     assert.equal(seen, ['anna', 'anna again', 'bert']);
-    const late = { leader, value: b64('late') };
+    const late = { leader, value: base64('late') };
     assert.is((await client.post('election/proclaim', late)).body.message, 'election: not leader');
     const unnamed = await client.post('election/resign', {});
     assert.is(unnamed.body.message, '"leader" field must be provided');
-    const forged = { leader: { ...leader, rev: '0', key: b64('nobody') } };
+    const forged = { leader: { ...leader, rev: '0', key: base64('nobody') } };
     assert.is((await client.post('election/proclaim', forged)).body.message, 'election: not leader');
     assert.equal(await client.keys('nobody'), []);
     stop.abort();

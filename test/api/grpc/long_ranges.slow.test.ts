@@ -6,14 +6,15 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { RangeRequest, RangeResponse } from '../../../src/api/grpc/messages/kv.ts';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
+import { silentLogger } from '../../../src/observability/logger.ts';
 import { type Server, startServer } from '../../../src/server.ts';
+import { base64 } from '../../bytes.ts';
 import { test } from '../../suite.ts';
+import { sleep } from '../../waiting.ts';
 
 const MIB = 1024 * 1024;
 const RECORDS = 80;
-const silent = { debug: () => {}, info: () => {}, warn: () => {}, error: () => {} };
 const keyOf = (index: number): string => `k/${String(index).padStart(2, '0')}`;
-const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
 let server: Server;
 const path = mkdtempSync(join(tmpdir(), 'kvorum-long-'));
@@ -21,7 +22,7 @@ const path = mkdtempSync(join(tmpdir(), 'kvorum-long-'));
 test.before(async () => {
   const door = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: '127.0.0.1:0' };
   const config = { door, storage: { durability: 'os' }, limits: { maxDeleteRangeKeys: 300 } } as const;
-  server = await startServer({ path, logger: silent, config });
+  server = await startServer({ path, logger: silentLogger, config });
   await server.whenLed(10_000);
   for (let i = 0; i < RECORDS; i++) await put(keyOf(i), String(i % 10).repeat(MIB));
 });
@@ -94,7 +95,7 @@ async function overGrpc(request: Partial<RangeRequest>, slowMs = 0): Promise<Sho
   const parts: Buffer[] = [];
   for await (const part of stream) {
     parts.push(part);
-    if (slowMs > 0 && parts.length % 50 === 0) await new Promise((done) => setTimeout(done, slowMs));
+    if (slowMs > 0 && parts.length % 50 === 0) await sleep(slowMs);
   }
   session.close();
   const message = Buffer.concat(parts);
@@ -135,7 +136,7 @@ test('a slow client gets the state of its first moment, whatever is written mean
   const slow = overGrpc({}, 20);
   for (let i = 0; i < 20; i++) {
     await put(keyOf(RECORDS - 1 - i), 'x'.repeat(MIB));
-    await new Promise((done) => setTimeout(done, 10));
+    await sleep(10);
   }
   const shown = await slow;
   assert.is(shown.keys.length, RECORDS);

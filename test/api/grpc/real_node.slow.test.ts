@@ -11,19 +11,22 @@ import * as assert from 'uvu/assert';
 import { descriptorFiles } from '../../../src/api/grpc/protobuf/descriptor.ts';
 import { etcdServices } from '../../../src/api/grpc/services/methods.ts';
 import { parseConfig } from '../../../src/config.ts';
+import { silentLogger } from '../../../src/observability/logger.ts';
 import { realPorts } from '../../../src/real_ports.ts';
 import { type Server, startServer } from '../../../src/server.ts';
 import { test } from '../../suite.ts';
 import { FakeService } from '../fake_service.ts';
-
-const silent = { debug: () => {}, info: () => {}, warn: () => {}, error: () => {} };
 
 async function withServer(
   run: (server: Server, connect: (more?: Partial<IOptions>) => Etcd3) => Promise<void>,
 ) {
   const path = mkdtempSync(join(tmpdir(), 'kvorum-etcd-'));
   const door = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: '127.0.0.1:0' };
-  const server = await startServer({ path, logger: silent, config: { door, storage: { durability: 'os' } } });
+  const server = await startServer({
+    path,
+    logger: silentLogger,
+    config: { door, storage: { durability: 'os' } },
+  });
   const clients: Etcd3[] = [];
   try {
     await server.whenLed(10_000);

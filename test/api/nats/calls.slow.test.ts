@@ -2,27 +2,17 @@
 // needs: nats-server
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
 import { storedKey } from '../../../src/kv/model/keyspace.ts';
 import { encodeOpen } from '../../../src/nats/packet.ts';
 import { ByteWriter } from '../../../src/wire/bytes/varint.ts';
 import { readMembers, readStatus } from '../../../src/wire/client/client_admin_codec.ts';
 import { readGot, readPage, writeScan } from '../../../src/wire/client/client_codec.ts';
 import { requireBinaries } from '../../binaries.ts';
+import { failureOf } from '../../outcomes.ts';
 import { test } from '../../suite.ts';
 import { getPayload, NatsLab, SUBJECTS, timeoutOnly } from './nats_lab.ts';
 
 const binaries = requireBinaries(['nats-server']);
-
-async function refusal(answer: Promise<unknown>): Promise<KvError> {
-  try {
-    await answer;
-  } catch (error) {
-    if (error instanceof KvError) return error;
-    throw error;
-  }
-  throw new Error('it was not refused');
-}
 
 if (binaries !== undefined) {
   let lab: NatsLab;
@@ -71,13 +61,13 @@ if (binaries !== undefined) {
     assert.is(answer.headers!.get('Kvorum-Code'), 'PROTOCOL');
     assert.is(answer.headers!.get('Kvorum-Retryable'), 'false');
     assert.is(answer.headers!.get('Kvorum-Maybe-Applied'), 'false');
-    assert.is((await refusal(lab.ask('get', Uint8Array.of(0)))).code, 'PROTOCOL');
+    assert.is((await failureOf(lab.ask('get', Uint8Array.of(0)))).code, 'PROTOCOL');
   });
 
   test('an answer above the payload of the server becomes an error', async () => {
     const { one } = lab;
     await one.embedded().put('large', Buffer.alloc(100_000));
-    const error = await refusal(lab.ask('get', getPayload('large')));
+    const error = await failureOf(lab.ask('get', getPayload('large')));
     assert.is(error.code, 'FRAME_TOO_LARGE');
     assert.ok((error.details['limitBytes'] as number) < 65_536);
     assert.not(error.maybeApplied);

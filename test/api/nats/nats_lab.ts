@@ -10,6 +10,7 @@ import { encodePut } from '../../../src/wire/commands/command_codec.ts';
 import { decodeResult } from '../../../src/wire/commands/result_codec.ts';
 import { decodeError } from '../../../src/wire/error_codec.ts';
 import { NatsServer } from '../../nats/nats_server.ts';
+import { sleep } from '../../waiting.ts';
 import { type OneServer, startOneServer } from '../conformance/one_server.ts';
 
 export const SUBJECTS = subjectsOf('main');
@@ -56,7 +57,7 @@ export class NatsLab {
         return;
       } catch (error) {
         if (error instanceof KvError || tries === 200) throw error;
-        await new Promise((resolve) => setTimeout(resolve, 50));
+        await sleep(50);
       }
     }
   }

@@ -11,7 +11,7 @@ import { readSnapshotHead } from '../../../src/wire/client/client_maintenance_co
 import { decodeError } from '../../../src/wire/error_codec.ts';
 import { requireBinaries } from '../../binaries.ts';
 import { test } from '../../suite.ts';
-import { until } from '../../transports/conformance.ts';
+import { until } from '../../waiting.ts';
 import { NatsLab, SUBJECTS } from './nats_lab.ts';
 
 const binaries = requireBinaries(['nats-server']);
@@ -137,15 +137,15 @@ if (binaries !== undefined) {
     lab.client.subscribe(inbox, { callback: (_error, message) => void got.push(message) });
     lab.client.publish(SUBJECTS.call('scan'), scanPayload('f/'), { reply: inbox });
     const bytes = (): number => got.reduce((sum, { data }) => sum + data.length, 0);
-    await until('the window to fill', () => bytes() >= CREDIT);
+    await until(() => bytes() >= CREDIT, 'the window to fill');
     await store.put('f/between', 'x');
     await lab.client.flush();
     assert.ok(bytes() < CREDIT + 65_536, `${bytes()} bytes without an acknowledgement`);
     let answered = 0;
-    await until('the rest, once it is acknowledged', () => {
+    await until(() => {
       for (; answered < got.length; answered++) got[answered]!.respond();
       return got.some((message) => stateOf(message) === 'end');
-    });
+    }, 'the rest, once it is acknowledged');
     assert.ok(bytes() > 60 * 40_000);
   });
 

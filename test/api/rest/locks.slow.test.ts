@@ -1,8 +1,8 @@
 /** Locks and elections over REST: one holder at a time, in the order of coming, and nothing left of who gave up. */
 // waits: for leases to end
 import * as assert from 'uvu/assert';
-import { eventually } from '../../end_to_end/processes.ts';
 import { test } from '../../suite.ts';
+import { eventually } from '../../waiting.ts';
 import { type OneServer, startOneServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 

@@ -2,8 +2,9 @@
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../../src/observability/logger.ts';
 import { type Server, startServer } from '../../../src/server.ts';
-import { eventually, temporaryDirectory } from '../../end_to_end/processes.ts';
+import { temporaryDirectory } from '../../end_to_end/processes.ts';
 import { test } from '../../suite.ts';
+import { eventually } from '../../waiting.ts';
 import { type OneServer, startOneServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 

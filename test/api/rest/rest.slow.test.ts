@@ -3,14 +3,8 @@ import { writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { connect } from '../../../src/connect.ts';
 import { open } from '../../../src/embedded.ts';
-import {
-  endAll,
-  freePorts,
-  kvorum,
-  type ServedNode,
-  serve,
-  temporaryDirectory,
-} from '../../end_to_end/processes.ts';
+import { endAll, kvorum, type ServedNode, serve, temporaryDirectory } from '../../end_to_end/processes.ts';
+import { freePorts } from '../../free_ports.ts';
 import { test } from '../../suite.ts';
 import { RestClient } from './rest_client.ts';
 

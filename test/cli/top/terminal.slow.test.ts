@@ -5,8 +5,6 @@ import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
 import {
   endAll,
-  eventually,
-  freePorts,
   kvorum,
   type ServedNode,
   serve,
@@ -15,7 +13,9 @@ import {
   UNMEASURED_MAIN,
   whenTestEnds,
 } from '../../end_to_end/processes.ts';
+import { freePorts } from '../../free_ports.ts';
 import { test } from '../../suite.ts';
+import { eventually } from '../../waiting.ts';
 
 const ENTERED = '\x1b[?1049h';
 const LEFT = '\x1b[?7h\x1b[?25h\x1b[?1049l';

@@ -6,10 +6,11 @@ import { parseConfig } from '../../../src/config.ts';
 import { KvError } from '../../../src/errors.ts';
 import type { JwtTokens } from '../../../src/security/jwt/jwt_port.ts';
 import { openJwtTokens } from '../../../src/security/jwt/jwt_tokens.ts';
-import { endAll, eventually, temporaryDirectory } from '../../end_to_end/processes.ts';
+import { endAll, temporaryDirectory } from '../../end_to_end/processes.ts';
 import { RecordedLogger } from '../../recorded_logger.ts';
 import { test } from '../../suite.ts';
 import { TestTime } from '../../test_time.ts';
+import { eventually } from '../../waiting.ts';
 import { ecKeys, file, privatePem, publicPem, signed, unsigned } from './jwt_lab.ts';
 
 const directory = temporaryDirectory();

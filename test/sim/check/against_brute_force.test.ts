@@ -5,8 +5,9 @@ import { checkHistory } from '../../../src/history/linearizability.ts';
 import { type HistoryEvent, type Operation, operationsOf } from '../../../src/history/model/history.ts';
 import { canonical, type JsonValue } from '../../../src/history/model/json_value.ts';
 import { CAS_REGISTER, KV, type Model, REGISTER } from '../../../src/history/model/models.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { bruteForce, seeded, simulate } from './histories.ts';
+import { bruteForce, simulate } from './histories.ts';
 
 const RUNS = Number(process.env['KVORUM_CHECK_RUNS'] ?? 300);
 const KINDS: Readonly<Record<string, readonly string[]>> = {

@@ -5,8 +5,9 @@ import { checkHistory } from '../../../src/history/linearizability.ts';
 import type { HistoryEvent } from '../../../src/history/model/history.ts';
 import type { JsonValue } from '../../../src/history/model/json_value.ts';
 import type { Model } from '../../../src/history/model/models.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { seeded, simulate } from './histories.ts';
+import { simulate } from './histories.ts';
 
 /** `0 write 1` begins, `0 ok`, `0 ok 3` (a read that gave 3), `0 fail`, `0 info`; values are JSON without spaces. */
 function events(...lines: readonly string[]): HistoryEvent[] {

@@ -28,17 +28,6 @@ export function bruteForce(operations: readonly Operation[], model: Model): bool
   return search(happened, model.init);
 }
 
-/** A small generator of numbers that look random: the same for the same seed. */
-export function seeded(seed: number): () => number {
-  let state = seed | 0;
-  return () => {
-    state = (state + 0x6d2b79f5) | 0;
-    let mixed = Math.imul(state ^ (state >>> 15), 1 | state);
-    mixed = (mixed + Math.imul(mixed ^ (mixed >>> 7), 61 | mixed)) ^ mixed;
-    return ((mixed ^ (mixed >>> 14)) >>> 0) / 4294967296;
-  };
-}
-
 export interface Simulated {
   readonly operations: number;
   readonly processes: number;

@@ -8,8 +8,9 @@ import type { JsonValue } from '../../../src/history/model/json_value.ts';
 import { KV } from '../../../src/history/model/models.ts';
 import { dependents } from '../../../src/history/search/dependents.ts';
 import { operationsFrom, valuesBefore } from '../../../src/history/search/window.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { bruteForce, type Simulated, seeded, simulate } from './histories.ts';
+import { bruteForce, type Simulated, simulate } from './histories.ts';
 
 const RUNS = Number(process.env['KVORUM_CHECK_RUNS'] ?? 300);
 const register = KV.register!;

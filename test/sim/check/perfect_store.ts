@@ -13,22 +13,12 @@ import type {
   StepResult,
   WatcherRecord,
 } from '../../../src/history/events/observations.ts';
+import { seeded } from '../../seeded.ts';
 
 export interface PerfectRun {
   readonly operations: OperationRecord[];
   readonly watchers: WatcherRecord[];
   readonly events: EventSeen[];
-}
-
-/** A small generator of numbers (mulberry32): tests must not depend on the one of the simulator. */
-export function numbers(seed: number): () => number {
-  let state = seed | 0;
-  return () => {
-    state = (state + 0x6d2b79f5) | 0;
-    let t = Math.imul(state ^ (state >>> 15), 1 | state);
-    t = (t + Math.imul(t ^ (t >>> 7), 61 | t)) ^ t;
-    return ((t ^ (t >>> 14)) >>> 0) / 4_294_967_296;
-  };
 }
 
 const KEYS = ['k/1', 'k/2', 'k/3', 'k/4', 'm/1', 'm/2'];
@@ -56,7 +46,7 @@ class Maker {
   private readonly past: Map<string, EntrySeen>[] = [];
 
   constructor(seed: number) {
-    this.draw = numbers(seed);
+    this.draw = seeded(seed);
     this.past[1] = new Map();
   }
 

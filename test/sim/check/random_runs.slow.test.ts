@@ -2,9 +2,10 @@
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { OperationRecord } from '../../../src/history/events/observations.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { allViolations } from './all_checks.ts';
-import { numbers, type PerfectRun, perfectRun } from './perfect_store.ts';
+import { type PerfectRun, perfectRun } from './perfect_store.ts';
 
 const RUNS = Number(process.env['CHECK_RUNS'] ?? 80);
 
@@ -355,7 +356,7 @@ for (const [name, { checks, make }] of Object.entries(MISTAKES)) {
     let made = 0;
     for (let seed = 1; seed <= 600 && made < 12; seed++) {
       const run = perfectRun(seed);
-      if (!make(run, numbers(seed))) continue;
+      if (!make(run, seeded(seed))) continue;
       made++;
       const violations = allViolations(run);
       assert.ok(

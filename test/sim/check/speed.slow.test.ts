@@ -7,8 +7,9 @@
 import * as assert from 'uvu/assert';
 import { checkHistory } from '../../../src/history/linearizability.ts';
 import { type HistoryEvent, operationsOf } from '../../../src/history/model/history.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { type Simulated, seeded, simulate } from './histories.ts';
+import { type Simulated, simulate } from './histories.ts';
 
 /** On one key: their time grows faster than their number. */
 const CONTENDED = process.env['KVORUM_FULL'] === '1' ? 3_000 : 1_500;

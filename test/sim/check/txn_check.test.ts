@@ -6,8 +6,9 @@ import { type HistoryEvent, type Operation, operationsOf } from '../../../src/hi
 import type { JsonValue } from '../../../src/history/model/json_value.ts';
 import type { Model } from '../../../src/history/model/models.ts';
 import { transactionsOf, txnModel } from '../../../src/history/transactions/txn_history.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { bruteForce, seeded } from './histories.ts';
+import { bruteForce } from './histories.ts';
 
 const RUNS = Number(process.env['KVORUM_CHECK_RUNS'] ?? 200);
 

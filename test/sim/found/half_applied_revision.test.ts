@@ -8,7 +8,8 @@ import { isDamage, KvError } from '../../../src/errors.ts';
 import { StateMachine } from '../../../src/kv/state_machine.ts';
 import { WatchHub } from '../../../src/kv/watch/watch_hub.ts';
 import type { StoredRecord } from '../../../src/record.ts';
-import { bytes, key, keyName, LIMITS, put, remove, txn, write } from '../../kv/commands.ts';
+import { bytes } from '../../bytes.ts';
+import { key, keyName, LIMITS, put, remove, txn, write } from '../../kv/commands.ts';
 import { PlainEngine } from '../../kv/plain_engine.ts';
 import { test } from '../../suite.ts';
 

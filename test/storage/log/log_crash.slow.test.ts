@@ -9,8 +9,9 @@ import type { Entry, HardState } from '../../../src/raft/types.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES, type LossRule } from '../../../src/storage/disk/memory_disk_nodes.ts';
 import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { entries, LOG_PATH, openLog, seededRandom, settle, VirtualPorts } from './log_fixture.ts';
+import { entries, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';
 
 /** What somebody was told, and what was asked for since: the log after a crash must lie between the two. */
 class Witness {
@@ -126,7 +127,7 @@ async function crashEverywhere(rule: LossRule): Promise<void> {
   assert.ok(total > 100);
   for (let at = 1; at <= total; at++) {
     const context = `${rule}, crash at operation ${at} of ${total}`;
-    const random = seededRandom(at);
+    const random = seeded(at);
     const disk = new MemoryDisk();
     const witness = new Witness();
     disk.crashAt(at);
@@ -181,7 +182,7 @@ test('large appends are written past the preallocated zeros, and a crash at any 
       disk.crashAt(at);
       await run(disk, witness).catch((error: unknown) => assert.instance(error, KvError));
       await settle();
-      disk.crash(rule, seededRandom(at));
+      disk.crash(rule, seeded(at));
       const log = await openLog(disk, options).catch((error: unknown) => {
         throw new Error(`${rule} at ${at}: ${String(error)}`);
       });
@@ -192,7 +193,7 @@ test('large appends are written past the preallocated zeros, and a crash at any 
 
 test('crashes of crashes: recovery itself may be cut off anywhere', async () => {
   const total = await countOperations();
-  const random = seededRandom(7);
+  const random = seeded(7);
   for (let run = 0; run < 250; run++) {
     const disk = new MemoryDisk();
     const witness = new Witness();
@@ -217,7 +218,7 @@ test('crashes of crashes: recovery itself may be cut off anywhere', async () => 
 
 test('os: after a power cut the log is a valid one, whatever was lost', async () => {
   for (let seed = 1; seed <= 150; seed++) {
-    const random = seededRandom(seed);
+    const random = seeded(seed);
     const disk = new MemoryDisk();
     const log = await openLog(disk, { durability: 'os', segmentSizeBytes: 1024, preallocateBytes: 512 });
     for (let i = 1; i <= 40; i++) {

@@ -6,20 +6,11 @@ import type { DiskFile } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
 import type { Durability } from '../../../src/storage/log/writer/batch.ts';
+import { failureOf } from '../../outcomes.ts';
 import { test } from '../../suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';
 
 const HARD_STATE = { term: 1, vote: 1, commit: 0 };
-
-async function errorOf(work: () => unknown): Promise<KvError> {
-  try {
-    await work();
-  } catch (error) {
-    if (error instanceof KvError) return error;
-    throw error;
-  }
-  throw new Error('expected a KvError');
-}
 
 function listen(log: SegmentedLog): KvError[] {
   const failures: KvError[] = [];
@@ -29,11 +20,11 @@ function listen(log: SegmentedLog): KvError[] {
 
 async function isPoisoned(log: SegmentedLog): Promise<void> {
   const next = log.lastIndex() + 1;
-  const refused = await errorOf(() => log.append(undefined, [entry(next, 9)], true));
+  const refused = await failureOf(() => log.append(undefined, [entry(next, 9)], true));
   assert.is(refused.code, 'STORAGE_FAILED');
   assert.is(log.lastIndex(), next - 1, 'nothing of it was taken');
   for (const work of [() => log.sync(), () => log.cut(1), () => log.reset(1000, 9)]) {
-    assert.is((await errorOf(work)).code, 'STORAGE_FAILED');
+    assert.is((await failureOf(work)).code, 'STORAGE_FAILED');
   }
   assert.is(log.hasRoom(1), false);
   await log.close();
@@ -47,7 +38,7 @@ test('a failed fsync rejects all that wait for it, poisons the log and is never 
   disk.failSync(1);
   const first = log.append(undefined, [entry(2, 1)], true);
   const second = log.append(undefined, [entry(3, 1)], true);
-  const errors = await Promise.all([errorOf(() => first), errorOf(() => second)]);
+  const errors = await Promise.all([failureOf(() => first), failureOf(() => second)]);
   for (const error of errors) {
     assert.is(error.code, 'STORAGE_FAILED');
     assert.is(error.details['diskError'], 'IO');
@@ -113,7 +104,7 @@ test('a process that comes back after a failed fsync makes durable again what th
   const log = await openLog(disk);
   await log.append(HARD_STATE, [entry(1, 1)], true);
   disk.failSync(1);
-  await errorOf(() => log.append({ term: 2, vote: 3, commit: 0 }, [entry(2, 2)], true));
+  await failureOf(() => log.append({ term: 2, vote: 3, commit: 0 }, [entry(2, 2)], true));
   await log.close();
   const again = await openLog(disk);
   assert.is(again.lastIndex(), 2, 'the cache shows it, and whoever opens the log builds on it');
@@ -132,9 +123,9 @@ test('a failed log is closed only when the sync under way has ended', async () =
   hold = new Promise((resolve) => {
     release = resolve;
   });
-  const waiting = errorOf(() => log.append(HARD_STATE, [entry(1, 1)], true));
+  const waiting = failureOf(() => log.append(HARD_STATE, [entry(1, 1)], true));
   disk.failWrite(1);
-  const failed = errorOf(() => log.append(undefined, [entry(2, 1)], true));
+  const failed = failureOf(() => log.append(undefined, [entry(2, 1)], true));
   let closed = false;
   const close = log.close().then(() => {
     closed = true;
@@ -167,7 +158,7 @@ test('a failed write poisons the log in every mode', async () => {
       assert.is(log.append(undefined, [entry(3, 1)], true), undefined, 'acknowledged from memory');
       await ports.advance(50);
     } else {
-      assert.is((await errorOf(() => log.append(undefined, [entry(2, 1)], true))).code, 'STORAGE_FAILED');
+      assert.is((await failureOf(() => log.append(undefined, [entry(2, 1)], true))).code, 'STORAGE_FAILED');
     }
     assert.is(failures.length, 1, durability);
     await isPoisoned(log);
@@ -281,7 +272,7 @@ test('an append that found no room waits for it, in order, and is refused by the
   await ports.advance(1000);
   assert.equal(order, ['large', 'small', 'durable']);
   disk.capacityBytes = 0;
-  const never = errorOf(() => log.append(undefined, [entry(4, 1, 60_000)], true));
+  const never = failureOf(() => log.append(undefined, [entry(4, 1, 60_000)], true));
   await log.close();
   assert.is((await never).code, 'NO_SPACE');
   disk.capacityBytes = 1 << 20;
@@ -295,7 +286,7 @@ test('a batch that waits for room is given up by a reset, which takes its place'
   await log.append(HARD_STATE, [entry(1, 1)], true);
   const stuck = log.append(undefined, [entry(2, 1, 20_000)], true);
   await settle();
-  const full = await errorOf(() => log.reset(50, 1)).catch(() => undefined);
+  const full = await failureOf(() => log.reset(50, 1)).catch(() => undefined);
   if (full !== undefined) {
     assert.is(full.code, 'NO_SPACE');
     assert.is(log.lastIndex(), 2, 'nothing has changed');
@@ -311,7 +302,7 @@ test('a batch that waits for room is given up by a reset, which takes its place'
 
 test('no space to begin a log, or to reopen it, is NO_SPACE or nothing at all, never a failure for good', async () => {
   const tiny = new MemoryDisk({ capacityBytes: 10 });
-  assert.is((await errorOf(() => openLog(tiny))).code, 'NO_SPACE');
+  assert.is((await failureOf(() => openLog(tiny))).code, 'NO_SPACE');
   tiny.capacityBytes = 1 << 20;
   const log = await openLog(tiny);
   await log.append(HARD_STATE, entries(1, 5, 1), true);

@@ -3,19 +3,9 @@ import type { Ports, TimerHandle } from '../../../src/ports.ts';
 import { ENTRY_COMMAND, type Entry } from '../../../src/raft/types.ts';
 import type { Disk } from '../../../src/storage/disk/disk.ts';
 import { SegmentedLog, type SegmentedLogOptions } from '../../../src/storage/log/segmented_log.ts';
+import { seeded } from '../../seeded.ts';
 
 export const LOG_PATH = '/data/log';
-
-/** Uniform in [0, 1); mulberry32. */
-export function seededRandom(seed: number): () => number {
-  let state = seed | 0;
-  return () => {
-    state = (state + 0x6d2b79f5) | 0;
-    let t = Math.imul(state ^ (state >>> 15), 1 | state);
-    t = (t + Math.imul(t ^ (t >>> 7), 61 | t)) ^ t;
-    return ((t ^ (t >>> 14)) >>> 0) / 4294967296;
-  };
-}
 
 interface Timer {
   atMs: number;
@@ -46,7 +36,7 @@ export class VirtualPorts implements Ports {
   };
 
   constructor(seed = 1) {
-    this.#next = seededRandom(seed);
+    this.#next = seeded(seed);
   }
 
   get pendingTimers(): number {

@@ -1,7 +1,6 @@
 /** Publication from an engine to readers, all in one thread: what is seen, what is kept from the pool, and for how long. */
 
 import * as assert from 'uvu/assert';
-import { KvError } from '../../../src/errors.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../../src/storage/engine/engine.ts';
 import { MemtablePool } from '../../../src/storage/memtable/memtable_pool.ts';
@@ -9,18 +8,10 @@ import { ControlReader, ControlWriter, MAX_LISTED } from '../../../src/storage/s
 import { type MemoryMessage, SharedReads } from '../../../src/storage/shared/shared_reads.ts';
 import { SharedView } from '../../../src/storage/shared/shared_view.ts';
 import { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
+import { codeOfSync } from '../../outcomes.ts';
 import { test } from '../../suite.ts';
 import { LateTree } from '../late_tree.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
-
-function code(run: () => unknown): string {
-  try {
-    run();
-  } catch (error) {
-    return error instanceof KvError ? error.code : String(error);
-  }
-  return 'nothing';
-}
 
 test('revisions are published whole, also where the high word changes, and never go back', () => {
   const writer = new ControlWriter(1);
@@ -59,7 +50,7 @@ test('lists are read as they were published; one that is too long tells nothing'
   writer.close();
   assert.ok(reader.closed);
   assert.is(
-    code(() => new ControlReader(new SharedArrayBuffer(64))),
+    codeOfSync(() => new ControlReader(new SharedArrayBuffer(64))),
     'INVALID_ARGUMENT',
   );
 });
@@ -67,17 +58,17 @@ test('lists are read as they were published; one that is too long tells nothing'
 test('impossible numbers of readers, and two threads for one reader, are refused', () => {
   for (const readers of [0, -1, 1.5, 61])
     assert.is(
-      code(() => new SharedReads(readers)),
+      codeOfSync(() => new SharedReads(readers)),
       'CONFIG_INVALID',
     );
   const shared = new SharedReads(2);
   shared.attach(1, () => {});
   assert.is(
-    code(() => shared.attach(1, () => {})),
+    codeOfSync(() => shared.attach(1, () => {})),
     'INTERNAL',
   );
   assert.is(
-    code(() => shared.attach(2, () => {})),
+    codeOfSync(() => shared.attach(2, () => {})),
     'INTERNAL',
   );
   shared.detach(1);

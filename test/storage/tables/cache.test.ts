@@ -5,8 +5,8 @@ import { automaticCache, processMemory } from '../../../src/storage/process_memo
 import { BlockCache, ENTRY_BYTES } from '../../../src/storage/tables/lookup/block_cache.ts';
 import { ReadBudget } from '../../../src/storage/tables/lookup/read_budget.ts';
 import { TableMemory, UNIT_BYTES } from '../../../src/storage/tables/lookup/table_memory.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { seededRandom } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 
 const MIB = 1024 * 1024;
@@ -58,7 +58,7 @@ class Entries {
 }
 
 test('the bound holds, frames never overlap, and what an entry points to is its own', () => {
-  const random = seededRandom(1);
+  const random = seeded(1);
   const sizes = [100, 4096, 5000, 16_384, 70_000, 256 * 1024, 256 * 1024 + 1];
   const count = 300;
   const entries = new Entries(count, 1024 * 1024, (i) => sizes[i % sizes.length]!);
@@ -105,7 +105,7 @@ test('reading much once does not push out what is read often', () => {
   const frames = 200;
   const count = 20_000;
   const entries = new Entries(count, frames * UNIT_BYTES, () => 4000);
-  const random = seededRandom(3);
+  const random = seeded(3);
   const hot = 150;
   const readHot = (times: number): number => {
     let hits = 0;
@@ -129,7 +129,7 @@ test('reading much once does not push out what is read often', () => {
 test('skewed reads: the cache serves most of them', () => {
   const count = 10_000;
   const entries = new Entries(count, (count / 10) * UNIT_BYTES, () => 4096);
-  const random = seededRandom(4);
+  const random = seeded(4);
   let hits = 0;
   for (let i = 0; i < 60_000; i++) {
     // The tenth of the blocks that is read most gets about two thirds of the reads.

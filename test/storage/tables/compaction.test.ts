@@ -10,8 +10,10 @@ import {
   runMerge,
 } from '../../../src/storage/tables/jobs/merge_job.ts';
 import { MergeMemoryPool } from '../../../src/storage/tables/merge/merge_memory.ts';
+import { bytes } from '../../bytes.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { bytesOf, plainRecord, randomKey, seededRandom, showAll, tombstone } from '../record_model.ts';
+import { plainRecord, randomKey, showAll, tombstone } from '../record_model.ts';
 import { compacted, DIRECTORY, MergeLab, randomHistory } from './merge_lab.ts';
 import { BlockDecoder, readTable } from './table_kit.ts';
 
@@ -55,7 +57,7 @@ async function outcomeOf(job: MergeJobOptions): Promise<{ error: unknown; names:
 }
 
 test('compaction keeps exactly what a plain reading of the rules keeps, cut between keys', async () => {
-  const random = seededRandom(21);
+  const random = seeded(21);
   for (let round = 0; round < 30; round++) {
     const lab = new MergeLab({
       blockSizeBytes: [64, 300, 4096][round % 3]!,
@@ -112,7 +114,7 @@ test('versions of one key are never cut apart', async () => {
 test('when everything goes, nothing is written', async () => {
   const lab = new MergeLab();
   const inputs = [
-    await lab.writeRun([tombstone(bytesOf('a'), 9)]),
+    await lab.writeRun([tombstone(bytes('a'), 9)]),
     await lab.writeRun([plainRecord('a', 4, new Uint8Array(10))]),
   ];
   assert.equal(await runMerge(jobOf(lab, inputs, { compactRevision: 9 })), []);
@@ -123,7 +125,7 @@ test('when everything goes, nothing is written', async () => {
 
 test('records of every size go through: longest keys, largest values', async () => {
   const lab = new MergeLab({ blockSizeBytes: 4096, compression: 'lz4', tableSizeBytes: 4 * 1024 * 1024 });
-  const random = seededRandom(4);
+  const random = seeded(4);
   const noise = new Uint8Array(8 * 1024 * 1024).map(() => Math.floor(random() * 256));
   const key = (fill: number, length: number) => new Uint8Array(length).fill(fill);
   const newer = [
@@ -177,7 +179,7 @@ test('the pace is kept about every 256 KiB, and the job ends when it is cancelle
 
 test('a disk that fails ends the job, whatever it was doing; what was written is removed', async () => {
   const lab = new MergeLab({ tableSizeBytes: 20_000 });
-  const { runs } = randomHistory(seededRandom(2), { runs: 3, writesPerRun: 400 });
+  const { runs } = randomHistory(seeded(2), { runs: 3, writesPerRun: 400 });
   const inputs: TableInfo[][] = [];
   for (const run of runs) inputs.push(await lab.writeRun(run, 100));
   const before = await lab.disk.list(DIRECTORY);
@@ -196,7 +198,7 @@ test('a disk that fails ends the job, whatever it was doing; what was written is
 
 test('damage in an input is named, wherever it is', async () => {
   const lab = new MergeLab();
-  const { runs } = randomHistory(seededRandom(8), { runs: 2, writesPerRun: 300 });
+  const { runs } = randomHistory(seeded(8), { runs: 2, writesPerRun: 300 });
   const inputs: TableInfo[][] = [];
   for (const run of runs) inputs.push(await lab.writeRun(run, 100));
   const victim = inputs[1]![0]!;
@@ -239,7 +241,7 @@ test('damage in an input is named, wherever it is', async () => {
 
 test('merges use one memory, which they do not lengthen; a job that failed keeps its own', async () => {
   const lab = new MergeLab({ compression: 'lz4' });
-  const { runs } = randomHistory(seededRandom(8), { runs: 4, writesPerRun: 400, maxValueBytes: 2_000 });
+  const { runs } = randomHistory(seeded(8), { runs: 4, writesPerRun: 400, maxValueBytes: 2_000 });
   const inputs: TableInfo[][] = [];
   for (const run of runs) inputs.push(await lab.writeRun(run, 100));
   const memories = new MergeMemoryPool(64 * 1024 * 1024, 'debug');

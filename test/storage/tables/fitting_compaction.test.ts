@@ -4,8 +4,8 @@ import * as assert from 'uvu/assert';
 import type { Compaction, Merge } from '../../../src/storage/tables/compaction/compaction_picker.ts';
 import { fitToRoom } from '../../../src/storage/tables/compaction/fitting_compaction.ts';
 import { bytesOfTables } from '../../../src/storage/tables/format/levels.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { seededRandom } from '../record_model.ts';
 import { type Cell, OPTIONS, PaperStore } from './paper_store.ts';
 
 /** Two tables as large as they may become: one may end with a key of several versions. */
@@ -20,7 +20,7 @@ function within(store: PaperStore, roomBytes: number): (picked: Compaction) => C
 test('property: with room for two tables a store on paper compacts all that it would with any room', () => {
   fc.assert(
     fc.property(fc.integer(), fc.integer({ min: 50, max: 3_000 }), (seed, keys) => {
-      const random = seededRandom(seed);
+      const random = seeded(seed);
       const store = new PaperStore();
       const model = new Map<number, number>();
       for (let flush = 0; flush < 60; flush++) {

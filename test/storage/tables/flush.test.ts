@@ -13,8 +13,9 @@ import { Memtable } from '../../../src/storage/memtable/memtable.ts';
 import { type TableInfo, type TableOptions, tablePath } from '../../../src/storage/tables/format/format.ts';
 import { type FlushOptions, runFlush } from '../../../src/storage/tables/jobs/flush_job.ts';
 import { buildTables } from '../../../src/storage/tables/writer/record_table_builder.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { seededRandom, showAll } from '../record_model.ts';
+import { showAll } from '../record_model.ts';
 import { BlockDecoder, hardRecords, type RecordShape, readTable } from './table_kit.ts';
 
 const KIB = 1024;
@@ -34,7 +35,7 @@ function put(memtable: Memtable, record: StoredRecord): void {
 
 /** A memtable with hard records, put in order of revision. */
 function fill(memtable: Memtable, seed: number, shape: RecordShape): StoredRecord[] {
-  const records = hardRecords(seededRandom(seed), shape);
+  const records = hardRecords(seeded(seed), shape);
   for (const record of [...records].sort((a, b) => a.modRevision - b.modRevision)) put(memtable, record);
   return records;
 }
@@ -146,7 +147,7 @@ test('a memtable whose memory is at its maximum is flushed all the same', async 
   for (const maximumBytes of [1 * MIB, 2 * MIB]) {
     const disk = new MemoryDisk();
     const memtable = new Memtable({ sizeBytes: MIB - 100 * KIB, maximumBytes });
-    const random = seededRandom(1);
+    const random = seeded(1);
     let revision = 0;
     // The last value is larger than any room that may be left.
     const value = (): Uint8Array =>
@@ -219,7 +220,7 @@ async function* pages(records: readonly StoredRecord[], size: number): AsyncGene
 
 test('tables from records: the same records, cut between keys', async () => {
   const disk = new MemoryDisk();
-  const records = hardRecords(seededRandom(4), { keys: 500, versions: 9, valueBytes: 600 });
+  const records = hardRecords(seeded(4), { keys: 500, versions: 9, valueBytes: 600 });
   for (const compression of ['none', 'lz4'] as const)
     for (const sync of [false, true]) {
       const options = { ...OPTIONS, compression, tableSizeBytes: 100 * KIB };

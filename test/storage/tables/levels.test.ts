@@ -11,8 +11,8 @@ import {
   type PlacedTable,
   spanOf,
 } from '../../../src/storage/tables/format/levels.ts';
+import { bytes } from '../../bytes.ts';
 import { test } from '../../suite.ts';
-import { bytesOf } from '../record_model.ts';
 import { placed, tableInfo } from './placed_tables.ts';
 
 function levelsOf(lists: PlacedTable[][], flushSequence = 9): Levels {
@@ -23,8 +23,8 @@ function levelsOf(lists: PlacedTable[][], flushSequence = 9): Levels {
 }
 
 const span = (smallest: string, largest: string) => ({
-  smallestKey: bytesOf(smallest),
-  largestKey: bytesOf(largest),
+  smallestKey: bytes(smallest),
+  largestKey: bytes(largest),
 });
 
 test('flushes come into level 0, newest first, and count as runs', () => {
@@ -100,7 +100,7 @@ test('overlaps include both ends', () => {
   assert.not(levels.liesAbove(1, span('a', 'z')));
   assert.is(bytesOfTables(levels.all()), 5000);
   const hull = spanOf(levels.level(1));
-  assert.equal([hull.smallestKey, hull.largestKey], [bytesOf('b'), bytesOf('m')]);
+  assert.equal([hull.smallestKey, hull.largestKey], [bytes('b'), bytes('m')]);
 });
 
 test('property: overlap queries by search agree with looking at every table', () => {

@@ -3,8 +3,9 @@
 import * as assert from 'uvu/assert';
 import { compareRecords, type StoredRecord } from '../../../src/record.ts';
 import type { TableSet } from '../../../src/storage/tables/lookup/table_set.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { seededRandom, show } from '../record_model.ts';
+import { show } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import {
   type BuiltLevels,
@@ -40,7 +41,7 @@ async function compare(set: TableSet, built: BuiltLevels, random: () => number, 
 }
 
 test('answers are those of the model, with every size of the cache and of blocks', async () => {
-  const random = seededRandom(11);
+  const random = seeded(11);
   const disk = await makeDisk();
   const built = await buildLevels(disk, 'tables', random, {
     keys: 400,
@@ -63,7 +64,7 @@ test('answers are those of the model, with every size of the cache and of blocks
 });
 
 test('blocks of a few entries, compressed blocks, both builds', async () => {
-  const random = seededRandom(12);
+  const random = seeded(12);
   for (const build of ['release', 'debug'] as const) {
     for (const options of [
       { blockSizeBytes: 64 },
@@ -90,7 +91,7 @@ test('blocks of a few entries, compressed blocks, both builds', async () => {
 
 test('keys that are hard: extensions, shared beginnings, long ones, the ends of the byte range', async () => {
   for (const seed of [1, 2, 3]) {
-    const random = seededRandom(seed);
+    const random = seeded(seed);
     const disk = await makeDisk();
     const records = hardRecords(random, { keys: 300, versions: 6, valueBytes: 400 });
     const info = await writeTable(disk, 'tables', 1, records, { blockSizeBytes: 512 });
@@ -128,7 +129,7 @@ test('the versions of a key over many blocks: old ones are found without reading
 });
 
 test('absent keys are answered by bounds and filters alone', async () => {
-  const random = seededRandom(14);
+  const random = seeded(14);
   const disk = await makeDisk();
   const built = await buildLevels(disk, 'tables', random, {
     keys: 2000,
@@ -161,7 +162,7 @@ test('absent keys are answered by bounds and filters alone', async () => {
 test('large values and keys, plain and compressed, are never cached past their bound', async () => {
   for (const compression of ['none', 'lz4'] as const) {
     const disk = await makeDisk();
-    const random = seededRandom(15);
+    const random = seeded(15);
     const sizes = [0, 1, 4096, 5000, 60_000, 90_000, 200_000, 300_000, 3_000_000];
     const records = sizes.map((size, i) => {
       const value = new Uint8Array(size);
@@ -206,7 +207,7 @@ test('answers own their values', async () => {
 });
 
 test('blocks are found by key, for cursors', async () => {
-  const random = seededRandom(17);
+  const random = seeded(17);
   const disk = await makeDisk();
   const records = hardRecords(random, { keys: 300, versions: 4, valueBytes: 200 });
   const info = await writeTable(disk, 'tables', 5, records, { blockSizeBytes: 256 });
@@ -233,7 +234,7 @@ test('blocks are found by key, for cursors', async () => {
 });
 
 test('reads that wait for the disk give the same answers, whatever is asked and changed meanwhile', async () => {
-  const random = seededRandom(18);
+  const random = seeded(18);
   const inner = await makeDisk();
   const built = await buildLevels(inner, 'tables', random, {
     keys: 300,

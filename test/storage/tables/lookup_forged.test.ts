@@ -14,8 +14,8 @@ import {
   type TableFooter,
   tablePath,
 } from '../../../src/storage/tables/format/format.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { seededRandom } from '../record_model.ts';
 import { keyName, makeDisk, makeSet, recordOf, writeTable } from './set_lab.ts';
 import { must } from './table_kit.ts';
 
@@ -163,7 +163,7 @@ test('sections of another table are not taken for this one', async () => {
 
 test('blocks that make no sense are found when they are read', async () => {
   const { problemsOf } = await makeTable('none');
-  const random = seededRandom(6);
+  const random = seeded(6);
   const seen = new Set<string>();
   for (let round = 0; round < 300; round++) {
     const { opened, problems } = await problemsOf(

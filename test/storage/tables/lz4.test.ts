@@ -2,8 +2,8 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { createWasmMemory, instantiateWasm } from '../../../src/storage/wasm_module.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { seededRandom } from '../record_model.ts';
 
 const MIB = 1024 * 1024;
 const memory = createWasmMemory(32 * MIB, 32 * MIB);
@@ -86,7 +86,7 @@ test('what was compressed comes back, and fits exactly', () => {
 });
 
 test('sizes at the edges of lengths and offsets come back', () => {
-  const random = seededRandom(1);
+  const random = seeded(1);
   for (const length of [
     0, 1, 4, 5, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 64, 254, 255, 269, 270, 271, 272, 273, 524, 525, 4096,
     65535, 65536, 65537, 70_000, 200_000,
@@ -102,7 +102,7 @@ test('text shrinks, noise does not grow beyond the bound, and 8 MiB work', () =>
     Array.from({ length: 100 }, (_, i) => `{"id":${i},"name":"user ${i}","active":true}`).join(','),
   );
   assert.ok(roundTrip(text) < text.length / 2);
-  const random = seededRandom(2);
+  const random = seeded(2);
   const large = new Uint8Array(8 * MIB);
   for (let i = 0; i < large.length; i++) large[i] = i % 3000 < 1500 ? Math.floor(random() * 256) : 5;
   const packed = compress('release', large, bound(large.length))!;
@@ -148,7 +148,7 @@ test('no bytes make the decompressor leave its bounds', () => {
 });
 
 test('flipped bits give other bytes or a refusal, never more', () => {
-  const random = seededRandom(3);
+  const random = seeded(3);
   const bytes = Buffer.from('some words that come again, some words that come again and again. '.repeat(20));
   const packed = compress('release', bytes, bound(bytes.length))!;
   for (let round = 0; round < 2000; round++) {

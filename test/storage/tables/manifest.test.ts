@@ -15,8 +15,9 @@ import {
   readManifest,
   replaceManifest,
 } from '../../../src/storage/tables/format/manifest.ts';
+import { bytes as bytesOf } from '../../bytes.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { bytesOf, seededRandom } from '../record_model.ts';
 import { placed } from './placed_tables.ts';
 
 function levelsOf(lists: PlacedTable[][], flushSequence = 5): Levels {
@@ -245,7 +246,7 @@ test('a crash at any operation of a replacement leaves the old or the new manife
           () => undefined,
           (failure: unknown) => failure,
         );
-        disk.crash(rule, seededRandom(operation * 31 + seed));
+        disk.crash(rule, seeded(operation * 31 + seed));
         const found = await readManifest(disk, '/tree');
         if (error === undefined) {
           assert.equal(found, next);

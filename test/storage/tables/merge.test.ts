@@ -6,8 +6,9 @@ import { DONE, MergeCursor, MORE } from '../../../src/storage/tables/merge/merge
 import type { MergeBounds, TableSource } from '../../../src/storage/tables/merge/merge_input.ts';
 import { MergeMemory, MergeMemoryPool } from '../../../src/storage/tables/merge/merge_memory.ts';
 import { runsOf } from '../../../src/storage/tables/merge/pinned_runs.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { plainRecord, seededRandom, showAll } from '../record_model.ts';
+import { plainRecord, showAll } from '../record_model.ts';
 import { compacted, MergeLab, randomHistory } from './merge_lab.ts';
 
 const NEWEST = Number.MAX_SAFE_INTEGER;
@@ -59,7 +60,7 @@ async function gatherAll(
 const MIB = 1024 * 1024;
 
 test('every consumer agrees with a plain model, window by window, full region by full region', async () => {
-  const random = seededRandom(5);
+  const random = seeded(5);
   const memory = new MergeMemory('debug');
   for (let round = 0; round < 25; round++) {
     const lab = new MergeLab({

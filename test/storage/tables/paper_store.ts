@@ -8,7 +8,7 @@ import {
 } from '../../../src/storage/tables/compaction/compaction_picker.ts';
 import type { TableInfo } from '../../../src/storage/tables/format/format.ts';
 import { bytesOfTables, Levels, overlaps, spanOf } from '../../../src/storage/tables/format/levels.ts';
-import { bytesOf } from '../record_model.ts';
+import { bytes } from '../../bytes.ts';
 import { tableInfo } from './placed_tables.ts';
 
 export const OPTIONS: CompactionOptions = {
@@ -101,7 +101,7 @@ export class PaperStore {
       if (cell.revision <= this.compactRevision) {
         if (passed === cell.key) continue;
         passed = cell.key;
-        const key = bytesOf(String(cell.key).padStart(5, '0'));
+        const key = bytes(String(cell.key).padStart(5, '0'));
         const hides = compaction.below.some((span) => overlaps(span, { smallestKey: key, largestKey: key }));
         if (cell.dead && !hides) continue;
       }

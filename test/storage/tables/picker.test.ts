@@ -17,8 +17,8 @@ import {
   Levels,
   type PlacedTable,
 } from '../../../src/storage/tables/format/levels.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { seededRandom } from '../record_model.ts';
 import { type Cell, OPTIONS, PaperStore } from './paper_store.ts';
 import { placed, tableInfo } from './placed_tables.ts';
 
@@ -232,7 +232,7 @@ test('damaged tables, and what cannot go without them, are left alone', () => {
 test('property: a store on paper keeps its answers, comes to rest, and drops what it may', () => {
   fc.assert(
     fc.property(fc.integer(), fc.integer({ min: 50, max: 3_000 }), (seed, keys) => {
-      const random = seededRandom(seed);
+      const random = seeded(seed);
       const store = new PaperStore();
       const model = new Map<number, number>();
       for (let flush = 0; flush < 60; flush++) {
@@ -253,7 +253,7 @@ test('property: a store on paper keeps its answers, comes to rest, and drops wha
 });
 
 test('random overwrites are written about as often as expected', () => {
-  const random = seededRandom(5);
+  const random = seeded(5);
   const store = new PaperStore();
   let flushed = 0;
   for (let flush = 0; flush < 300; flush++) {

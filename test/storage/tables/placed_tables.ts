@@ -1,7 +1,7 @@
 /** Tables that exist on paper only, for tests of levels, manifest and picker. */
 import type { TableInfo } from '../../../src/storage/tables/format/format.ts';
 import type { PlacedTable } from '../../../src/storage/tables/format/levels.ts';
-import { bytesOf } from '../record_model.ts';
+import { bytes } from '../../bytes.ts';
 
 let lastNumber = 0;
 
@@ -23,8 +23,8 @@ export function tableInfo(smallest: string, largest: string, facts: PaperTable =
     smallestRevision: 1,
     largestRevision: 1000,
     dataBytes: 900,
-    smallestKey: bytesOf(smallest),
-    largestKey: bytesOf(largest),
+    smallestKey: bytes(smallest),
+    largestKey: bytes(largest),
     ...info,
   };
 }

@@ -10,8 +10,10 @@ import {
   type VersionsRequest,
 } from '../../../src/record.ts';
 import { TableScanner } from '../../../src/storage/tables/merge/scan.ts';
+import { bytes } from '../../bytes.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { bytesOf, plainRecord, randomScan, randomVersions, seededRandom, showAll } from '../record_model.ts';
+import { plainRecord, randomScan, randomVersions, showAll } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import { type History, type HistoryShape, MergeLab, randomHistory } from './merge_lab.ts';
 
@@ -56,7 +58,7 @@ async function historyScanner(
   shape: HistoryShape,
   tableRecords = 100,
 ): Promise<Setup & History> {
-  const history = randomHistory(seededRandom(seed), shape);
+  const history = randomHistory(seeded(seed), shape);
   return { ...history, ...(await scannerOver(lab, history.runs, tableRecords)) };
 }
 
@@ -93,7 +95,7 @@ const behindLast = (page: ScanPage, request: ScanRequest): ScanRequest => {
 };
 
 test('scans and versions agree with a plain model, warm and cold, with every option', async () => {
-  const random = seededRandom(31);
+  const random = seeded(31);
   for (let round = 0; round < 12; round++) {
     const lab = new MergeLab({
       blockSizeBytes: [64, 400, 4096][round % 3]!,
@@ -174,7 +176,7 @@ test('a look at the next record between two pages does not make the scan start a
 test('pages that begin within the one before, as the engine asks for them, go on all the same', async () => {
   const lab = new MergeLab({ blockSizeBytes: 512 });
   const { model, scanner } = await historyScanner(lab, 9, { runs: 3, writesPerRun: 1_500 });
-  const random = seededRandom(1);
+  const random = seeded(1);
   for (const reverse of [false, true])
     for (let round = 0; round < 5; round++) {
       const request = { ...ALL, reverse, limit: 2 + Math.floor(random() * 20) };
@@ -199,7 +201,7 @@ test('pages that begin within the one before, as the engine asks for them, go on
 test('versions go on after the last one, whatever of a page was used', async () => {
   const lab = new MergeLab({ blockSizeBytes: 256 });
   const { model, scanner } = await historyScanner(lab, 10, { runs: 3, writesPerRun: 1_000 });
-  const random = seededRandom(2);
+  const random = seeded(2);
   for (const limit of [1, 5, 40]) {
     const shown: StoredRecord[] = [];
     const before = lab.read.bytes;
@@ -261,21 +263,21 @@ test('long keys, large values, keys whose versions span many blocks: both ways, 
     [
       plainRecord('a', 9_000, largest),
       ...versions('m', 4_000, 600),
-      plainRecord(long(120), 9_001, bytesOf('x')),
+      plainRecord(long(120), 9_001, bytes('x')),
     ],
     [
-      plainRecord('a', 90, bytesOf('old')),
+      plainRecord('a', 90, bytes('old')),
       ...versions('m', 1_000, 600),
       plainRecord('mm', 1_700, large),
       plainRecord(long(120), 50, large),
-      plainRecord(long(121), 51, bytesOf('y')),
+      plainRecord(long(121), 51, bytes('y')),
     ],
   ];
   const { scanner } = await scannerOver(lab, runs, NEWEST);
   const all = runs.flat();
   for (const revision of [60, 95, 1_000, 1_300, 1_599, 1_650, 4_001, 4_599, 8_000, NEWEST]) {
     const expected = ['a', 'm', 'mm', long(120), long(121)]
-      .map((name) => (typeof name === 'string' ? bytesOf(name) : name))
+      .map((name) => (typeof name === 'string' ? bytes(name) : name))
       .map((key) =>
         all
           .filter((record) => compareKeys(record.key, key) === 0 && record.modRevision <= revision)
@@ -303,7 +305,7 @@ test('an empty range and an empty set show nothing', async () => {
   const { scanner } = await scannerOver(lab, [], 1);
   assert.equal(await scanner.scan(ALL), { records: [], more: false });
   assert.equal(await scanner.versions(ALL_VERSIONS), { records: [], more: false });
-  const empty = { start: bytesOf('b'), end: bytesOf('b') };
+  const empty = { start: bytes('b'), end: bytes('b') };
   assert.equal(await scanner.scan({ ...ALL, ...empty }), { records: [], more: false });
   assert.equal(scanner.scanNow({ ...ALL, ...empty }), { records: [], more: false });
   assert.equal(await scanner.versions({ ...ALL_VERSIONS, ...empty }), { records: [], more: false });
@@ -360,13 +362,13 @@ test('reads that turn out slow go to the thread pool, also while point reads are
   assert.instance(later, Promise);
   assert.is((await later).records.length, 2);
   await ports.advance(60_000);
-  assert.not(scanner.scan({ ...few, start: bytesOf('k11') }) instanceof Promise);
+  assert.not(scanner.scan({ ...few, start: bytes('k11') }) instanceof Promise);
 });
 
 test('open scans are few, are dropped after a while and when the tables change', async () => {
   const lab = new MergeLab();
   const { scanner, ports } = await historyScanner(lab, 14, { runs: 2, writesPerRun: 900 });
-  const begin = (start: number) => scanner.scan({ ...ALL, start: bytesOf(`\u0001key-${start}`), limit: 2 });
+  const begin = (start: number) => scanner.scan({ ...ALL, start: bytes(`\u0001key-${start}`), limit: 2 });
   for (let i = 0; i < 20; i++) await begin(i);
   assert.is(scanner.stats().idle, 8);
   assert.is(lab.pins, 8);
@@ -394,7 +396,7 @@ test('scans use memories again, however often the tables change and however many
   const { scanner } = await historyScanner(lab, 17, { runs: 3, writesPerRun: 300 });
   for (let round = 0; round < 20; round++) {
     lab.warm = round % 2 === 0;
-    const begin = (i: number) => scanner.scan({ ...ALL, start: bytesOf(`\u0001key-${i}`), limit: 2 });
+    const begin = (i: number) => scanner.scan({ ...ALL, start: bytes(`\u0001key-${i}`), limit: 2 });
     await Promise.all(Array.from({ length: 40 }, (_, i) => begin(i)));
     assert.is(scanner.stats().idle, 8);
     scanner.tablesChanged();

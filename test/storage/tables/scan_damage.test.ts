@@ -9,8 +9,10 @@ import { TableSet } from '../../../src/storage/tables/lookup/table_set.ts';
 import { RunPins } from '../../../src/storage/tables/merge/pinned_runs.ts';
 import { TableScanner } from '../../../src/storage/tables/merge/scan.ts';
 import { TablesSnapshot } from '../../../src/storage/tables/merge/tables_snapshot.ts';
+import { thrownBy } from '../../outcomes.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { plainRecord, randomScan, seededRandom, showAll } from '../record_model.ts';
+import { plainRecord, randomScan, showAll } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import { compacted, DIRECTORY, MergeLab, randomHistory } from './merge_lab.ts';
 
@@ -25,15 +27,6 @@ const ALL: ScanRequest = {
   keysOnly: false,
 };
 const applied = { index: 1, term: 1, state: new Uint8Array(0) };
-
-async function errorOf(run: () => unknown): Promise<unknown> {
-  try {
-    await run();
-  } catch (error) {
-    return error;
-  }
-  return undefined;
-}
 
 test('every byte of every block is guarded', async () => {
   const lab = new MergeLab({ blockSizeBytes: 200, compression: 'lz4' });
@@ -50,7 +43,7 @@ test('every byte of every block is guarded', async () => {
   for (let offset = 0; offset < end; offset += 3) {
     await lab.flip(info!, offset);
     lab.warm = offset % 2 === 0;
-    const error = await errorOf(() => scanner.scan({ ...ALL, reverse: offset % 4 < 2 }));
+    const error = await thrownBy(() => scanner.scan({ ...ALL, reverse: offset % 4 < 2 }));
     assert.ok(error instanceof KvError && error.code === 'CORRUPT', `offset ${offset}`);
     assert.is(error.details['file'], tablePath(DIRECTORY, info!.fileNumber));
     const at = Number(error.details['offset']);
@@ -81,7 +74,7 @@ test('a file that ends within a block, and an index that cannot be, are damage',
     const runs = [[{ info: { ...info!, fileBytes }, open: () => ({ file: table.file, index }) }]];
     const tables = { warm: true, pinRuns: () => ({ runs, release: () => undefined }) };
     const scanner = new TableScanner({ tables, ports: new SteppedPorts(), build: 'debug' });
-    const error = await errorOf(() => scanner.scan(ALL));
+    const error = await thrownBy(() => scanner.scan(ALL));
     assert.ok(error instanceof KvError && error.code === 'CORRUPT');
     return String(error.details['problem']);
   };
@@ -128,7 +121,7 @@ test('blocks whose checksum is right but whose bytes are nonsense end a scan, at
         const runs = [[{ info: info!, open: () => ({ file: table.file, index }) }]];
         const tables = { warm: true, pinRuns: () => ({ runs, release: () => undefined }) };
         const scanner = new TableScanner({ tables, ports: new SteppedPorts(), build: 'debug' });
-        const error = await errorOf(async () => {
+        const error = await thrownBy(async () => {
           const page = await scanner.scan({ ...ALL, reverse: at % 2 === 0 });
           shown += page.records.length;
         });
@@ -146,7 +139,7 @@ test('blocks whose checksum is right but whose bytes are nonsense end a scan, at
 });
 
 test('a snapshot gives what compaction would keep, page by page, while others read', async () => {
-  const random = seededRandom(3);
+  const random = seeded(3);
   for (const delayed of [false, true]) {
     const lab = new MergeLab(
       {},
@@ -201,14 +194,14 @@ test('a snapshot released while a page is read lets go when the page has come; d
   const other = new TablesSnapshot({ pinned: lab.pinRuns(), applied, compactRevision: 0, build: 'debug' });
   const failing = Promise.resolve(other.next(1_000));
   other.release();
-  const error = await errorOf(() => failing);
+  const error = await thrownBy(() => failing);
   assert.ok(error instanceof KvError && error.code === 'CORRUPT');
   assert.is(lab.pins, 0);
 });
 
 test('over a set of tables: the same answers, damage is told to the set, files close when the last pin goes', async () => {
   const lab = new MergeLab();
-  const { model, runs } = randomHistory(seededRandom(6), { runs: 3, writesPerRun: 400 });
+  const { model, runs } = randomHistory(seeded(6), { runs: 3, writesPerRun: 400 });
   const infos = [];
   for (const run of runs) infos.push(await lab.writeRun(run, 100));
   const ports = new SteppedPorts();
@@ -226,7 +219,7 @@ test('over a set of tables: the same answers, damage is told to the set, files c
   tables.publish([numbers[0]!, numbers[1]!, [], numbers[2]!]);
   const pins = new RunPins(tables);
   const scanner = new TableScanner({ tables: pins, ports, build: 'debug' });
-  const random = seededRandom(7);
+  const random = seeded(7);
   for (let i = 0; i < 100; i++) {
     const request = randomScan(random, 1, model.revision);
     const page = await scanner.scan(request);
@@ -238,7 +231,7 @@ test('over a set of tables: the same answers, damage is told to the set, files c
   assert.is(cacheMisses, 0, 'scans leave the cache alone');
   const victim = infos[2]![0]!;
   await lab.flip(victim, 10);
-  const error = await errorOf(() => scanner.scan(ALL));
+  const error = await thrownBy(() => scanner.scan(ALL));
   assert.ok(error instanceof KvError && error.code === 'CORRUPT');
   assert.equal(damages, [`${victim.fileNumber}: the checksum of a block is wrong`]);
   await scanner.scan({ ...ALL, start: Uint8Array.of(0), end: victim.smallestKey, limit: 1 });

@@ -16,8 +16,9 @@ import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import { Memtable } from '../../../src/storage/memtable/memtable.ts';
 import { ASK, TableReader } from '../../../src/storage/tables/lookup/table_reader.ts';
 import { TablesTree, type TablesTreeSettings } from '../../../src/storage/tables/tables_tree.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { seededRandom } from '../record_model.ts';
+import { sleep } from '../../waiting.ts';
 
 const SMALL: Partial<TablesTreeSettings> = {
   blockSizeBytes: 512,
@@ -45,7 +46,7 @@ async function withTree(
     ports: realPorts(),
     settings: { ...SMALL, ...settings },
   });
-  const random = seededRandom(7);
+  const random = seeded(7);
   let revision = 0;
   const flush = async (count: number): Promise<number> => {
     const memtable = new Memtable({ sizeBytes: 1 << 20 });
@@ -118,7 +119,7 @@ test('blocks that a reader had to read from files are in the cache soon after', 
     const deadline = Date.now() + 20_000;
     while (readAll() > 0) {
       assert.ok(Date.now() < deadline, 'the cache never took them');
-      await new Promise((resolve) => setTimeout(resolve, 5));
+      await sleep(5);
     }
     assert.ok(reader.cacheHits > 0);
     reader.close();

@@ -15,8 +15,10 @@ import { LookupScratch } from '../../../src/storage/tables/lookup/lookup_scratch
 import type { TableDamage } from '../../../src/storage/tables/lookup/open_table.ts';
 import { TableViews } from '../../../src/storage/tables/lookup/table_memory.ts';
 import type { TableSet } from '../../../src/storage/tables/lookup/table_set.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { seededRandom, show } from '../record_model.ts';
+import { turns } from '../../waiting.ts';
+import { show } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import { keyName, Model, makeDisk, makeSet, OPTIONS, recordOf, SlowDisk, writeTable } from './set_lab.ts';
 import { must } from './table_kit.ts';
@@ -39,10 +41,6 @@ async function codeOf(run: () => unknown): Promise<string> {
     return String(error);
   }
   return 'none';
-}
-
-function settled(): Promise<void> {
-  return new Promise((resolve) => setImmediate(resolve));
 }
 
 /** A set whose reads on this thread have been slow. */
@@ -78,7 +76,7 @@ test('a publication shows new levels at once and closes what is named no more', 
   assert.is(set.getNow(Buffer.from(keyName(30)), 400)?.modRevision, 130);
   set.publish([[], [2]]);
   assert.is(set.getNow(Buffer.from(keyName(30)), 400), undefined);
-  await settled();
+  await turns(1);
   assert.equal(closed, [1]);
   assert.is(set.stats().openTables, 1);
   assert.is(await codeOf(() => set.file(1)), 'INTERNAL');
@@ -122,16 +120,16 @@ test('a pin keeps files readable; releasing twice is once', async () => {
     [[1]],
   );
   set.publish([[]]);
-  await settled();
+  await turns(1);
   assert.equal(closed, []);
   assert.is(set.file(1).readSync(new Uint8Array(10), 0), 10);
   assert.is(set.index(1).count, a.blockCount);
   pinned.release();
   pinned.release();
-  await settled();
+  await turns(1);
   assert.equal(closed, []);
   second.release();
-  await settled();
+  await turns(1);
   assert.equal(closed, [1]);
   // Closing waits for pins.
   await set.openTable(a);
@@ -142,7 +140,7 @@ test('a pin keeps files readable; releasing twice is once', async () => {
     over = true;
   });
   const again = set.close();
-  await settled();
+  await turns(1);
   assert.is(over, false);
   assert.is(set.file(1).readSync(new Uint8Array(10), 0), 10);
   last.release();
@@ -191,7 +189,7 @@ test('closing while an open is on its way closes that file too', async () => {
   const set = makeSet(slow.port());
   slow.held = true;
   const opening = codeOf(() => set.openTable(a));
-  while (slow.waiting === 0) await settled();
+  while (slow.waiting === 0) await turns(1);
   const closing = set.close();
   slow.letGo();
   assert.is(await opening, 'CLOSED');
@@ -210,7 +208,7 @@ test('reads that wait keep their table open, and are answered from the version t
   assert.instance(answer, Promise);
   set.publish([]);
   const closing = set.close();
-  await settled();
+  await turns(1);
   assert.equal(closed, []);
   slow.letGo();
   const record = await answer;
@@ -423,7 +421,7 @@ test('another thread reads by the same code, in a scratch of its own', async () 
   for (const record of records) assert.is(read(record), show(record));
   // The tables go while it still reads the old version; other tables take what memory is free.
   const old = views.publishedVersion();
-  const random = seededRandom(5);
+  const random = seeded(5);
   set.publish([]);
   for (let i = 0; i < 20; i++)
     set.memory.u8.fill(0xee, set.memory.allocate(4096 * (1 + Math.floor(random() * 20))));

@@ -2,19 +2,14 @@
 
 import * as assert from 'uvu/assert';
 import type { StoredRecord } from '../../../src/record.ts';
-import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
+import type { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { seededRandom, showAll } from '../record_model.ts';
+import { showAll } from '../record_model.ts';
+import { freshDisk } from '../trees/crash_harness.ts';
 import { allVersions, History, openLab, outcome, PATH, records, stateAt } from './tree_lab.ts';
-
-async function freshDisk(): Promise<MemoryDisk> {
-  const disk = new MemoryDisk();
-  await disk.makeDirectory('/data');
-  await disk.syncDirectory('/');
-  return disk;
-}
 
 async function assertTidy(disk: MemoryDisk, tables: number, what: string): Promise<void> {
   assert.equal(await disk.list(PATH), ['MANIFEST', 'tables'], what);
@@ -55,7 +50,7 @@ test('a power cut anywhere in flushes and compactions', async () => {
     const acknowledged = await cutAt(disk, operation);
     if (acknowledged === undefined) break;
     cuts++;
-    disk.crash(rule, seededRandom(operation));
+    disk.crash(rule, seeded(operation));
     const tree = await openLab({ disk });
     const index = tree.durable?.index ?? 0;
     assert.ok(index === acknowledged || index === acknowledged + 1, `${what}: ${index} of ${acknowledged}`);
@@ -89,7 +84,7 @@ test('a power cut anywhere in an install leaves the old content or the new', asy
       await tree.close();
       finished = result === 'done' && !disk.down;
       if (result === 'done') assert.is(tree.durable?.index, 9);
-      disk.crash(rule, seededRandom(operation));
+      disk.crash(rule, seeded(operation));
       const again = await openLab({ disk });
       const index = again.durable?.index;
       assert.ok(index === 9 || (index === 5 && result !== 'done'), `${what}: ${index}`);

@@ -9,6 +9,7 @@ import { InlineRunner, type JobRunner } from '../../../src/storage/tables/jobs/j
 import type { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
 import { test } from '../../suite.ts';
+import { turns } from '../../waiting.ts';
 import { plainRecord, runOf, showAll, tombstone } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import {
@@ -24,11 +25,6 @@ import {
 } from './tree_lab.ts';
 
 const TABLES = `${PATH}/tables`;
-
-/** Lets everything that needs no time happen. */
-async function turns(count = 50): Promise<void> {
-  for (let i = 0; i < count; i++) await new Promise((resolve) => setImmediate(resolve));
-}
 
 /** Flushes batches over the same keys until a compaction is due, and one more where told. */
 async function fill(tree: TablesTree, flushes: number, from = 1): Promise<StoredRecord[]> {
@@ -84,10 +80,10 @@ test('a compaction without space is given up in silence, and tried again later',
   assert.is((await allVersions(tree)).length, 1_200);
   disk.capacityBytes = Number.POSITIVE_INFINITY;
   await ports.advance(4_000);
-  await turns();
+  await turns(50);
   assert.is(tree.tableStats().runs, 4, 'not before its time');
   await ports.advance(2_000);
-  await turns();
+  await turns(50);
   await tree.settled();
   assert.ok(tree.tableStats().runs < 4, 'level 0 is in order');
   assert.equal(showAll(await allVersions(tree)).sort(), showAll(all).sort());
@@ -113,7 +109,7 @@ test('space that runs out in the middle of a compaction takes nothing with it', 
   assert.is(await outcome(tree.flush(runOf([]), stateAt(5))), 'done', 'the tree has not failed');
   disk.capacityBytes = Number.POSITIVE_INFINITY;
   await ports.advance(6_000);
-  await turns();
+  await turns(50);
   await tree.settled();
   assert.is(tree.tableStats().runs, 0);
   assert.is((await allVersions(tree)).length, 600);

@@ -10,7 +10,8 @@ import { Memtable } from '../../../src/storage/memtable/memtable.ts';
 import type { JobRunner } from '../../../src/storage/tables/jobs/job_runner.ts';
 import { TablesTree, type TablesTreeSettings } from '../../../src/storage/tables/tables_tree.ts';
 import type { Tree } from '../../../src/storage/tree.ts';
-import { plainRecord, RecordModel, runOf, seededRandom, showAll } from '../record_model.ts';
+import { seeded } from '../../seeded.ts';
+import { plainRecord, RecordModel, runOf, showAll } from '../record_model.ts';
 
 export const NEWEST = Number.MAX_SAFE_INTEGER;
 export const PATH = '/data/tree';
@@ -111,7 +112,7 @@ export class History {
   readonly batches: StoredRecord[][] = [];
 
   constructor(seed: number, flushes: number, batch: number) {
-    const random = seededRandom(seed);
+    const random = seeded(seed);
     const model = new RecordModel();
     let compactRevision = 0;
     for (let flush = 1; flush <= flushes; flush++) {

@@ -26,8 +26,8 @@ import {
 import { decodeIndex, IndexBuilder } from '../../../src/storage/tables/format/index_section.ts';
 import { type TableDamage, verifyTable } from '../../../src/storage/tables/verify_table.ts';
 import { buildTables } from '../../../src/storage/tables/writer/record_table_builder.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { seededRandom } from '../record_model.ts';
 import { BlockDecoder, hardRecords, must, readTable } from './table_kit.ts';
 
 const MIB = 1024 * 1024;
@@ -61,7 +61,7 @@ async function build(
 }
 
 function someRecords(seed: number, keys = 60): StoredRecord[] {
-  return hardRecords(seededRandom(seed), { keys, versions: 5, valueBytes: 60 });
+  return hardRecords(seeded(seed), { keys, versions: 5, valueBytes: 60 });
 }
 
 async function replace(disk: Disk, bytes: Uint8Array): Promise<void> {
@@ -88,7 +88,7 @@ test('nothing is said of sound tables', async () => {
           { keys: 9, versions: 2, valueBytes: 200_000 },
         ]) {
           const options = { ...OPTIONS, compression, blockSizeBytes: 4096 };
-          const info = await build(disk, place, hardRecords(seededRandom(7), shape), options);
+          const info = await build(disk, place, hardRecords(seeded(7), shape), options);
           const path = tablePath(place, 1);
           assert.equal(await verifyTable(disk, path, info, { build: 'debug' }), []);
           assert.equal(await verifyTable(disk, path), []);
@@ -146,7 +146,7 @@ test('a file that is cut off, longer, empty or missing is found', async () => {
 
 test('a part that cannot be read is told, and the rest is checked', async () => {
   const disk = new MemoryDisk();
-  const records = hardRecords(seededRandom(3), { keys: 900, versions: 6, valueBytes: 1500 });
+  const records = hardRecords(seeded(3), { keys: 900, versions: 6, valueBytes: 1500 });
   const info = await build(disk, '', records, { ...OPTIONS, blockSizeBytes: 4096 });
   // Footer, three sections, then windows of 1 MiB and, when one fails, its first block.
   for (let nth = 1; nth <= 6; nth++) {
@@ -380,7 +380,7 @@ test('any change of a payload whose checksums were made right is found, or is an
   const disk = new MemoryDisk();
   await build(disk, '', someRecords(6));
   const whole = await disk.readFile(PATH);
-  const random = seededRandom(9);
+  const random = seeded(9);
   let found = 0;
   for (let round = 0; round < 200; round++) {
     const parts = partsOf(whole);
@@ -472,7 +472,7 @@ test('what the manifest says otherwise is told, field by field', async () => {
 
 test('findings end at a thousand', async () => {
   const disk = new MemoryDisk();
-  const records = hardRecords(seededRandom(3), { keys: 900, versions: 9, valueBytes: 100 });
+  const records = hardRecords(seeded(3), { keys: 900, versions: 9, valueBytes: 100 });
   await build(disk, '', records, { ...OPTIONS, blockSizeBytes: 64 });
   const { index } = await readTable(disk, PATH, decoder);
   assert.ok(index.count > 1500);

@@ -13,8 +13,9 @@ import { type TableInfo, type TableOptions, tablePath } from '../../../src/stora
 import { BlockBuilder } from '../../../src/storage/tables/writer/block_builder.ts';
 import { TableWriter } from '../../../src/storage/tables/writer/table_writer.ts';
 import { createWasmMemory, instantiateWasm, type WasmBuild } from '../../../src/storage/wasm_module.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { seededRandom, showAll } from '../record_model.ts';
+import { showAll } from '../record_model.ts';
 import { BlockDecoder, hardRecords, readTable } from './table_kit.ts';
 
 const MIB = 1024 * 1024;
@@ -92,7 +93,7 @@ test('what was written is read again, whatever the records, block sizes, compres
     for (const shape of shapes)
       for (const blockSizeBytes of [64, 1000, 4096])
         for (const compression of ['none', 'lz4'] as const) {
-          const random = seededRandom(seed++);
+          const random = seeded(seed++);
           const records = hardRecords(random, shape);
           const options = { ...OPTIONS, blockSizeBytes, compression };
           const builder = makeBuilder(
@@ -245,7 +246,7 @@ test('records out of order are found by the debug build', () => {
 });
 
 test('wherever the disk fails, the error is told and no file stays', async () => {
-  const records = hardRecords(seededRandom(3), { keys: 200, versions: 5, valueBytes: 2000 });
+  const records = hardRecords(seeded(3), { keys: 200, versions: 5, valueBytes: 2000 });
   const whole = new MemoryDisk();
   await writeTable(whole, '', records, OPTIONS);
   const operations = whole.operations;
@@ -261,7 +262,7 @@ test('wherever the disk fails, the error is told and no file stays', async () =>
 });
 
 test('a full disk is told as NO_SPACE and no file stays', async () => {
-  const records = hardRecords(seededRandom(3), { keys: 200, versions: 5, valueBytes: 2000 });
+  const records = hardRecords(seeded(3), { keys: 200, versions: 5, valueBytes: 2000 });
   for (const capacityBytes of [0, 1000, 300_000]) {
     const disk = new MemoryDisk({ capacityBytes });
     const error = await writeTable(disk, '', records, OPTIONS).catch((e: unknown) => e);
@@ -278,7 +279,7 @@ test('an abandoned table leaves no file; what an earlier attempt left is written
   await writeAll(
     writer,
     makeBuilder(4096, 'debug'),
-    hardRecords(seededRandom(1), { keys: 9, versions: 1, valueBytes: 9 }),
+    hardRecords(seeded(1), { keys: 9, versions: 1, valueBytes: 9 }),
   );
   await writer.abandon();
   await writer.abandon();

@@ -5,8 +5,9 @@ import { compareKeys, type StoredRecord } from '../../../src/record.ts';
 import { ADDED, BLOCK, DESCRIPTOR } from '../../../src/storage/tables/format/block_layout.ts';
 import { BlockBuilder } from '../../../src/storage/tables/writer/block_builder.ts';
 import { createWasmMemory, instantiateWasm, type WasmBuild } from '../../../src/storage/wasm_module.ts';
+import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
-import { seededRandom, show, showAll } from '../record_model.ts';
+import { show, showAll } from '../record_model.ts';
 import { BlockDecoder, hardRecords } from './table_kit.ts';
 
 const MIB = 1024 * 1024;
@@ -89,7 +90,7 @@ test('a block holds its records, and a search finds each at each revision, in bo
         { keys: 20, versions: 40, valueBytes: 30 },
         { keys: 900, versions: 3, valueBytes: 2 },
       ]) {
-        const random = seededRandom(seed++);
+        const random = seeded(seed++);
         const all = hardRecords(random, shape);
         const { payload, count } = packOne(all, blockSizeBytes, build);
         const records = all.slice(0, count);
@@ -187,9 +188,9 @@ function readHostile(payload: Uint8Array): void {
 }
 
 test('damaged and hostile payloads are refused or read within bounds', () => {
-  const records = hardRecords(seededRandom(5), { keys: 60, versions: 3, valueBytes: 20 });
+  const records = hardRecords(seeded(5), { keys: 60, versions: 3, valueBytes: 20 });
   const { payload } = packOne(records, 2000, 'debug');
-  const random = seededRandom(6);
+  const random = seeded(6);
   for (let round = 0; round < 1500; round++) {
     const changed = new Uint8Array(payload);
     for (let flips = 1 + Math.floor(random() * 3); flips > 0; flips--)

@@ -9,8 +9,8 @@ import { KvError } from '../../../src/errors.ts';
 import { DiskError } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES, type LossRule } from '../../../src/storage/disk/memory_disk_nodes.ts';
+import { seeded } from '../../seeded.ts';
 import type { RecordModel } from '../record_model.ts';
-import { seededRandom } from '../record_model.ts';
 import type { Progress, Workload } from './crash_workload.ts';
 import { flushRecords } from './flush_runs.ts';
 import { HarnessPorts } from './harness_ports.ts';
@@ -30,7 +30,7 @@ export interface Cut {
 const GO_ON_EVERY = 3;
 const NOTHING: Progress = { acknowledged: 0, begun: 0, compactions: [] };
 
-async function freshDisk(): Promise<MemoryDisk> {
+export async function freshDisk(): Promise<MemoryDisk> {
   const disk = new MemoryDisk();
   await disk.makeDirectory('/data');
   await disk.syncDirectory('/');
@@ -93,7 +93,7 @@ export async function checkCut(
   seed: number,
   again: number,
 ): Promise<number> {
-  const random = seededRandom(seed);
+  const random = seeded(seed);
   const disk = cut.disk.fork();
   disk.crash(rule, random);
   try {
@@ -161,7 +161,7 @@ async function goOn(
 ): Promise<void> {
   const { subject, options } = trial;
   const { tree } = opened;
-  const random = seededRandom(seed);
+  const random = seeded(seed);
   const model = before.copy();
   for (let i = 1; i <= 2; i++) {
     const records = writeRandom(model, random, 15, 'mixed');
@@ -214,7 +214,7 @@ export async function checkFault(trial: Trial, fault: Fault, at: number, seed: n
     await recover(trial, restarted, progress, seed, false);
     const rule = LOSS_RULES[seed % LOSS_RULES.length]!;
     const cut = disk.fork();
-    cut.crash(rule, seededRandom(seed));
+    cut.crash(rule, seeded(seed));
     cut.makeRoom();
     await recover(trial, cut, progress, seed, false);
   } catch (error) {

@@ -1,6 +1,7 @@
 /** A fixed piece of work for a tree, cut short in the crash tests: flushes of every shape, compactions, checkpoints, installs. */
 import type { StoredRecord } from '../../../src/record.ts';
-import { RecordModel, seededRandom } from '../record_model.ts';
+import { seeded } from '../../seeded.ts';
+import { RecordModel } from '../record_model.ts';
 import { flushRecords } from './flush_runs.ts';
 import { type WriteShape, writeRandom } from './random_records.ts';
 import { History, stateAt } from './tree_checks.ts';
@@ -39,7 +40,7 @@ export class Workload {
 
   /** `flushes` of up to `writes` records each, with an install when two thirds of them are done. */
   constructor(seed: number, flushes: number, writes: number) {
-    const random = seededRandom(seed);
+    const random = seeded(seed);
     let model = new RecordModel();
     const installAt = Math.ceil((flushes * 2) / 3);
     for (let index = 1; index <= flushes; index++) {

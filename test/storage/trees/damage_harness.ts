@@ -8,7 +8,8 @@ import { copyRecord, type StoredRecord } from '../../../src/record.ts';
 import type { Disk } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import type { Tree } from '../../../src/storage/tree.ts';
-import { type RecordModel, seededRandom, show } from '../record_model.ts';
+import { seeded } from '../../seeded.ts';
+import { type RecordModel, show } from '../record_model.ts';
 import type { Progress, Workload } from './crash_workload.ts';
 import { HarnessPorts } from './harness_ports.ts';
 import { allVersions, assertAllowed, LAST_REVISION, scanToEnd } from './tree_checks.ts';
@@ -269,7 +270,7 @@ export function damagesOf(
   offsets: readonly number[],
   seed: number,
 ): Damage[] {
-  const random = seededRandom(seed);
+  const random = seeded(seed);
   const bytes = specimen.files.get(file)!;
   const sections = specimen.subject.sections(file, bytes);
   const damages: Damage[] = offsets.map((offset, i) => ({

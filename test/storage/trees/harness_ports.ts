@@ -3,7 +3,7 @@
  * same places every time; timers run one a turn, earliest first, as soon as nothing else is due.
  */
 import type { Ports, TimerHandle } from '../../../src/ports.ts';
-import { seededRandom } from '../record_model.ts';
+import { seeded } from '../../seeded.ts';
 
 const STEP_MS = 0.02;
 
@@ -38,7 +38,7 @@ export class HarnessPorts implements Ports {
   };
 
   constructor(seed = 1) {
-    const next = seededRandom(seed);
+    const next = seeded(seed);
     this.random = { next, bytes: (count) => new Uint8Array(count).map(() => Math.floor(next() * 256)) };
   }
 

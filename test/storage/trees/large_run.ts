@@ -14,7 +14,7 @@ import { FLAG_TOMBSTONE, keyAfter, type StoredRecord } from '../../../src/record
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import { CompactedRun } from '../../../src/storage/engine/engine_flush.ts';
 import { MemtablePool } from '../../../src/storage/memtable/memtable_pool.ts';
-import { seededRandom } from '../record_model.ts';
+import { seeded } from '../../seeded.ts';
 import { problemOf, writeValue } from './checksummed_values.ts';
 import { subjectsHere } from './subjects_here.ts';
 import type { OpenTree, TreeSubject } from './tree_subject.ts';
@@ -49,7 +49,7 @@ class LargeRun {
   readonly #subject: TreeSubject;
   readonly #path: string;
   readonly #valueBytes: number;
-  readonly #random = seededRandom(numberOf('seed', 0));
+  readonly #random = seeded(numberOf('seed', 0));
   readonly #pool = new MemtablePool({ sizeBytes: numberOf('memtable-mib', 1) * MIB }, 2);
   readonly #disk = new NodeDisk();
   /** The version of each key; DEAD is set for one that was deleted. */

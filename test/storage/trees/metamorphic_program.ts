@@ -2,7 +2,8 @@
  * Random programs for a tree. An operation carries the seed of its own content and makes sense wherever it stands, so that a program stays one when operations
  * are taken out of it: that is how a failing one is made small.
  */
-import { seededRandom } from '../record_model.ts';
+
+import { seeded } from '../../seeded.ts';
 import { WRITE_SHAPES, type WriteShape } from './random_records.ts';
 import { pick } from './tree_subject.ts';
 
@@ -35,7 +36,7 @@ export interface ProgramSize {
 const HUGE_WRITES = 12;
 
 export function randomProgram(seed: number, size: ProgramSize): Operation[] {
-  const random = seededRandom(seed);
+  const random = seeded(seed);
   const program: Operation[] = [];
   while (program.length < size.operations) program.push(randomOperation(random, size));
   program.push({ type: 'settle' }, { type: 'all' }, { type: 'reopen' }, { type: 'all' });

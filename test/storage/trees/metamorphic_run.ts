@@ -3,7 +3,8 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
 import { copyRecord, type StoredRecord } from '../../../src/record.ts';
 import type { TreeSnapshot } from '../../../src/storage/tree.ts';
-import { RecordModel, seededRandom } from '../record_model.ts';
+import { seeded } from '../../seeded.ts';
+import { RecordModel } from '../record_model.ts';
 import { flushRecords } from './flush_runs.ts';
 import { type Operation, type ProgramSize, randomProgram, shrink } from './metamorphic_program.ts';
 import { writeRandom } from './random_records.ts';
@@ -96,13 +97,13 @@ class ProgramRun {
   }
 
   #reads(models: readonly RecordModel[], seed: number, rounds: number): Promise<void> {
-    const random = seededRandom(seed);
+    const random = seeded(seed);
     return new ReadChecker(this.#open.tree, models, this.#compactRevision, random).checkSome(rounds);
   }
 
   async #flush(operation: Operation & { type: 'flush' }): Promise<void> {
     const after = this.#model.copy();
-    const records = writeRandom(after, seededRandom(operation.seed), operation.writes, operation.shape);
+    const records = writeRandom(after, seeded(operation.seed), operation.writes, operation.shape);
     const before = this.#model;
     this.#index++;
     const from = operation.seed % 2 === 0 ? 'memtable' : 'list';
@@ -161,7 +162,7 @@ class ProgramRun {
   async #install(operation: Operation & { type: 'install' }): Promise<void> {
     const content = new RecordModel();
     content.revision = this.#model.revision;
-    const records = writeRandom(content, seededRandom(operation.seed), operation.writes, operation.shape);
+    const records = writeRandom(content, seeded(operation.seed), operation.writes, operation.shape);
     const { pageRecords, fails } = operation;
     const sorted = content.records;
     const stream = async function* (): AsyncGenerator<StoredRecord[], void, void> {
@@ -227,7 +228,7 @@ export async function runSeed(
   variants: number,
 ): Promise<void> {
   const program = randomProgram(seed, size);
-  const random = seededRandom(seed + 0x5eed);
+  const random = seeded(seed + 0x5eed);
   for (const subject of subjects) {
     for (let variant = 0; variant < variants; variant++) {
       const options = variant === 0 ? subject.smallOptions : subject.randomOptions(random);

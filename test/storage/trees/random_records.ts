@@ -1,6 +1,7 @@
 /** Random writes as a state machine would make them: transactions of one revision over several keys, in shapes that are hard on blocks, tables and merges. */
 import { FLAG_TOMBSTONE, type StoredRecord } from '../../../src/record.ts';
-import { bytesOf, type RecordModel, tombstone } from '../record_model.ts';
+import { bytes } from '../../bytes.ts';
+import { type RecordModel, tombstone } from '../record_model.ts';
 
 export const WRITE_SHAPES = [
   'few',
@@ -27,15 +28,15 @@ const whole = (random: () => number, below: number): number => Math.floor(random
 function keyOf(shape: WriteShape, random: () => number, model: RecordModel, i: number): Uint8Array {
   switch (shape) {
     case 'hot':
-      return bytesOf(`\u0001hot/${whole(random, 3)}`);
+      return bytes(`\u0001hot/${whole(random, 3)}`);
     case 'prefixed': {
       // Prefixes of each other, and long shared ones.
       const depth = 1 + whole(random, 12);
       const parts = Array.from({ length: depth }, (_, level) => `part-${(level * 7) % 5}-`.repeat(2));
-      return bytesOf(`\u0001${parts.join('/')}${whole(random, 4) === 0 ? '' : `#${whole(random, 9)}`}`);
+      return bytes(`\u0001${parts.join('/')}${whole(random, 4) === 0 ? '' : `#${whole(random, 9)}`}`);
     }
     case 'fresh':
-      return bytesOf(`\u0001new/${String(model.revision).padStart(12, '0')}/${i}`);
+      return bytes(`\u0001new/${String(model.revision).padStart(12, '0')}/${i}`);
     case 'long keys': {
       const key = new Uint8Array(1 + whole(random, 6 * KIB)).fill(0x61 + whole(random, 2));
       key[0] = 1;
@@ -43,14 +44,14 @@ function keyOf(shape: WriteShape, random: () => number, model: RecordModel, i: n
       return key;
     }
     case 'huge':
-      return random() < 0.5 ? new Uint8Array(64 * KIB + 1).fill(1) : bytesOf('\u0001huge');
+      return random() < 0.5 ? new Uint8Array(64 * KIB + 1).fill(1) : bytes('\u0001huge');
     default:
   }
   const kind = whole(random, 12);
   if (kind === 0) return Uint8Array.of(1, 0, whole(random, 3));
   if (kind === 1) return Uint8Array.of(1, 255, 255, 253 + whole(random, 3));
   if (kind === 2) return Uint8Array.of(whole(random, 2));
-  return bytesOf(`\u0001key-${String(whole(random, 120)).padStart(4, '0')}`);
+  return bytes(`\u0001key-${String(whole(random, 120)).padStart(4, '0')}`);
 }
 
 function valueBytes(shape: WriteShape, random: () => number): number {

@@ -13,7 +13,8 @@ import {
   type VersionsRequest,
 } from '../../../src/record.ts';
 import type { Tree } from '../../../src/storage/tree.ts';
-import { bytesOf, RecordModel, show, showAll } from '../record_model.ts';
+import { bytes } from '../../bytes.ts';
+import { RecordModel, show, showAll } from '../record_model.ts';
 import { keyNear } from './random_records.ts';
 
 export const LAST_REVISION = Number.MAX_SAFE_INTEGER;
@@ -24,7 +25,7 @@ export function stateAt(index: number): AppliedState {
   return {
     index,
     term: 1 + Math.floor(index / 3),
-    state: bytesOf(`state ${index} `.repeat(1 + (index % 4))),
+    state: bytes(`state ${index} `.repeat(1 + (index % 4))),
   };
 }
 
