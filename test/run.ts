@@ -28,7 +28,7 @@ const SLOW_LIMIT_MS = 600_000;
 const LINE_COVERAGE_PERCENT = 95;
 /** Slow tests that do at length, or at random, what others have covered: measuring them takes half as long again. */
 const UNMEASURED =
-  /^(storage\/trees|raft|differential|foreign|docs|package|releases|drill|deploy|chaos|threads|kv|end_to_end|sim\/check|node\/.*(chaos|crash|repair|disk|room)).*\.slow\.test\.js$/;
+  /^(storage\/trees|raft|differential|foreign|docs|package|releases|drill|deploy|chaos|threads|kv|end_to_end|sim\/check|node\/.*(crash|repair|disk|room)).*\.slow\.test\.js$/;
 /** Where the processors were idle for more than this share of the time between two looks, one more file is begun. */
 const SPARE_SHARE = 0.3;
 const LOOK_EVERY_MS = 3_000;

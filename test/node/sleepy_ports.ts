@@ -38,10 +38,6 @@ export class SleepyPorts implements Ports {
     };
   }
 
-  get asleep(): boolean {
-    return this.#asleep;
-  }
-
   sleep(): void {
     this.#asleep = true;
   }

@@ -18,11 +18,7 @@ export async function liveKeys({ store }: LabNode): Promise<string[]> {
 }
 
 /** Every event from `fromRevision` up to `toRevision`, as this node tells it. */
-export async function eventsOf(
-  { store }: LabNode,
-  fromRevision: number,
-  toRevision: number,
-): Promise<string[]> {
+async function eventsOf({ store }: LabNode, fromRevision: number, toRevision: number): Promise<string[]> {
   const rows: string[] = [];
   if (toRevision < fromRevision) return rows;
   for await (const event of store.watch({ fromRevision, signal: AbortSignal.timeout(20_000) })) {
