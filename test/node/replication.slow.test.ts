@@ -101,16 +101,31 @@ test('leadership is handed over without losing a write', async () => {
     const first = await lab.leader();
     const target = lab.follower(first);
     let writing = true;
-    let writes = 0;
+    // Each write has its own key, so that a later write cannot hide a lost one.
+    const acknowledged: string[] = [];
     const writer = (async () => {
-      while (writing) await persistentPut(lab, `key${writes++ % 100}`, 'x');
+      while (writing) {
+        const key = `key${acknowledged.length}`;
+        await persistentPut(lab, key, `value of ${key}`);
+        acknowledged.push(key);
+      }
     })();
+    const moreWrites = (): Promise<void> => {
+      const count = acknowledged.length + 10;
+      return until(() => acknowledged.length >= count, 'ten more acknowledged writes');
+    };
+    await moreWrites();
     assert.is(await first.node.service.moveLeader(target.id), target.id);
     await until(() => target.node.service.status().role === 'leader', 'the target to lead');
+    await moreWrites();
     const third = [...lab.nodes.values()].find(({ id }) => id !== first.id && id !== target.id)!;
     assert.is(await third.node.service.moveLeader(0), (await lab.leader()).id, 'forwarded by a follower');
+    await moreWrites();
     writing = false;
     await writer;
+    for (const { id, store } of lab.nodes.values())
+      for (const key of acknowledged)
+        assert.is(text(await store.get(key)), `value of ${key}`, `${key} on node ${id}`);
   } finally {
     await lab.stop();
   }
