@@ -1,11 +1,12 @@
-/** Waits for conditions, for time and for turns of the event loop. */
+/** Waits for conditions, for time and for turns of the event loop. Times are virtual after `useVirtualTime()`. */
+import { testPorts } from './virtual_time.ts';
 
 const UNTIL_LIMIT_MS = 10_000;
 const EVENTUALLY_LIMIT_MS = 30_000;
 const MAX_POLL_MS = 5;
 
 export function sleep(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
+  return new Promise((resolve) => testPorts.timers.after(ms, resolve));
 }
 
 /** Lets the event loop run `count` times. */
@@ -19,9 +20,9 @@ export async function until(
   what = String(holds),
   limitMs = UNTIL_LIMIT_MS,
 ): Promise<void> {
-  const endMs = performance.now() + limitMs;
+  const endMs = testPorts.clock.monotonicMs() + limitMs;
   for (let polls = 1; !(await holds()); polls++) {
-    if (performance.now() > endMs) throw new Error(`not within ${limitMs} ms: ${what}`);
+    if (testPorts.clock.monotonicMs() > endMs) throw new Error(`not within ${limitMs} ms: ${what}`);
     await sleep(Math.min(polls, MAX_POLL_MS));
   }
 }
@@ -32,7 +33,7 @@ export async function eventually<T>(
   attempt: () => Promise<T | undefined> | T | undefined,
   limitMs = EVENTUALLY_LIMIT_MS,
 ): Promise<T> {
-  const endMs = performance.now() + limitMs;
+  const endMs = testPorts.clock.monotonicMs() + limitMs;
   let last: unknown;
   for (;;) {
     try {
@@ -41,7 +42,7 @@ export async function eventually<T>(
     } catch (error) {
       last = error;
     }
-    if (performance.now() > endMs) {
+    if (testPorts.clock.monotonicMs() > endMs) {
       throw new Error(`not within ${limitMs} ms: ${what}${last === undefined ? '' : `; last: ${last}`}`);
     }
     await sleep(25);

@@ -6,18 +6,18 @@ import { Archiver, type ArchiverOptions, type HeldLock } from '../../src/backup/
 import type { LogSource } from '../../src/backup/archiver/log_source.ts';
 import { KvError } from '../../src/errors.ts';
 import type { Ports } from '../../src/ports.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import type { LogPageRequest } from '../../src/wire/client/log_page_codec.ts';
 import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeEntry } from '../../src/wire/commands/entry_codec.ts';
 import type { ClusterLab } from '../node/cluster_lab.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
+import { testPorts } from '../virtual_time.ts';
 
 const HURRY = 20;
 
 /** Clock and timers run so many times as fast; the time of day stays. */
 export function hurriedPorts(hurry = HURRY): Ports {
-  const { clock, timers, random } = realPorts();
+  const { clock, timers, random } = testPorts;
   return {
     random,
     clock: { wallMs: () => clock.wallMs(), monotonicMs: () => clock.monotonicMs() * hurry },
@@ -58,7 +58,7 @@ export class MemoryTarget implements ArchiveTarget {
   async put(name: string, bytes: Uint8Array): Promise<void> {
     await this.#reach();
     this.beforePut(name);
-    this.objects.set(name, { bytes: new Uint8Array(bytes), modifiedMs: Date.now() });
+    this.objects.set(name, { bytes: new Uint8Array(bytes), modifiedMs: testPorts.clock.wallMs() });
   }
   async putIfAbsent(name: string, bytes: Uint8Array): Promise<boolean> {
     await this.#reach();

@@ -7,7 +7,7 @@ import { healthOf } from '../../src/backup/archive_health.ts';
 import { verifyArchive } from '../../src/backup/verify_archive.ts';
 import { KvError } from '../../src/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { ClusterLab, withLab } from '../node/cluster_lab.ts';
+import { ClusterLab, WAIT_MS, withLab } from '../node/cluster_lab.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
@@ -26,11 +26,15 @@ async function caughtUp(lab: ClusterLab, { archiver }: RunningArchiver, target: 
   const { node } = await lab.leader();
   await node.whenApplied(5_000);
   const { appliedIndex } = node.service.status();
-  await until(() => (archiver.progress?.index ?? 0) >= appliedIndex, 'the archiver to catch up');
-  await until(async () => {
-    const newest = (await new ArchiveReader(target).coverage()).stretches.at(-1);
-    return (newest?.to.index ?? 0) >= appliedIndex;
-  }, 'a snapshot');
+  await until(() => (archiver.progress?.index ?? 0) >= appliedIndex, 'the archiver to catch up', WAIT_MS);
+  await until(
+    async () => {
+      const newest = (await new ArchiveReader(target).coverage()).stretches.at(-1);
+      return (newest?.to.index ?? 0) >= appliedIndex;
+    },
+    'a snapshot',
+    WAIT_MS,
+  );
 }
 
 async function problemsOf(target: MemoryTarget): Promise<string[]> {
@@ -74,9 +78,9 @@ test('a place that is away or full stops nothing and loses nothing; status and l
     await caughtUp(lab, running, target);
     target.away = new KvError('NO_SPACE', 'the disk of the backup is full');
     await put(lab, names(0, 30));
-    await until(() => running.archiver.progress?.problem !== '', 'the problem to be known');
+    await until(() => running.archiver.progress?.problem !== '', 'the problem to be known', WAIT_MS);
     assert.match(running.archiver.progress?.problem ?? '', /the disk of the backup is full/);
-    await until(() => (running.archiver.progress?.waitingBytes ?? 0) > 0, 'entries to wait');
+    await until(() => (running.archiver.progress?.waitingBytes ?? 0) > 0, 'entries to wait', WAIT_MS);
     await put(lab, names(30, 40));
     target.away = undefined;
     await caughtUp(lab, running, target);
@@ -94,23 +98,23 @@ test('of two archivers one works; the other takes over when it has ended, and wh
     const one = startArchiver(target, source);
     await caughtUp(lab, one, target);
     const two = startArchiver(target, source);
-    await until(() => two.archiver.state === 'standby', 'the second to stand by');
+    await until(() => two.archiver.state === 'standby', 'the second to stand by', WAIT_MS);
     await put(lab, names(0, 5));
     await caughtUp(lab, one, target);
     await one.stop();
-    await until(() => two.archiver.state === 'archiving', 'the second to take over');
+    await until(() => two.archiver.state === 'archiving', 'the second to take over', WAIT_MS);
 
     // The second no longer reaches the place, the third does.
     const cutOff = new MemoryTarget(target.objects);
     await two.stop();
     const three = startArchiver(cutOff, source);
-    await until(() => three.archiver.state === 'archiving', 'the third to work');
+    await until(() => three.archiver.state === 'archiving', 'the third to work', WAIT_MS);
     cutOff.away = new KvError('UNAVAILABLE', 'cut off');
     const four = startArchiver(target, source);
-    await until(() => four.archiver.state === 'archiving', 'the fourth to take the lease');
+    await until(() => four.archiver.state === 'archiving', 'the fourth to take the lease', WAIT_MS);
     await put(lab, names(5, 10));
     cutOff.away = undefined;
-    await until(() => three.archiver.state === 'standby', 'the third to notice');
+    await until(() => three.archiver.state === 'standby', 'the third to notice', WAIT_MS);
     await caughtUp(lab, four, target);
     await Promise.all([three.stop(), four.stop()]);
     const { stretches, gaps } = await new ArchiveReader(target).coverage();
@@ -129,15 +133,16 @@ test('where the place overwrites objects against their condition, a lock in the 
       return { signal: held.signal, release: () => held.release() };
     };
     const one = startArchiver(target, new LabSource(lab), { lock });
-    await until(() => one.archiver.state === 'archiving', 'the first to work');
+    await until(() => one.archiver.state === 'archiving', 'the first to work', WAIT_MS);
     const two = startArchiver(target, new LabSource(lab), { lock });
     await until(
       () => two.logger.of('warn').some((line) => line.includes('a lock in the cluster')),
       'the warning',
+      WAIT_MS,
     );
     assert.is(two.archiver.state, 'starting');
     await one.stop();
-    await until(() => two.archiver.state === 'archiving', 'the second to take over');
+    await until(() => two.archiver.state === 'archiving', 'the second to take over', WAIT_MS);
     await two.stop();
   });
 });
@@ -152,10 +157,14 @@ test('a log that was cut before it was archived is a gap at once, and a new snap
     await running.stop();
     const { log } = lab.node(1).node.parts.storage;
     const archived = (await readArchiveStatus(target))?.progress?.index ?? 0;
-    await until(async () => {
-      await put(lab, names(0, 20), 'v'.repeat(10_000));
-      return log.firstIndex() > archived + 1;
-    }, 'the log to be cut');
+    await until(
+      async () => {
+        await put(lab, names(0, 20), 'v'.repeat(10_000));
+        return log.firstIndex() > archived + 1;
+      },
+      'the log to be cut',
+      WAIT_MS,
+    );
     const again = startArchiver(target, new LabSource(lab));
     await caughtUp(lab, again, target);
     const coverage = await new ArchiveReader(target).coverage();
@@ -182,7 +191,7 @@ test('an archiver without the key of the archive ends with what is wrong, and gi
     await caughtUp(lab, first, target);
     await first.stop();
     const without = startArchiver(target, new LabSource(lab));
-    await until(() => without.archiver.state === 'stopped', 'it to end');
+    await until(() => without.archiver.state === 'stopped', 'it to end', WAIT_MS);
     const error = await failureOf(without.stop());
     assert.is(error.code, 'CONFIG_INVALID');
     assert.match(error.message, /--encrypt-key-file/);
@@ -204,6 +213,7 @@ test('after a restore the archive goes on, in a new generation', async () => {
       await until(
         async () => (await new ArchiveReader(target).coverage()).stretches.at(-1)?.generation.number === 2,
         'the second generation',
+        WAIT_MS,
       );
       await caughtUp(restored, running, target);
       await running.stop();

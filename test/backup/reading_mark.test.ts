@@ -4,13 +4,15 @@ import { generationOf, parseReader } from '../../src/backup/archive/archive_form
 import { MARK_MS, markReading } from '../../src/backup/archive/reading_mark.ts';
 import { probeTarget } from '../../src/backup/archiver/probe_target.ts';
 import { KvError } from '../../src/errors.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { hurriedPorts, MemoryTarget } from './archive_lab.ts';
 
-const { random } = realPorts();
+useVirtualTime();
+
+const { random } = testPorts;
 const snapshot = { generation: generationOf(1, '7').name, index: 5, revision: 5, timeMs: 1, leaseTerm: 1 };
 const denied = new KvError('PERMISSION_DENIED', 'read only');
 
@@ -28,9 +30,9 @@ test('a restore marks its snapshot, says so again and again, and ends it', async
 test('who may only read restores without a mark; other failures are told', async () => {
   const target = new MemoryTarget();
   target.away = denied;
-  await (await markReading(target, snapshot, realPorts()))();
+  await (await markReading(target, snapshot, testPorts))();
   target.away = new KvError('UNAVAILABLE', 'away');
-  assert.is(await codeOf(markReading(target, snapshot, realPorts())), 'UNAVAILABLE');
+  assert.is(await codeOf(markReading(target, snapshot, testPorts)), 'UNAVAILABLE');
 });
 
 test('a place is tried before anything is archived', async () => {

@@ -3,9 +3,9 @@ import { startTcpDoor, type TcpDoor } from '../../src/api/tcp/door.ts';
 import { connectWith } from '../../src/client/connect.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { type ConfigInput, parseConfig } from '../../src/config.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import type { MemberInfo } from '../../src/wire/messages/messages.ts';
 import { FakeService, FakeStore } from '../api/fake_service.ts';
+import { testPorts } from '../virtual_time.ts';
 import { FaultyProxy } from './faulty_proxy.ts';
 
 export interface FakeNode {
@@ -30,7 +30,7 @@ export async function withCluster(
       service,
       config: config.door,
       limits: config.limits,
-      ports: realPorts(),
+      ports: testPorts,
       closeTimeoutMs: 50,
     });
     nodes.push({ service, door: started, proxy: await FaultyProxy.start(started.address) });
@@ -38,7 +38,7 @@ export async function withCluster(
   store.members = nodes.map(memberOf);
   try {
     await run(nodes, store, async (timeoutMs = 5_000) => {
-      const client = await connectWith({ endpoints: [nodes[0]!.proxy.address], timeoutMs }, realPorts());
+      const client = await connectWith({ endpoints: [nodes[0]!.proxy.address], timeoutMs }, testPorts);
       clients.push(client);
       return client;
     });

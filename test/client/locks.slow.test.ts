@@ -7,7 +7,10 @@ import { text } from '../bytes.ts';
 import { ClusterLab, LAB_CONFIG } from '../node/cluster_lab.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { pending, until } from '../waiting.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
+import { pending, sleep, until } from '../waiting.ts';
+
+useVirtualTime();
 
 const CONFIG = { ...LAB_CONFIG, limits: { minLeaseTtlMs: 50 } };
 
@@ -63,8 +66,8 @@ test('a lease that is kept alive stays; closed, it ends; revoked by another, its
     const { id } = await store.leases.grant({ ttlMs: 300 });
     const kept = await store.leases.keepAlive(id);
     await store.put('k', 'v', { lease: id });
-    const began = Date.now();
-    await until(() => Date.now() - began > 1_000, 'some lives of the lease');
+    // Wait for some lives of the lease.
+    await sleep(1_000);
     assert.is(text(await store.get('k')), 'v');
     assert.not(kept.signal.aborted);
     kept.close();
@@ -184,8 +187,8 @@ test('a lock is held through the death of the leader', async () => {
     assert.ok(await pending(other));
     lab.crash(leader.id);
     await lab.leader();
-    const began = Date.now();
-    await until(() => Date.now() - began > 4_000, 'more than a life of the lease');
+    // Wait for more than a life of the lease.
+    await sleep(4_000);
     assert.not(lock.signal.aborted, String(lock.signal.reason));
     const held = await store.txn({ compare: [lock.held], then: [{ type: 'get', key: lock.key }] });
     assert.ok(held.succeeded);
@@ -202,14 +205,14 @@ test('who is cut off hears of the loss before the store gives the lock to anothe
     const cut = lab.follower(leader);
     const lock = await cut.store.lock('l', { ttlMs: 1_000 });
     const lossMs = new Promise<number>((resolve) => {
-      lock.signal.addEventListener('abort', () => resolve(Date.now()));
+      lock.signal.addEventListener('abort', () => resolve(testPorts.clock.wallMs()));
     });
     lab.network.partition(
       [cut.id],
       [...lab.nodes.keys()].filter((id) => id !== cut.id),
     );
     const next = await (await lab.leader()).store.lock('l', { ttlMs: 1_000 });
-    const gainedMs = Date.now();
+    const gainedMs = testPorts.clock.wallMs();
     assert.ok((await lossMs) <= gainedMs, 'the loss is told first');
     assert.is(lossOf(lock.signal), 'LEASE_EXPIRED');
     assert.ok(next.fence > lock.fence);

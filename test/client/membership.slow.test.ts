@@ -2,10 +2,12 @@
 
 import * as assert from 'uvu/assert';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { connectedTo, type FakeNode, memberOf, withCluster } from './fake_cluster.ts';
+
+useVirtualTime({ paced: true });
 
 function asked({ service }: FakeNode): number {
   return service.calls.filter((name) => name === 'members').length;
@@ -30,8 +32,8 @@ test('a client that no node tells of changes asks no more often than it must', (
     await until(() => asked(only!) > 0);
     const before = asked(only!);
     // Twice the time within which a door would tell.
-    const endMs = performance.now() + 2_200;
-    while (performance.now() < endMs) await kv.get('k');
+    const endMs = testPorts.clock.monotonicMs() + 2_200;
+    while (testPorts.clock.monotonicMs() < endMs) await kv.get('k');
     // One more: where the machine is so busy that the first went unanswered.
     assert.ok(asked(only!) - before <= 1, `asked ${asked(only!) - before} times`);
   }));
@@ -96,7 +98,7 @@ test('who asks for a change of members learns of it from the answer', () =>
   withCluster(2, async ([first, second]) => {
     await using admin = connectAdmin({
       endpoints: [first!.proxy.address],
-      ports: realPorts(),
+      ports: testPorts,
       timeoutMs: 2_000,
     });
     await admin.memberAdd({ peerAddress: 'p:2', clientAddress: second!.proxy.address });

@@ -5,13 +5,15 @@ import { connectAdmin } from '../../src/client/cluster/admin.ts';
 import { jsonCodec } from '../../src/client/codecs.ts';
 import { connectWith } from '../../src/client/connect.ts';
 import { type ErrorCode, KvError } from '../../src/errors.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { SOME_ALARM, SOME_HASH, SOME_UPGRADE } from '../api/fake_maintenance.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { connectedTo, type FakeNode, withCluster } from './fake_cluster.ts';
 import { FaultyProxy } from './faulty_proxy.ts';
+
+useVirtualTime({ paced: true });
 
 const wireCode: Record<string, ErrorCode> = { lost: 'UNAVAILABLE' };
 
@@ -107,9 +109,9 @@ test('a writer goes on at another node when the leader dies', () =>
     await until(() => nodes.every(({ door }) => door.connections() > 0));
     await nodes[0]!.proxy.close();
     store.leader = 2;
-    const started = performance.now();
+    const started = testPorts.clock.monotonicMs();
     await kv.put('a', '2');
-    assert.ok(performance.now() - started < 1_500);
+    assert.ok(testPorts.clock.monotonicMs() - started < 1_500);
     await until(() => nodes[1]!.service.calls.includes('write') || nodes[2]!.service.calls.includes('write'));
     assert.is(store.revision, 2);
   }));
@@ -217,9 +219,9 @@ test('a node that goes silent is noticed and its calls are answered elsewhere', 
     // Half-open: nothing passes any longer, and nothing is closed.
     nodes[0]!.proxy.toServer = () => false;
     nodes[0]!.proxy.toClient = () => false;
-    const started = performance.now();
+    const started = testPorts.clock.monotonicMs();
     await kv.put('a', '2');
-    assert.ok(performance.now() - started < 3_000);
+    assert.ok(testPorts.clock.monotonicMs() - started < 3_000);
     assert.is(store.revision, 2);
   }));
 
@@ -286,13 +288,13 @@ test('connect says which endpoints were tried and why each failed', async () => 
   const { address } = closed;
   await closed.close();
   const error = await failureOf(
-    connectWith({ endpoints: [address, 'nowhere.invalid:7400'], timeoutMs: 1_500 }, realPorts()),
+    connectWith({ endpoints: [address, 'nowhere.invalid:7400'], timeoutMs: 1_500 }, testPorts),
   );
   assert.is(error.code, wireCode['lost']);
   assert.ok(error.message.includes(address) && error.message.includes('nowhere.invalid'), error.message);
   assert.ok(error.message.includes('ECONNREFUSED'), error.message);
-  assert.is((await failureOf(connectWith({ endpoints: ['no port'] }, realPorts()))).code, 'INVALID_ARGUMENT');
-  assert.is((await failureOf(connectWith({ endpoints: [] }, realPorts()))).code, 'INVALID_ARGUMENT');
+  assert.is((await failureOf(connectWith({ endpoints: ['no port'] }, testPorts))).code, 'INVALID_ARGUMENT');
+  assert.is((await failureOf(connectWith({ endpoints: [] }, testPorts))).code, 'INVALID_ARGUMENT');
 });
 
 test('all endpoints that are named are tried, however many there are', () =>
@@ -302,11 +304,11 @@ test('all endpoints that are named are tried, however many there are', () =>
     const port = Number(dead.address.split(':')[1]);
     const endpoints = Array.from({ length: 30 }, (_, i) => `127.0.0.${i + 1}:${port}`);
     const { address } = nodes[0]!.proxy;
-    const kv = await connectWith({ endpoints: [...endpoints, address], timeoutMs: 5_000 }, realPorts());
+    const kv = await connectWith({ endpoints: [...endpoints, address], timeoutMs: 5_000 }, testPorts);
     assert.equal(await kv.put('a', '1'), { revision: 1 });
     await kv.close();
     const tooMany = Array.from({ length: 300 }, (_, i) => `127.0.0.1:${i + 1}`);
-    assert.is((await failureOf(connectWith({ endpoints: tooMany }, realPorts()))).code, 'INVALID_ARGUMENT');
+    assert.is((await failureOf(connectWith({ endpoints: tooMany }, testPorts))).code, 'INVALID_ARGUMENT');
   }));
 
 test('many calls at once all succeed within the bounds of a connection', () =>
@@ -354,7 +356,7 @@ test('a closed store refuses calls and ends its watches', () =>
 test('the admin client speaks every administrative request', () =>
   withCluster(1, async (nodes) => {
     const { service, proxy } = nodes[0]!;
-    await using admin = connectAdmin({ endpoints: [proxy.address], ports: realPorts(), timeoutMs: 1_000 });
+    await using admin = connectAdmin({ endpoints: [proxy.address], ports: testPorts, timeoutMs: 1_000 });
     assert.equal(await admin.status(), service.status());
     assert.equal(await admin.clusterStatus(), await service.clusterStatus());
     assert.equal(await admin.members(), await service.members());

@@ -11,7 +11,10 @@ import type { AuthRequest } from '../../src/wire/messages/auth_messages.ts';
 import { key, put, write } from '../kv/commands.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { ClusterLab } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const AS_ROOT: CallOptions = { identity: THE_CLUSTER };
 const ALARM = { type: 'corrupt', member: 9, byNode: false } as const;

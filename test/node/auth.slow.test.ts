@@ -13,8 +13,11 @@ import { bytes } from '../bytes.ts';
 import { key, put, range, txn, write } from '../kv/commands.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { sleep, until } from '../waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const ROOT_CALL: CallOptions = { identity: THE_CLUSTER };
 const READ = { level: 'linearizable', minRevision: 0, revision: 0 } as const;

@@ -1,5 +1,5 @@
 /**
- * A cluster of real nodes in one process, on disks in memory and a network in memory that can be cut.
+ * A cluster of real nodes in one process, on disks in memory and a network in memory that can be cut. Time comes from `testPorts`.
  *
  * A crash takes the node away between two turns and loses what its disk had not synced; the next start of that node opens what is left.
  */
@@ -14,16 +14,17 @@ import type { Identity } from '../../src/node/directory/identity.ts';
 import { KvorumNode } from '../../src/node/node.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
 import type { Member } from '../../src/raft/types.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { ScryptPasswords } from '../../src/security/passwords.ts';
 import { type LossRule, MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import type { MemberAddResponse } from '../../src/wire/messages/messages.ts';
 import { MemoryNetwork } from '../../transports/memory.ts';
+import { testPorts } from '../virtual_time.ts';
 import { sleep, until } from '../waiting.ts';
 import { diskOfThisLife } from './disk_of_this_life.ts';
 import { SleepyPorts } from './sleepy_ports.ts';
 
 const MIB = 1024 * 1024;
+/** Long enough for a cluster in real time on a busy machine. */
 export const WAIT_MS = 20_000;
 
 /** Small and quick: elections take a few hundred milliseconds. */
@@ -42,7 +43,7 @@ export interface LabNode {
 }
 
 export class ClusterLab {
-  readonly network = new MemoryNetwork({ ports: realPorts() });
+  readonly network = new MemoryNetwork({ ports: testPorts });
   readonly disks = new Map<number, MemoryDisk>();
   readonly nodes = new Map<number, LabNode>();
   readonly config: Config;
@@ -96,7 +97,7 @@ export class ClusterLab {
       version: 'test',
       pid: id,
       rssBytes: () => 0,
-      passwords: new ScryptPasswords({ logN: 2 }),
+      passwords: new ScryptPasswords({ logN: 2, onThisThread: true }),
       create: async () => this.#joined.get(id) ?? foundTogether(id, this.#founders, this.config.storage.tree),
       transport: (identity) => this.network.transport(identity.nodeId),
       endpoints: [memberOf(id).clientAddress],
@@ -220,7 +221,7 @@ function memberOf(id: number): Member {
 
 /** Puts with retries, as a client does: gives the revision. */
 export async function persistentPut(lab: ClusterLab, key: string, value: string): Promise<void> {
-  const deadline = Date.now() + WAIT_MS;
+  const deadline = testPorts.clock.wallMs() + WAIT_MS;
   for (;;) {
     const nodes = [...lab.nodes.values()];
     if (nodes.length === 0) throw new Error('the lab has no running node');
@@ -229,7 +230,7 @@ export async function persistentPut(lab: ClusterLab, key: string, value: string)
       await store.put(key, value, { timeoutMs: 500 });
       return;
     } catch (error) {
-      if (!(error as KvError).retryable || Date.now() > deadline) throw error;
+      if (!(error as KvError).retryable || testPorts.clock.wallMs() > deadline) throw error;
       await sleep(10);
     }
   }

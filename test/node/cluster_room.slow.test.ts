@@ -1,12 +1,14 @@
 /** Nodes of a cluster whose disks are full: the others go on, and where too many are full only deletes are taken. */
-// waits: for room on small disks
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab, persistentPut } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const KIB = 1024;
 const MIB = 1024 * KIB;

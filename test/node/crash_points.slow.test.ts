@@ -15,7 +15,7 @@ import { text } from '../bytes.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
-import { ClusterLab } from './cluster_lab.ts';
+import { ClusterLab, WAIT_MS } from './cluster_lab.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -233,9 +233,13 @@ test('the work that is cut short covers flushes to the tree, log cuts and compac
     assert.ok(compactRevision > 0, 'history was compacted');
     const segmentNumbers = async (): Promise<number[]> =>
       (await disk.list('node-1/log')).map((name) => Number.parseInt(name, 16));
-    await until(async () => Math.min(...(await segmentNumbers())) > 1, 'the log to be cut');
-    await until(() => (disk.counts.get('rename') ?? 0) >= 2, 'a checkpoint or a table beside the identity');
-    await until(() => removedTables > 0, 'tables to be merged, and removed');
+    await until(async () => Math.min(...(await segmentNumbers())) > 1, 'the log to be cut', WAIT_MS);
+    await until(
+      () => (disk.counts.get('rename') ?? 0) >= 2,
+      'a checkpoint or a table beside the identity',
+      WAIT_MS,
+    );
+    await until(() => removedTables > 0, 'tables to be merged, and removed', WAIT_MS);
   } finally {
     await lab.stop();
   }

@@ -11,8 +11,11 @@ import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { text } from '../bytes.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab, health, type LabNode, persistentPut } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const KIB = 1024;
 const KEYS = 60;

@@ -7,8 +7,11 @@ import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { sleep, until } from '../waiting.ts';
 import { ClusterLab, persistentPut } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const MIB = 1024 * 1024;
 
@@ -21,13 +24,13 @@ test('a key with a time to live goes after its time, one that was touched or wri
     await store.put('rewritten', '1', { ttlMs: 300 });
     await store.put('persistent', '1', { ttlMs: 300 });
     const entry = await store.getEntry('short');
-    assert.ok(entry!.expiresAtMs! > Date.now());
+    assert.ok(entry!.expiresAtMs! > testPorts.clock.wallMs());
     assert.is(await store.touch('touched', { ttlMs: 60_000 }), true);
     assert.is(await store.touch('persistent', { ttlMs: 0 }), true);
     assert.is(await store.touch('missing', { ttlMs: 1_000 }), false);
     await store.put('rewritten', '2');
     await until(async () => (await store.get('short')) === undefined, 'the key to expire');
-    assert.ok(Date.now() >= entry!.expiresAtMs!, 'not before its time');
+    assert.ok(testPorts.clock.wallMs() >= entry!.expiresAtMs!, 'not before its time');
     assert.is(text(await store.get('touched')), '1');
     assert.is(text(await store.get('rewritten')), '2');
     assert.is((await store.getEntry('persistent'))?.expiresAtMs, undefined);

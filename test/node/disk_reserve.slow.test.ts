@@ -6,8 +6,11 @@ import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { text } from '../bytes.ts';
 import { failureIfAny } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab, health, type LabNode } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const KIB = 1024;
 const MIB = 1024 * KIB;

@@ -1,5 +1,4 @@
 /** What earlier releases cannot handle is used only once every member knows it; test/releases/rolling.slow.test.ts shows the same with nodes of release 0.1.0. */
-// waits: for elections
 import * as assert from 'uvu/assert';
 import type { KvorumNode } from '../../src/node/node.ts';
 import { FEATURES } from '../../src/node/upgrade/features.ts';
@@ -9,8 +8,11 @@ import { encodeJson } from '../../src/wire/peer_codec.ts';
 import { text } from '../bytes.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab, type LabNode, withLab } from './cluster_lab.ts';
+
+useVirtualTime();
 
 /** A refusal holds for five seconds: here, for a tenth of that. */
 const HURRY = 10;

@@ -5,8 +5,11 @@ import type { KvError } from '../../src/errors.ts';
 import { FollowerNeeds } from '../../src/node/background/housekeeping.ts';
 import type { RaftCore } from '../../src/raft/types.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const KIB = 1024;
 const MIB = 1024 * KIB;

@@ -11,7 +11,7 @@ import { timeBudgetMs } from '../budget.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
-import { ClusterLab, type LabNode } from './cluster_lab.ts';
+import { ClusterLab, type LabNode, WAIT_MS } from './cluster_lab.ts';
 import { assertSameState } from './state_dump.ts';
 
 const KIB = 1024;
@@ -36,10 +36,14 @@ async function writeAway(lab: ClusterLab, leader: LabNode, round: number): Promi
     (await lab.disks.get(leader.id)!.list(`node-${leader.id}/log`)).map((name) => Number.parseInt(name, 16));
   const newest = Math.max(...(await segments()));
   await leader.store.put(`round/${round % 5}`, `${round}`, { ttlMs: 3_600_000 });
-  await until(async () => {
-    for (let i = 0; i < 5; i++) await leader.store.put(`k/${i}`, `${round}/${i}`.padEnd(60 * KIB, '.'));
-    return Math.min(...(await segments())) > newest + 1;
-  }, 'the log to be cut');
+  await until(
+    async () => {
+      for (let i = 0; i < 5; i++) await leader.store.put(`k/${i}`, `${round}/${i}`.padEnd(60 * KIB, '.'));
+      return Math.min(...(await segments())) > newest + 1;
+    },
+    'the log to be cut',
+    WAIT_MS,
+  );
 }
 
 test('a power cut at any operation of an installation leaves a follower that catches up to the same state', async () => {
@@ -69,7 +73,7 @@ test('a power cut at any operation of an installation leaves a follower that cat
       const caughtUp = (): boolean =>
         lab.nodes.get(id)?.node.service.status().appliedIndex ===
         lab.nodes.get(leader.id)!.node.service.status().appliedIndex;
-      await until(() => disk.down || caughtUp(), 'the power cut or the end of the installation');
+      await until(() => disk.down || caughtUp(), 'the power cut or the end of the installation', WAIT_MS);
       if (!disk.down) operations = Math.max(operations, at - 1, disk.operations - before);
       if (lab.nodes.has(id)) lab.crash(id, rule, random);
       else disk.crash(rule, random);

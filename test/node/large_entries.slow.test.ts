@@ -3,7 +3,7 @@
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
-import { ClusterLab } from './cluster_lab.ts';
+import { ClusterLab, WAIT_MS } from './cluster_lab.ts';
 import { assertSameState } from './state_dump.ts';
 
 const KIB = 1024;
@@ -28,10 +28,14 @@ test('a command of the maximum size is replicated, survives a crash, and the lar
     const disk = lab.disks.get(leader.id)!;
     const first = async (): Promise<string | undefined> => (await disk.list(`node-${leader.id}/log`))[0];
     const start = await first();
-    await until(async () => {
-      await leader.store.batch(batch, { timeoutMs: 20_000 });
-      return (await first()) !== start;
-    }, 'the log to be cut');
+    await until(
+      async () => {
+        await leader.store.batch(batch, { timeoutMs: 20_000 });
+        return (await first()) !== start;
+      },
+      'the log to be cut',
+      WAIT_MS,
+    );
     await lab.startNode(behind.id);
     await assertSameState(lab, [...lab.nodes.keys()]);
     assert.is((await lab.node(behind.id).store.get('largest'))?.length, 8 * MIB);
@@ -63,6 +67,7 @@ test('one delete of as many keys as are allowed is applied everywhere, through a
     await until(
       () => new Set([...lab.nodes.values()].map(({ node }) => node.service.status().appliedIndex)).size === 1,
       'all to apply it',
+      WAIT_MS,
     );
     for (const { store } of lab.nodes.values())
       for await (const { key } of store.scan({ level: 'eventual', limit: 1 }))
@@ -76,6 +81,7 @@ test('one delete of as many keys as are allowed is applied everywhere, through a
           .store.get('key/00000001')
           .catch(() => 'not yet')) === undefined,
       'the node to replay it',
+      WAIT_MS,
     );
   } finally {
     await lab.stop();

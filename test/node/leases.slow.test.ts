@@ -9,8 +9,11 @@ import { NO_WRITE_ID } from '../../src/wire/commands/write_id.ts';
 import { text } from '../bytes.ts';
 import { put } from '../kv/commands.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { sleep, until } from '../waiting.ts';
 import { ClusterLab, LAB_CONFIG, type LabNode } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const LEASES_CONFIG = { ...LAB_CONFIG, limits: { minLeaseTtlMs: 50 } };
 
@@ -37,7 +40,7 @@ test('a lease ends after its time with its keys; one that is kept alive through 
   try {
     const leader = await lab.leader();
     const follower = lab.follower(leader);
-    const began = Date.now();
+    const began = testPorts.clock.wallMs();
     const short = await grant(leader, 400);
     const kept = await grant(follower, 400);
     for (let i = 0; i < 3; i++) await attach(follower, `short/${i}`, short);
@@ -59,10 +62,10 @@ test('a lease ends after its time with its keys; one that is kept alive through 
     );
     assert.equal([...(await follower.node.service.leases.list()).leases], [short, kept]);
     await until(async () => (await leader.store.get('short/2')) === undefined, 'the lease to end');
-    assert.ok(Date.now() - began >= 390, 'not before its time');
+    assert.ok(testPorts.clock.wallMs() - began >= 390, 'not before its time');
     assert.is(await follower.store.get('short/0'), undefined);
     const end = began + 2_000;
-    await until(() => Date.now() > end, 'some time to pass');
+    await until(() => testPorts.clock.wallMs() > end, 'some time to pass');
     assert.is(text(await follower.store.get('kept')), 'v');
     stop = true;
     await keeping;

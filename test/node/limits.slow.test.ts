@@ -5,8 +5,11 @@ import type { KvError } from '../../src/errors.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const MIB = 1024 * 1024;
 

@@ -6,8 +6,11 @@ import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { text } from '../bytes.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
+
+useVirtualTime();
 
 /** A node that has flushed and was stopped. */
 async function stopped(): Promise<ClusterLab> {

@@ -5,9 +5,12 @@ import { type ConfigInput, parseConfig } from '../../src/config.ts';
 import { encodeState } from '../../src/wire/state_codec.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab, LAB_CONFIG, type LabNode } from './cluster_lab.ts';
 import { assertSameState } from './state_dump.ts';
+
+useVirtualTime();
 
 const KIB = 1024;
 

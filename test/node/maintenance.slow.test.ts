@@ -9,8 +9,11 @@ import type { MemberHash } from '../../src/wire/messages/maintenance_messages.ts
 import { bytes, text } from '../bytes.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { type ClusterLab, withLab } from './cluster_lab.ts';
+
+useVirtualTime();
 
 function servicesOf(lab: ClusterLab): KvService[] {
   return [...lab.nodes.values()].map(({ node }) => node.service);

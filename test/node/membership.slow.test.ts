@@ -4,8 +4,11 @@ import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab, type LabNode, persistentPut } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const MIB = 1024 * 1024;
 

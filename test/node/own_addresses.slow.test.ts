@@ -1,14 +1,16 @@
 /** A node that is started at other addresses than the cluster has on record for it: alone it changes the record, beside others it says so. */
 import * as assert from 'uvu/assert';
 import { OwnAddresses } from '../../src/node/directory/own_addresses.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import type { Service } from '../../src/service/service.ts';
 import type { MemberAddRequest } from '../../src/wire/messages/messages.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { type ClusterLab, type LabNode, withLab } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const HOSTS: Readonly<Record<string, readonly string[]>> = {
   memory: ['10.0.0.2', '10.0.0.9'],
@@ -24,7 +26,7 @@ async function start(
 ): Promise<RecordedLogger> {
   const logger = new RecordedLogger();
   const resolve = async (host: string): Promise<readonly string[]> => HOSTS[host] ?? [host];
-  const own = new OwnAddresses({ node, addresses, ports: realPorts(), logger, resolve, leaderWaitMs });
+  const own = new OwnAddresses({ node, addresses, ports: testPorts, logger, resolve, leaderWaitMs });
   started.push(own);
   await own.start();
   return logger;

@@ -1,7 +1,10 @@
 /** What a member has answered it shows, also to its weakest reads, and these need nobody else. */
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { ClusterLab } from './cluster_lab.ts';
+
+useVirtualTime();
 
 test('whoever writes through a follower sees the write in its next read there, however weak', async () => {
   const lab = await ClusterLab.start(3);

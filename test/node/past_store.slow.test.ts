@@ -6,7 +6,6 @@ import { openPast } from '../../src/node/offline/past_store.ts';
 import type { Moment } from '../../src/node/offline/replay.ts';
 import { restorePast } from '../../src/node/offline/restore_past.ts';
 import { ENTRY_COMMAND, type Entry } from '../../src/raft/types.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { salvageEntries } from '../../src/storage/log/salvage.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
@@ -14,10 +13,14 @@ import { EntryBuilder, EntryReader } from '../../src/wire/commands/entry_codec.t
 import { text } from '../bytes.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
+import { sleep } from '../waiting.ts';
 import { ClusterLab, LAB_CONFIG } from './cluster_lab.ts';
 
+useVirtualTime();
+
 const config = parseConfig(LAB_CONFIG);
-const ports = realPorts();
+const ports = testPorts;
 /** Of a memtable of 1 MiB. */
 const LARGE_BYTES = 100 * 1024;
 const LARGE_KEYS = 120;
@@ -50,6 +53,8 @@ async function written(): Promise<History> {
       { type: 'put', key: 'b/y', value: 'both' },
     ],
   });
+  // The last write needs a timestamp of its own.
+  await sleep(2);
   const { revision: lastRevision } = await store.deleteRange({ prefix: 'a/1' });
   const contents = new Map<number, Content>();
   for (let revision = snapshotRevision; revision <= lastRevision; revision++) {
@@ -121,7 +126,7 @@ test('a log much larger than the memory for it is replayed whole', async () => {
   const more = Array.from({ length: LARGE_KEYS }, (_, i): Entry => {
     const builder = new EntryBuilder();
     builder.add(encodePut(`large/${i}`, value, 0, 0, 0, 0));
-    return { index: last + 1 + i, term, kind: ENTRY_COMMAND, data: builder.finish(Date.now()) };
+    return { index: last + 1 + i, term, kind: ENTRY_COMMAND, data: builder.finish(testPorts.clock.wallMs()) };
   });
   const place = { disk: new MemoryDisk(), path: '/past/tree', ports, config };
   const past = await openPast(place, pastOf({ snapshot, entries: [...entries, ...more] }, {}));

@@ -4,8 +4,11 @@ import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { sleep, until } from '../waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const SLEEP_MS = 500;
 

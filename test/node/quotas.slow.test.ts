@@ -7,8 +7,11 @@ import { QuotaCount } from '../../src/node/calls/quota_count.ts';
 import type { QuotaUsage } from '../../src/wire/messages/maintenance_messages.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { withLab } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const prefixOf = (text: string): Uint8Array => storedKey(new TextEncoder().encode(text));
 

@@ -7,7 +7,10 @@ import { PLAIN_SELECTION } from '../../src/wire/commands/selection_codec.ts';
 import type { RangeRequest, RangeResponse } from '../../src/wire/messages/messages.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { ClusterLab } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const key = (name: string): Uint8Array => storedKey(Buffer.from(name));
 const request = (more: Partial<RangeRequest> = {}): RangeRequest => ({

@@ -5,8 +5,11 @@ import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { text } from '../bytes.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab, persistentPut } from './cluster_lab.ts';
+
+useVirtualTime();
 
 test('a linearizable read through any node sees every write that was acknowledged before it', async () => {
   const lab = await ClusterLab.start(3);

@@ -5,7 +5,6 @@ import { beginLog } from '../../src/node/offline/begin_log.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { type Recovered, recoverDirectory } from '../../src/node/offline/recover.ts';
 import { compareSurvivors, type Survivor, surveySurvivor } from '../../src/node/offline/survivor.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { DiskError } from '../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
@@ -13,8 +12,11 @@ import { text } from '../bytes.ts';
 import { failureOf } from '../outcomes.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab, LAB_CONFIG } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const PATH = 'node-2';
 const KEYS = 30;
@@ -55,7 +57,7 @@ async function recover(disk: MemoryDisk, confirm = true): Promise<Recovered | un
   return recoverDirectory({
     disk,
     path: PATH,
-    ports: realPorts(),
+    ports: testPorts,
     config,
     bumpRevision: BUMP,
     confirm: async () => confirm,
@@ -146,7 +148,7 @@ test('nothing changes unless it is confirmed, and the one who confirms is told w
   assert.equal(survey.damages, []);
   assert.is(survey.configuration.members.length, 3);
   assert.ok(survey.committedIndex <= survey.lastIndex && survey.lastIndex > KEYS);
-  assert.ok(Date.now() - survey.timeMs < 600_000);
+  assert.ok(testPorts.clock.wallMs() - survey.timeMs < 600_000);
 });
 
 test('of a damaged log the part before the damage is kept, and the damage is told', async () => {
@@ -186,7 +188,7 @@ test('refused: directories without a node, without data, of a node that runs', a
   assert.is((await failureOf(recover(disk))).code, 'LOCKED');
   await lock.release();
   await disk.removeTree(`${PATH}/tree`);
-  await beginLog({ disk, path: `${PATH}/log`, ports: realPorts(), config: config.storage }, 1_000, 9);
+  await beginLog({ disk, path: `${PATH}/log`, ports: testPorts, config: config.storage }, 1_000, 9);
   const waiting = await failureOf(recover(disk));
   assert.match(waiting.message, 'Take another survivor');
   await disk.remove(`${PATH}/node.json`);

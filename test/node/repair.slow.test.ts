@@ -10,8 +10,11 @@ import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { text } from '../bytes.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab, health, type LabNode, persistentPut } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const KEYS = 1_500;
 const CONFIG: ConfigInput = {

@@ -4,8 +4,11 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab, persistentPut } from './cluster_lab.ts';
+
+useVirtualTime();
 
 test('a write through a follower is read through every node', async () => {
   const lab = await ClusterLab.start(3);

@@ -6,7 +6,6 @@ import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { KvorumNode } from '../../src/node/node.ts';
 import { type RestoreOptions, restoreDirectory } from '../../src/node/offline/restore.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { sizeWithTrailer, withTrailer } from '../../src/storage/snapshot/trailer.ts';
 import { encodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
@@ -14,9 +13,12 @@ import { MemoryNetwork } from '../../transports/memory.ts';
 import { bytes } from '../bytes.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { ClusterLab, LAB_CONFIG } from './cluster_lab.ts';
 
-const ports = realPorts();
+useVirtualTime();
+
+const ports = testPorts;
 const config = parseConfig(LAB_CONFIG);
 const MEMBERS = [1, 2, 3].map((id) => ({ id, peerAddress: `memory:${id}`, clientAddress: `client:${id}` }));
 

@@ -12,7 +12,7 @@ import { text } from '../bytes.ts';
 import { spreadOrder } from '../storage/trees/crash_harness.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
-import { ClusterLab, type LabNode } from './cluster_lab.ts';
+import { ClusterLab, type LabNode, WAIT_MS } from './cluster_lab.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -102,10 +102,14 @@ test('a follower whose disk is filled at any operation of an installation catche
     for (; runs < MIN_RUNS || performance.now() - started < BUDGET_MS; runs++) {
       lab.crash(id);
       const first = await firstSegment();
-      await until(async () => {
-        for (let i = 0; i < 5; i++) await leader.store.put(`k/${i}`, `${runs}/${i}`.padEnd(60 * KIB, '.'));
-        return (await firstSegment()) > first + 3;
-      }, 'the log to be cut');
+      await until(
+        async () => {
+          for (let i = 0; i < 5; i++) await leader.store.put(`k/${i}`, `${runs}/${i}`.padEnd(60 * KIB, '.'));
+          return (await firstSegment()) > first + 3;
+        },
+        'the log to be cut',
+        WAIT_MS,
+      );
       disk.copyOnWrite = runs % 2 === 0;
       const node = await lab.startNode(id);
       disk.takeRoomAt(1 + ((runs * 7) % 60), (runs % 5) * 30 * KIB);
@@ -115,6 +119,7 @@ test('a follower whose disk is filled at any operation of an installation catche
         await until(
           () => node.ended.is || node.node.service.status().appliedIndex >= appliedIndex,
           'the follower to catch up',
+          WAIT_MS,
         );
         assert.is(node.ended.is, false, `run ${runs}: ${String(node.ended.reason)}`);
       } finally {

@@ -11,7 +11,10 @@ import { failureOf } from '../outcomes.ts';
 import { seeded } from '../seeded.ts';
 import { VirtualPorts } from '../storage/log/log_fixture.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { ClusterLab } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const KIB = 1024;
 const KEYS = 40;

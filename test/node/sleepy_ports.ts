@@ -1,16 +1,16 @@
 /**
- * Ports of one node whose timers can be frozen, as if its process had been stopped (SIGSTOP): nothing it asked for runs until it wakes. * Can also be hurried: what would happen after seconds happens after milliseconds.
+ * Ports of one node whose timers can be frozen, as if its process had been stopped (SIGSTOP): nothing it asked for runs until it wakes.
+ * Can also be hurried: what would happen after seconds happens after milliseconds.
  */
 import type { Ports, TimerHandle, Timers } from '../../src/ports.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { testPorts } from '../virtual_time.ts';
 
 /** Ticks of Raft stay what they are. */
 const HURRY_FROM_MS = 100;
 
 export class SleepyPorts implements Ports {
-  readonly #real = realPorts();
-  readonly clock = this.#real.clock;
-  readonly random = this.#real.random;
+  readonly clock = testPorts.clock;
+  readonly random = testPorts.random;
   readonly timers: Timers;
   #asleep = false;
   /** What came due while asleep, in order. Intervals come due once, as a process's do. */
@@ -18,7 +18,7 @@ export class SleepyPorts implements Ports {
 
   /** @param hurry intervals above HURRY_FROM_MS are divided by this. */
   constructor(hurry = 1) {
-    const { timers } = this.#real;
+    const { timers } = testPorts;
     const hurried = (ms: number): number => (ms < HURRY_FROM_MS ? ms : Math.max(1, ms / hurry));
     const awake = (run: () => void) => (): void => {
       if (this.#asleep) this.#due.add(run);

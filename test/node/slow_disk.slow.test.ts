@@ -6,7 +6,7 @@ import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
-import { ClusterLab } from './cluster_lab.ts';
+import { ClusterLab, WAIT_MS } from './cluster_lab.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -34,12 +34,16 @@ test('a follower whose disk hangs holds nobody up, and catches up when it goes o
   const sticky = stickyDisk();
   const lab = await ClusterLab.start(3, {}, new Map([[3, sticky.disk]]));
   try {
-    await until(async () => {
-      const { id } = await lab.leader();
-      if (id !== 3) return true;
-      await lab.node(3).node.service.moveLeader(0);
-      return false;
-    }, 'another node to lead');
+    await until(
+      async () => {
+        const { id } = await lab.leader();
+        if (id !== 3) return true;
+        await lab.node(3).node.service.moveLeader(0);
+        return false;
+      },
+      'another node to lead',
+      WAIT_MS,
+    );
     const leader = await lab.leader();
     sticky.stick();
     for (let i = 0; i < 200; i++) await leader.store.put(`k${i}`, 'v'.repeat(4 * KIB), { timeoutMs: 2_000 });
@@ -48,6 +52,7 @@ test('a follower whose disk hangs holds nobody up, and catches up when it goes o
     await until(
       async () => text(await lab.node(3).store.get('k199', { level: 'eventual' })) !== undefined,
       'the slow one to catch up',
+      WAIT_MS,
     );
   } finally {
     sticky.release();
@@ -84,7 +89,7 @@ test('writes without end to a leader whose followers take nothing fill no memory
         });
       if (i % 10 === 0) await new Promise((resolve) => setImmediate(resolve));
     }
-    await until(() => pending === 0, 'every write to be answered');
+    await until(() => pending === 0, 'every write to be answered', WAIT_MS);
     // How many are told so depends on when the leader notices that nobody follows: then they are refused for that.
     assert.ok((codes.get('OVERLOADED') ?? 0) > 0, JSON.stringify([...codes]));
     assert.is(codes.get('other'), undefined);
@@ -100,6 +105,7 @@ test('writes without end to a leader whose followers take nothing fill no memory
           () => false,
         ),
       'writes to go on',
+      WAIT_MS,
     );
   } finally {
     await lab.stop();
@@ -133,6 +139,7 @@ test('a follower that takes nothing does not make the leader grow: not by its qu
     await until(
       () => slow.node.service.status().appliedIndex === leader.node.service.status().appliedIndex,
       'the follower to catch up',
+      WAIT_MS,
     );
   } finally {
     await lab.stop();

@@ -5,7 +5,7 @@ import { KvError } from '../../src/errors.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
-import { ClusterLab, type LabNode } from './cluster_lab.ts';
+import { ClusterLab, type LabNode, WAIT_MS } from './cluster_lab.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -41,8 +41,9 @@ test('one key that is written again and again never fills the disk for good', as
       await until(
         () => isTaken(node.store.put('key', value)),
         `put ${i} of ${(150 * value.length) / DISK_BYTES} disks`,
+        WAIT_MS,
       );
-    await until(() => node.node.service.status().health === 'ok', 'the store to be well');
+    await until(() => node.node.service.status().health === 'ok', 'the store to be well', WAIT_MS);
   } finally {
     await lab.stop();
   }
@@ -74,13 +75,13 @@ for (const [valueBytes, keepEvery] of [
       while (doomed.length > 0) {
         const batch = doomed.splice(0, 64);
         const remove = (i: number): Promise<void> =>
-          until(() => isTaken(store.delete(`key-${i}`)), `delete ${i} of ${count}`);
+          until(() => isTaken(store.delete(`key-${i}`)), `delete ${i} of ${count}`, WAIT_MS);
         await Promise.all(batch.map(remove));
       }
-      await until(() => isTaken(store.put('after', value)), 'writes to go on');
+      await until(() => isTaken(store.put('after', value)), 'writes to go on', WAIT_MS);
       // History may take a third of what is free.
       const leftBytes = keepEvery === 0 ? fullBytes / 2 : (2 * fullBytes) / 3;
-      await until(() => disk.usedBytes() < leftBytes, `the room to come back, from ${fullBytes} B`);
+      await until(() => disk.usedBytes() < leftBytes, `the room to come back, from ${fullBytes} B`, WAIT_MS);
       if (keepEvery > 0) assert.is((await store.get('key-3'))?.length, valueBytes);
     } finally {
       await lab.stop();

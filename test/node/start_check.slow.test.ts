@@ -2,15 +2,17 @@
  * A member whose directory was emptied, or copied back from a backup, must not take part any more: it has forgotten votes and entries, and acknowledged writes would be lost with them. A member
  * that has kept everything must always be let in.
  */
-// waits: for founders that find each other
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { text } from '../bytes.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { ClusterLab, type LabNode, persistentPut } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const labs: ClusterLab[] = [];
 

@@ -3,6 +3,7 @@ import * as assert from 'uvu/assert';
 import { text } from '../bytes.ts';
 import { until } from '../waiting.ts';
 import type { ClusterLab, LabNode } from './cluster_lab.ts';
+import { WAIT_MS } from './cluster_lab.ts';
 
 /** Live keys as of now with all that is known about them. Values are shortened. */
 export async function liveKeys({ store }: LabNode): Promise<string[]> {
@@ -37,6 +38,7 @@ export async function assertSameState(lab: ClusterLab, ids: readonly number[]): 
   await until(
     () => new Set(statuses().map(({ appliedIndex }) => appliedIndex)).size === 1,
     `nodes ${ids.join(', ')} to be equally far`,
+    WAIT_MS,
   ).catch((error: unknown) => {
     console.error(JSON.stringify(statuses(), undefined, 1));
     throw error;

@@ -12,7 +12,7 @@ import { text } from '../bytes.ts';
 import { failureIfAny } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
-import { ClusterLab, type LabNode } from './cluster_lab.ts';
+import { ClusterLab, type LabNode, WAIT_MS } from './cluster_lab.ts';
 
 const KIB = 1024;
 const KEYS = 120;
@@ -39,6 +39,7 @@ async function filled(count: number, config = CONFIG): Promise<ClusterLab> {
         Boolean,
       ),
     'the keys in tables',
+    WAIT_MS,
   );
   return lab;
 }
@@ -244,11 +245,12 @@ for (const met of ['a read', 'an entry that is applied', 'a watch from history']
         assert.is(failure?.retryable, true);
       }
       await leader.store.put(changed, 'changed');
-      await until(() => node.service.status().health === 'CORRUPT', 'the node to notice');
-      await until(() => node.service.status().health === 'ok', 'the node to be whole');
+      await until(() => node.service.status().health === 'CORRUPT', 'the node to notice', WAIT_MS);
+      await until(() => node.service.status().health === 'ok', 'the node to be whole', WAIT_MS);
       await until(
         async () => text(await store.get(changed, { level: 'eventual' })) === 'changed',
         'the node to go on',
+        WAIT_MS,
       );
       assert.is((await all(store, false)).length, KEYS);
       assert.is(ended.is, false);

@@ -8,10 +8,12 @@ import { ReadBarrier } from '../../src/node/replication/read_barrier.ts';
 import { SlowWrites } from '../../src/node/replication/slow_writes.ts';
 import { BoundedWarnings } from '../../src/observability/bounded_warnings.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
+import { sleep, until } from '../waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
+
+useVirtualTime();
 
 const outcome = (promise: Promise<unknown>): Promise<string> =>
   promise.then(
@@ -29,7 +31,7 @@ function proposals(log: { term: number; index: number }): Proposals {
     hasRoom: () => true,
     held: () => false,
     nowMs: () => 0,
-    slowWrites: new SlowWrites(0, new BoundedWarnings(silentLogger, realPorts().clock)),
+    slowWrites: new SlowWrites(0, new BoundedWarnings(silentLogger, testPorts.clock)),
   });
 }
 
@@ -192,7 +194,7 @@ test('a node whose disk is full stops all the same, with appends that wait for r
       leader.store.put(`k${i}`, 'v'.repeat(10_000)).catch(() => undefined);
       if (i % 10 === 0) await new Promise((resolve) => setImmediate(resolve));
     }
-    const late = new Promise((resolve) => setTimeout(() => resolve('still stopping'), 10_000));
+    const late = sleep(10_000).then(() => 'still stopping');
     assert.is(await Promise.race([lab.stopNode(id).then(() => 'stopped'), late]), 'stopped');
   } finally {
     await lab.stop();

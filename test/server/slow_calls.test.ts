@@ -2,7 +2,6 @@
 import * as assert from 'uvu/assert';
 import { SlowWrites } from '../../src/node/replication/slow_writes.ts';
 import { BoundedWarnings } from '../../src/observability/bounded_warnings.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { SlowCalls } from '../../src/server/slow_calls.ts';
 import { callerOf } from '../../src/service/caller.ts';
 import { throughPipeline } from '../../src/service/pipeline.ts';
@@ -12,14 +11,17 @@ import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
+
+useVirtualTime();
 
 const SLOW_MS = 60;
 const STUCK_MS = 100;
 const stages = { queuedMs: 0, proposedMs: 1, loggedMs: 2, committedMs: 90, appliedMs: 91, index: 5 };
 
 test('a write that waited for the disk says so, once; fast ones say nothing', async () => {
-  const { clock } = realPorts();
+  const { clock } = testPorts;
   let gate: Promise<void> | undefined;
   const disk = new MemoryDisk({ delay: (operation) => (operation === 'read' ? undefined : gate) });
   const lab = await ClusterLab.start(1, { log: { slowCallMs: SLOW_MS } }, new Map([[1, disk]]));
@@ -77,7 +79,7 @@ test('a write that waited for the disk says so, once; fast ones say nothing', as
 
 test('a write of another node is told by the leader; one of a door is left to the door', () => {
   const logger = new RecordedLogger();
-  const writes = new SlowWrites(50, new BoundedWarnings(logger, realPorts().clock));
+  const writes = new SlowWrites(50, new BoundedWarnings(logger, testPorts.clock));
   const shared: CallOptions = Object.freeze({ timeoutMs: 5 });
   assert.is(writes.wants(shared, 0, 49), false);
   assert.is(writes.wants(shared, 0, 91), true);
@@ -90,12 +92,12 @@ test('a write of another node is told by the leader; one of a door is left to th
   writes.ended(ofDoor, stages, 91);
   assert.is(ofDoor.stages, stages);
   assert.is(logger.lines.length, 1);
-  assert.is(new SlowWrites(0, new BoundedWarnings(logger, realPorts().clock)).wants(shared, 0, 1e9), false);
+  assert.is(new SlowWrites(0, new BoundedWarnings(logger, testPorts.clock)).wants(shared, 0, 1e9), false);
 });
 
 test('a follower names the leader, whose log has the stages', () => {
   const logger = new RecordedLogger();
-  const warnings = new BoundedWarnings(logger, realPorts().clock);
+  const warnings = new BoundedWarnings(logger, testPorts.clock);
   const calls = new SlowCalls({ slowMs: 5, warnings, summary: () => ({ leader: 2, nodeId: 1 }) });
   const call = {
     operation: 'write',

@@ -3,13 +3,15 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { Ports } from '../../src/ports.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { Backoff } from '../../transports/backoff.ts';
 import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
+import { sleep, until } from '../waiting.ts';
 import { rejects, transportConformance } from './conformance.ts';
 import { tcpHarness } from './tcp_harness.ts';
 import { QUICK, scenariosOf, type TcpOptions, tcpTransport } from './tcp_lab.ts';
+
+useVirtualTime({ paced: true });
 
 transportConformance(test, (options) => tcpHarness(options));
 
@@ -51,8 +53,8 @@ scenario('an idle connection is kept alive by pings', async (lab) => {
   const b = await lab.node(2, quick);
   a.transport.setPeer(2, b.address);
   await until(() => a.connected.has(2), 'connected');
-  const startMs = performance.now();
-  await until(() => performance.now() - startMs > 300, 'five times the dead line has passed');
+  // Wait until five times the dead line has passed.
+  await sleep(300);
   assert.is(a.lost.length, 0);
   assert.equal(
     lab.events.filter((event) => event.type === 'incomingClosed'),
@@ -61,11 +63,10 @@ scenario('an idle connection is kept alive by pings', async (lab) => {
 });
 
 scenario('a process that was paused does not blame its peers for the silence', async (lab) => {
-  const real = realPorts();
   let skippedMs = 0;
   const ports: Ports = {
-    ...real,
-    clock: { ...real.clock, monotonicMs: () => real.clock.monotonicMs() + skippedMs },
+    ...testPorts,
+    clock: { ...testPorts.clock, monotonicMs: () => testPorts.clock.monotonicMs() + skippedMs },
   };
   const a = await lab.node(1, { keepAliveMs: 20, deadAfterMs: 5000, ports });
   const b = await lab.node(2);
@@ -74,8 +75,8 @@ scenario('a process that was paused does not blame its peers for the silence', a
   skippedMs = 60_000;
   await a.sendSurely(2, [Buffer.from('still there')]);
   await until(() => b.inbox.length === 1, 'heard');
-  const startMs = performance.now();
-  await until(() => performance.now() - startMs > 100, 'some keep-alives have passed');
+  // Wait until some keep-alives have passed.
+  await sleep(100);
   assert.is(a.lost.length, 0);
 });
 
@@ -162,12 +163,11 @@ scenario('a peer that cannot be reached is dialed at its new address at once', a
 });
 
 scenario('after close nothing is left: no socket, no server, no timer', async (lab) => {
-  const real = realPorts();
   let timers = 0;
   const counted: Ports = {
-    ...real,
+    ...testPorts,
     timers: {
-      ...real.timers,
+      ...testPorts.timers,
       after(delayMs, run) {
         timers++;
         let live = true;
@@ -175,7 +175,7 @@ scenario('after close nothing is left: no socket, no server, no timer', async (l
           if (live) timers--;
           live = false;
         };
-        const handle = real.timers.after(delayMs, () => {
+        const handle = testPorts.timers.after(delayMs, () => {
           done();
           run();
         });
@@ -188,7 +188,7 @@ scenario('after close nothing is left: no socket, no server, no timer', async (l
       },
       every(intervalMs, run) {
         timers++;
-        const handle = real.timers.every(intervalMs, run);
+        const handle = testPorts.timers.every(intervalMs, run);
         return {
           cancel: () => {
             timers--;
@@ -219,11 +219,11 @@ scenario('after close nothing is left: no socket, no server, no timer', async (l
 
 scenario('start: an address in use, a second start, closing at once', async (lab) => {
   const node = await lab.node(1);
-  const second = tcpTransport({ ...QUICK, listen: node.address, id: 2, ports: realPorts() });
+  const second = tcpTransport({ ...QUICK, listen: node.address, id: 2, ports: testPorts });
   await rejects('UNAVAILABLE', () => second.start({ frame: () => {} }));
   await second.close();
   await rejects('INTERNAL', () => node.transport.start({ frame: () => {} }));
-  const hasty = tcpTransport({ ...QUICK, id: 3, ports: realPorts() });
+  const hasty = tcpTransport({ ...QUICK, id: 3, ports: testPorts });
   const starting = rejects('CLOSED', () => hasty.start({ frame: () => {} }));
   await hasty.close();
   await starting;
@@ -238,7 +238,7 @@ scenario('the address for peers is the advertised one, with the real port in pla
 test('wrong options are named', () => {
   const wrong = (options: Partial<TcpOptions>, pattern: RegExp) =>
     assert.throws(
-      () => tcpTransport({ ...QUICK, id: 1, ports: realPorts(), ...options }),
+      () => tcpTransport({ ...QUICK, id: 1, ports: testPorts, ...options }),
       (error: unknown) =>
         error instanceof KvError && error.code === 'CONFIG_INVALID' && pattern.test(error.message),
     );

@@ -1,7 +1,6 @@
-/** The conformance suite's network over TCP: each node behind a proxy, which can stop reading, and whose address outlives a restart. */
-import { realPorts } from '../../src/real_ports.ts';
 import type { StreamTransport } from '../../transports/stream_transport.ts';
 import type { SocketLayer } from '../../transports/tcp.ts';
+import { testPorts } from '../virtual_time.ts';
 import type { HarnessOptions, TransportHarness } from './conformance.ts';
 import { QUICK, tcpTransport } from './tcp_lab.ts';
 import { TcpProxy } from './tcp_proxy.ts';
@@ -17,7 +16,7 @@ export async function tcpHarness(
   const addresses = new Map<number, string>();
   return {
     create(id) {
-      const transport = tcpTransport({ ...QUICK, ...options, id, ports: realPorts(), sockets: sockets?.() });
+      const transport = tcpTransport({ ...QUICK, ...options, id, ports: testPorts, sockets: sockets?.() });
       created.push(transport);
       return transport;
     },

@@ -1,11 +1,11 @@
 /** Nodes, proxies and badly behaved strangers for the tests of the TCP transport. */
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { parseAddress } from '../../src/foundation/address.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { FrameDecoder } from '../../src/wire/bytes/frame.ts';
 import type { PeerEvent, StreamTransportOptions } from '../../transports/stream_options.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { TcpWay, type TcpWayOptions } from '../../transports/tcp.ts';
+import { testPorts } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { TestNode } from './conformance.ts';
 import { TcpProxy } from './tcp_proxy.ts';
@@ -49,7 +49,7 @@ export class Lab {
     const tcp = tcpTransport({
       ...QUICK,
       id,
-      ports: realPorts(),
+      ports: testPorts,
       onEvent: (event) => void this.events.push(event),
       ...options,
     });

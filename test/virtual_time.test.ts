@@ -1,0 +1,29 @@
+/** The virtual time that cluster tests rely on. */
+import * as assert from 'uvu/assert';
+import { thrownBy } from './outcomes.ts';
+import { test } from './suite.ts';
+import { testPorts, useVirtualTime } from './virtual_time.ts';
+import { sleep, until } from './waiting.ts';
+
+useVirtualTime();
+const { clock, timers } = testPorts;
+
+test('timers run exactly at their deadlines, in order, until they are cancelled', async () => {
+  const startMs = clock.monotonicMs();
+  const ran: string[] = [];
+  const note = (name: string) => () => ran.push(`${name} ${clock.monotonicMs() - startMs}`);
+  timers.after(15, note('first'));
+  timers.after(15, note('second'));
+  timers.after(5, note('cancelled')).cancel();
+  const interval = timers.every(10, note('interval'));
+  await sleep(25);
+  interval.cancel();
+  await sleep(25);
+  assert.equal(ran, ['interval 10', 'first 15', 'second 15', 'interval 20']);
+});
+
+test('a wait for a condition that never holds fails at its limit', async () => {
+  assert.match(String(await thrownBy(until(() => false, 'a leader', 100))), 'not within 100 ms: a leader');
+});
+
+test.run();

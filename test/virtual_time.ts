@@ -1,0 +1,105 @@
+/**
+ * Virtual time that advances with the event loop, for tests of whole nodes. A test that advances time by hand uses test_time.ts.
+ *
+ * A test file calls `useVirtualTime()` before its first test. `testPorts`, the labs and waiting.ts then use virtual time; otherwise they use real time.
+ *
+ * Invariants: time advances by one fixed step a turn of the event loop, and only while a timer is set. A stalled machine therefore expires no timeout.
+ * Timers run in the order of their deadlines. Computation takes no virtual time, so a test of processor time needs real time.
+ * So does a test that writes at full speed and expects periodic housekeeping to keep up.
+ */
+import type { Clock, Ports, TimerHandle } from '../src/ports.ts';
+import { realPorts } from '../src/real_ports.ts';
+
+/** A message or a disk operation in memory takes a few turns: far less than a Raft tick. */
+const TURN_MS = 1 / 16;
+/** Node's timers have the same minimum. */
+const MIN_DELAY_MS = 1;
+
+interface Timer {
+  readonly atMs: number;
+  readonly run: () => void;
+}
+
+class VirtualTime implements Clock {
+  readonly #startMs = Date.now();
+  readonly #paced: boolean;
+  /** Sorted by deadline. */
+  readonly #timers: Timer[] = [];
+  #nowMs = 0;
+  #scheduled = false;
+
+  constructor(paced: boolean) {
+    this.#paced = paced;
+  }
+
+  wallMs(): number {
+    return this.#startMs + Math.floor(this.#nowMs);
+  }
+
+  monotonicMs(): number {
+    return this.#nowMs;
+  }
+
+  after(delayMs: number, run: () => void): TimerHandle {
+    const timer = { atMs: this.#nowMs + Math.max(delayMs, MIN_DELAY_MS), run };
+    this.#timers.splice(this.#timers.findLastIndex(({ atMs }) => atMs <= timer.atMs) + 1, 0, timer);
+    this.#schedule();
+    return {
+      cancel: () => {
+        const at = this.#timers.indexOf(timer);
+        if (at >= 0) this.#timers.splice(at, 1);
+      },
+    };
+  }
+
+  every(intervalMs: number, run: () => void): TimerHandle {
+    const repeat = (): void => {
+      next = this.after(intervalMs, repeat);
+      run();
+    };
+    let next = this.after(intervalMs, repeat);
+    return { cancel: () => next.cancel() };
+  }
+
+  #isDue(): boolean {
+    const first = this.#timers[0];
+    return first !== undefined && first.atMs <= this.#nowMs;
+  }
+
+  #schedule(): void {
+    if (this.#scheduled || this.#timers.length === 0) return;
+    this.#scheduled = true;
+    if (this.#paced && !this.#isDue()) setTimeout(() => this.#turn(MIN_DELAY_MS), MIN_DELAY_MS);
+    else setImmediate(() => this.#turn(TURN_MS));
+  }
+
+  /** Runs at most one timer, so that its promise reactions run before the next timer. */
+  #turn(stepMs: number): void {
+    this.#scheduled = false;
+    if (!this.#isDue()) this.#nowMs += stepMs;
+    const due = this.#isDue() ? this.#timers.shift() : undefined;
+    this.#schedule();
+    due?.run();
+  }
+}
+
+const real = realPorts();
+let virtual: VirtualTime | undefined;
+
+/** `paced` keeps virtual time from outrunning real time. Tests over loopback sockets need that: the kernel delivers in real time. */
+export function useVirtualTime({ paced = false } = {}): void {
+  virtual = new VirtualTime(paced);
+}
+
+export const testPorts: Ports = {
+  random: real.random,
+  clock: {
+    wallMs: () => (virtual ?? real.clock).wallMs(),
+    monotonicMs: () => (virtual ?? real.clock).monotonicMs(),
+  },
+  timers: {
+    ...real.timers,
+    after: (delayMs, run) => (virtual ?? real.timers).after(delayMs, run),
+    every: (intervalMs, run) => (virtual ?? real.timers).every(intervalMs, run),
+  },
+};
