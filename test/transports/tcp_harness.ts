@@ -1,3 +1,4 @@
+/** The conformance suite's network over TCP: each node behind a proxy, which can stop reading, and whose address outlives a restart. */
 import type { StreamTransport } from '../../transports/stream_transport.ts';
 import type { SocketLayer } from '../../transports/tcp.ts';
 import { testPorts } from '../virtual_time.ts';
