@@ -96,7 +96,7 @@ for (const build of ['release', 'debug'] as const) {
     const words = new SharedArrayBuffer(8);
     const control = new Int32Array(words);
     const before = memtable.memoryBytes;
-    const modules = new URL('../../src/storage/', import.meta.url).href;
+    const modules = new URL('../../src/storage/memtable/', import.meta.url).href;
     const workers = [1, 2].map(
       (slot) =>
         new Worker(new URL(`data:text/javascript,${encodeURIComponent(READER)}`), {
