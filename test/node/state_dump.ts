@@ -1,6 +1,9 @@
 /** What a node holds, for comparing nodes: every live key, and every event since the oldest revision that is kept. */
 import * as assert from 'uvu/assert';
-import { type ClusterLab, type LabNode, text, until } from './cluster_lab.ts';
+import { text } from '../bytes.ts';
+import { until } from '../waiting.ts';
+import type { ClusterLab, LabNode } from './cluster_lab.ts';
+import { WAIT_MS } from './cluster_lab.ts';
 
 /** Live keys as of now with all that is known about them. Values are shortened. */
 export async function liveKeys({ store }: LabNode): Promise<string[]> {
@@ -16,11 +19,7 @@ export async function liveKeys({ store }: LabNode): Promise<string[]> {
 }
 
 /** Every event from `fromRevision` up to `toRevision`, as this node tells it. */
-export async function eventsOf(
-  { store }: LabNode,
-  fromRevision: number,
-  toRevision: number,
-): Promise<string[]> {
+async function eventsOf({ store }: LabNode, fromRevision: number, toRevision: number): Promise<string[]> {
   const rows: string[] = [];
   if (toRevision < fromRevision) return rows;
   for await (const event of store.watch({ fromRevision, signal: AbortSignal.timeout(20_000) })) {
@@ -39,6 +38,7 @@ export async function assertSameState(lab: ClusterLab, ids: readonly number[]): 
   await until(
     () => new Set(statuses().map(({ appliedIndex }) => appliedIndex)).size === 1,
     `nodes ${ids.join(', ')} to be equally far`,
+    WAIT_MS,
   ).catch((error: unknown) => {
     console.error(JSON.stringify(statuses(), undefined, 1));
     throw error;
