@@ -1,5 +1,5 @@
 /** A reduced CLI with only `get`, `put` and `del`. */
-import { addDataCommands } from './data/data_commands.ts';
+import { addDataCommands } from './keys/data_commands.ts';
 import { runProgram } from './program.ts';
 
 export const run = (): Promise<void> => runProgram(addDataCommands);

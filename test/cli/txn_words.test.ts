@@ -1,8 +1,8 @@
 /** The words of `kvorum txn` and of `--cluster`: what they mean, and what is refused with a message that shows the offending text. */
 
 import * as assert from 'uvu/assert';
-import { parseCondition, parseOperation, splitWords } from '../../src/cli/data/txn_words.ts';
 import { endpointsOf, positiveInteger } from '../../src/cli/endpoints.ts';
+import { parseCondition, parseOperation, splitWords } from '../../src/cli/keys/txn_words.ts';
 import { parseMember } from '../../src/cli/serve.ts';
 import { shown, table } from '../../src/cli/terminal/output.ts';
 import { KvError } from '../../src/errors.ts';

@@ -1,8 +1,8 @@
 /** `kvorum lease`: granting, revoking, keeping alive, looking. Leases are written in hexadecimal, as `etcdctl` does. */
 
 import type { Command } from 'commander';
-import { millisecondsOf } from '../../foundation/durations.ts';
 import { KvError } from '../../errors.ts';
+import { millisecondsOf } from '../../foundation/durations.ts';
 import { leaseFromText, leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { EXIT_ABSENT, note, print, printJson, shown } from '../terminal/output.ts';

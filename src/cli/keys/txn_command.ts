@@ -3,8 +3,8 @@ import type { Command } from 'commander';
 import type { KeyEntry, TxnOperationResult } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
-import { entryJson, entryLine } from './entry_lines.ts';
 import { EXIT_ABSENT, print, printJson } from '../terminal/output.ts';
+import { entryJson, entryLine } from './entry_lines.ts';
 import { parseCondition, parseOperation } from './txn_words.ts';
 
 interface TxnFlags {

@@ -1,9 +1,9 @@
 /** `kvorum bench`: puts and gets against a running cluster, to see what this installation can do. */
 import { randomBytes } from 'node:crypto';
 import type { Command } from 'commander';
-import { deletePrefix } from './delete_prefix.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { note, print, printJson, table } from '../terminal/output.ts';
+import { deletePrefix } from './delete_prefix.ts';
 
 const PREFIX = 'kvorum-bench/';
 

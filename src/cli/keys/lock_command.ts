@@ -9,13 +9,13 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import type { Command } from 'commander';
 import type { ContendOptions, Lock } from '../../client/types/lock_types.ts';
 import type { Store } from '../../client/types/store_types.ts';
-import { millisecondsOf } from '../../foundation/durations.ts';
 import { KvError } from '../../errors.ts';
+import { millisecondsOf } from '../../foundation/durations.ts';
 import { leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
-import { untilSignalOr } from './lease_commands.ts';
 import { note, print, printJson, shown } from '../terminal/output.ts';
 import { type EndSignal, onSignals, statusOf } from '../terminal/signals.ts';
+import { untilSignalOr } from './lease_commands.ts';
 
 /** For the command to end by itself after the lock was lost. */
 const KILL_AFTER_MS = 10_000;

@@ -13,9 +13,15 @@
  * A word with spaces stands in double or single quotes; a backslash takes the next character as it is. A condition or operation within a `txn` is one such word.
  */
 
-import type { Key, KeySelection, RangeView, TxnCompare, TxnOperation } from '../../client/types/store_types.ts';
-import { millisecondsOf } from '../../foundation/durations.ts';
+import type {
+  Key,
+  KeySelection,
+  RangeView,
+  TxnCompare,
+  TxnOperation,
+} from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
+import { millisecondsOf } from '../../foundation/durations.ts';
 import { positiveInteger } from '../endpoints.ts';
 import { keyOf } from '../terminal/output.ts';
 

@@ -7,8 +7,8 @@ import type { Command } from 'commander';
 import type { Key, KeyEntry, RangeOptions, RangeView, Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
-import { printEntries } from './entry_lines.ts';
 import { keyOf, note, print, printJson } from '../terminal/output.ts';
+import { printEntries } from './entry_lines.ts';
 import { type ReadFlags, readOptions, withReadFlags } from './read_flags.ts';
 
 interface SpanFlags extends ReadFlags {

@@ -2,16 +2,16 @@
 
 import type { Command } from 'commander';
 import type { Store, WatchOptions } from '../../client/types/store_types.ts';
-import { millisecondsOf } from '../../foundation/durations.ts';
 import { KvError } from '../../errors.ts';
-import { deletePrefix } from './delete_prefix.ts';
+import { millisecondsOf } from '../../foundation/durations.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
-import { entryJson, eventJson, eventLine, printEntries } from './entry_lines.ts';
-import { leaseOf } from './lease_commands.ts';
 import { EXIT_ABSENT, keyOf, note, otherVerbs, print, printJson, shown } from '../terminal/output.ts';
-import { type ReadFlags, readOptions, withReadFlags } from './read_flags.ts';
 import { standardInput } from '../terminal/standard_input.ts';
 import { tellTtl } from '../terminal/times.ts';
+import { deletePrefix } from './delete_prefix.ts';
+import { entryJson, eventJson, eventLine, printEntries } from './entry_lines.ts';
+import { leaseOf } from './lease_commands.ts';
+import { type ReadFlags, readOptions, withReadFlags } from './read_flags.ts';
 
 interface DeleteFlags {
   readonly prefix?: boolean;
