@@ -18,23 +18,23 @@ type Metric =
   | 'bytesPerKey'
   | 'cpuPercent'
   | 'cpuMs';
-interface Which {
+interface ResultKey {
   readonly peer: string;
   readonly case: string;
 }
 export interface Bar {
-  readonly of: Which;
+  readonly of: ResultKey;
   /** The baseline that `of` is divided by. If absent, the target is an absolute value. */
-  readonly over?: Which | readonly Which[];
+  readonly over?: ResultKey | readonly ResultKey[];
   readonly metric: Metric;
   readonly is: 'at least' | 'at most';
   readonly required: number;
 }
 
-const kvorum = (name: string): Which => ({ peer: 'kvorum', case: name });
-const etcd = (name: string): Which => ({ peer: 'etcd', case: name });
+const kvorum = (name: string): ResultKey => ({ peer: 'kvorum', case: name });
+const etcd = (name: string): ResultKey => ({ peer: 'etcd', case: name });
 
-function overEtcd(name: string, required: number): Bar {
+function speedupOverEtcd(name: string, required: number): Bar {
   return { of: kvorum(name), over: etcd(name), metric: 'opsPerSecond', is: 'at least', required };
 }
 
@@ -42,7 +42,7 @@ function over(name: string, peer: string, required: number): Bar {
   return { of: kvorum(name), over: { peer, case: name }, metric: 'opsPerSecond', is: 'at least', required };
 }
 
-function overBest(name: string, required: number): Bar {
+function speedupOverBest(name: string, required: number): Bar {
   const engines = ['lmdb', 'classic-level', 'level-rocksdb'].map((peer) => ({ peer, case: name }));
   return { of: kvorum(name), over: engines, metric: 'opsPerSecond', is: 'at least', required };
 }
@@ -51,7 +51,7 @@ function noMoreThan(name: string, peer: string, metric: Metric): Bar {
   return { of: kvorum(name), over: { peer, case: name }, metric, is: 'at most', required: 1 };
 }
 
-function rate(name: string, required: number): Bar {
+function minRate(name: string, required: number): Bar {
   return { of: kvorum(name), metric: 'opsPerSecond', is: 'at least', required };
 }
 
@@ -59,7 +59,7 @@ function atMost(name: string, metric: Metric, required: number): Bar {
   return { of: kvorum(name), metric, is: 'at most', required };
 }
 
-function megabytes(name: string, required: number): Bar {
+function minMbPerSecond(name: string, required: number): Bar {
   return { of: kvorum(name), metric: 'mbPerSecond', is: 'at least', required };
 }
 
@@ -74,30 +74,30 @@ export const BARS: readonly Bar[] = [
     is: 'at least',
     required: 2,
   },
-  rate('embedded put os', 200_000),
+  minRate('embedded put os', 200_000),
   atMost('embedded put os', 'p95Us', 15),
   atMost('embedded put os', 'gcPercent', 2),
   over('embedded put os', 'lmdb', 3),
   over('embedded put os', 'badger memory', 1),
-  rate('embedded get 100k', 500_000),
+  minRate('embedded get 100k', 500_000),
   atMost('embedded get 100k', 'p95Us', 3),
   atMost('embedded get 100k', 'gcPercent', 2),
   over('embedded get 100k', 'lmdb', 2),
   noMoreThan('embedded get 100k', 'lmdb', 'p95Us'),
-  overBest('embedded batch10', 2),
-  rate('embedded batch10', 250_000),
-  rate('embedded put fsync 256', 60_000),
-  overBest('embedded get 1m', 1.5),
+  speedupOverBest('embedded batch10', 2),
+  minRate('embedded batch10', 250_000),
+  minRate('embedded put fsync 256', 60_000),
+  speedupOverBest('embedded get 1m', 1.5),
   noMoreThan('embedded get 1m', 'lmdb', 'rssMb'),
   // The public API costs one promise per key, so the bloom filter target uses the engine's own rate.
-  rate('engine get absent', 3_000_000),
-  megabytes('embedded scan', 1_000),
-  megabytes('embedded load sorted', 400),
+  minRate('engine get absent', 3_000_000),
+  minMbPerSecond('embedded scan', 1_000),
+  minMbPerSecond('embedded load sorted', 400),
   over('embedded scan', 'lmdb', 2.5),
   over('embedded load sorted', 'lmdb', 1),
-  overBest('embedded overwrite', 2),
+  speedupOverBest('embedded overwrite', 2),
   atMost('embedded overwrite', 'p99Us', 1_000),
-  rate('embedded mixed 8 threads', 300_000),
+  minRate('embedded mixed 8 threads', 300_000),
   over('embedded mixed 8 threads', 'lmdb', 1.2),
   over('embedded get 1 thread', 'lmdb', 1.3),
   {
@@ -108,11 +108,11 @@ export const BARS: readonly Bar[] = [
     required: 1.7,
   },
   atMost('memtable overhead', 'bytesPerKey', 100),
-  overEtcd('cluster put 1', 2.5),
-  overEtcd('cluster put 256', 8),
+  speedupOverEtcd('cluster put 1', 2.5),
+  speedupOverEtcd('cluster put 256', 8),
   over('cluster put 256', 'ceiling', 0.6),
-  overEtcd('cluster get linearizable 1', 1),
-  overEtcd('cluster get linearizable 256', 14.6),
+  speedupOverEtcd('cluster get linearizable 1', 1),
+  speedupOverEtcd('cluster get linearizable 256', 14.6),
   noMoreThan('cluster get linearizable 256', 'etcd', 'rssMb'),
   // A transaction of 100 puts may take at most ten times as long as a single put.
   {
@@ -122,8 +122,8 @@ export const BARS: readonly Bar[] = [
     is: 'at least',
     required: 0.1,
   },
-  overEtcd('grpc put 256', 3),
-  overEtcd('grpc get linearizable 256', 4),
+  speedupOverEtcd('grpc put 256', 3),
+  speedupOverEtcd('grpc get linearizable 256', 4),
   atMost('start import', 'p50Us', 150_000),
   atMost('start command', 'p50Us', 120_000),
   {
@@ -170,17 +170,17 @@ export interface Verdict {
   readonly met: boolean;
 }
 
-function find(results: readonly BenchResult[], which: Which, metric: Metric): number | undefined {
+function find(results: readonly BenchResult[], which: ResultKey, metric: Metric): number | undefined {
   return results.find((result) => result.peer === which.peer && result.case === which.case)?.[metric];
 }
 
-function show(value: number): string {
+function formatNumber(value: number): string {
   if (value >= 100) return Math.round(value).toLocaleString('en-US');
   return value.toFixed(2);
 }
 
 /** Returns the largest measured baseline of a target, or 1 for an absolute target. */
-function divisor(
+function findBaseline(
   bar: Bar,
   results: readonly BenchResult[],
 ): { readonly value: number; readonly name: string } | undefined {
@@ -199,16 +199,16 @@ function divisor(
 }
 
 /** Evaluates a target. Returns undefined if this run did not measure the results it needs. */
-export function judge(bar: Bar, results: readonly BenchResult[]): Verdict | undefined {
+export function evaluateBar(bar: Bar, results: readonly BenchResult[]): Verdict | undefined {
   const numerator = find(results, bar.of, bar.metric);
-  const over = divisor(bar, results);
+  const over = findBaseline(bar, results);
   if (numerator === undefined || over === undefined) return undefined;
   const value = numerator / over.value;
   const met = bar.is === 'at least' ? value >= bar.required : value <= bar.required;
   const unit = bar.over === undefined ? ` ${UNITS[bar.metric]}` : 'x';
-  const what = `${bar.of.case}: ${bar.of.peer}${over.name}, ${NAMES[bar.metric]}`;
-  const wanted = `${bar.is} ${show(bar.required)}${unit}`;
-  return { text: `${what}: ${show(value)}${unit} (wanted: ${wanted})`, value, met };
+  const label = `${bar.of.case}: ${bar.of.peer}${over.name}, ${METRIC_LABELS[bar.metric]}`;
+  const wanted = `${bar.is} ${formatNumber(bar.required)}${unit}`;
+  return { text: `${label}: ${formatNumber(value)}${unit} (wanted: ${wanted})`, value, met };
 }
 
 const UNITS: Readonly<Record<Metric, string>> = {
@@ -223,7 +223,7 @@ const UNITS: Readonly<Record<Metric, string>> = {
   cpuMs: 'ms',
   bytesPerKey: 'B',
 };
-const NAMES: Readonly<Record<Metric, string>> = {
+const METRIC_LABELS: Readonly<Record<Metric, string>> = {
   opsPerSecond: 'throughput',
   p50Us: 'median',
   p95Us: 'p95',

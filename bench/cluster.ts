@@ -58,13 +58,13 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
 }
 
 /**
- * Measures puts and linearizable gets on every peer at each concurrency in `allCallers`, then stops the
+ * Measures puts and linearizable gets on every peer at each concurrency in `callerCounts`, then stops the
  * peers.
  */
 export async function comparePeers(
   peers: readonly Peer[],
   prefix: string,
-  allCallers: readonly number[],
+  callerCounts: readonly number[],
   emit: Emit,
   options: BenchOptions,
 ): Promise<void> {
@@ -80,9 +80,9 @@ export async function comparePeers(
       if (value?.length !== values[0]!.length)
         throw new Error(`${peer.name}: a key that was written is not read`);
     };
-    for (const callers of allCallers) await measure(`${prefix} put ${callers}`, callers, put);
+    for (const callers of callerCounts) await measure(`${prefix} put ${callers}`, callers, put);
     const readable = peers.filter((peer) => peer.get !== undefined);
-    for (const callers of allCallers)
+    for (const callers of callerCounts)
       await measure(`${prefix} get linearizable ${callers}`, callers, get, readable);
     const [{ txn } = { txn: undefined }] = peers;
     if (txn === undefined) return;

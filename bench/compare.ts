@@ -26,13 +26,13 @@ export interface Comparison {
   readonly verdict: 'faster' | 'slower' | 'within the noise';
 }
 
-async function output(cwd: string, command: string, ...args: string[]): Promise<string> {
+async function runCommand(cwd: string, command: string, ...args: string[]): Promise<string> {
   return (await promisify(execFile)(command, args, { cwd })).stdout.trim();
 }
 
 /** Returns the directory that holds the built revision. */
 async function buildRevision(revision: string): Promise<string> {
-  const commit = await output(
+  const commit = await runCommand(
     ROOT,
     'git',
     'rev-parse',
@@ -48,21 +48,21 @@ async function buildRevision(revision: string): Promise<string> {
   rmSync(directory, { recursive: true, force: true });
   mkdirSync(directory, { recursive: true });
   const archive = join(directory, 'sources.tar');
-  await output(ROOT, 'git', 'archive', '--output', archive, commit);
+  await runCommand(ROOT, 'git', 'archive', '--output', archive, commit);
   // A second configuration below the root would stop the linter.
-  await output(directory, 'tar', '--exclude=biome.json', '-xf', archive);
+  await runCommand(directory, 'tar', '--exclude=biome.json', '-xf', archive);
   rmSync(archive);
-  const lockOf = (root: string): string => readFileSync(join(root, 'package-lock.json'), 'utf8');
-  if (lockOf(directory) === lockOf(ROOT))
+  const readLockfile = (root: string): string => readFileSync(join(root, 'package-lock.json'), 'utf8');
+  if (readLockfile(directory) === readLockfile(ROOT))
     symlinkSync(join(ROOT, 'node_modules'), join(directory, 'node_modules'));
-  else await output(directory, 'npm', 'ci', '--ignore-scripts');
-  await output(directory, 'npm', 'run', 'build');
+  else await runCommand(directory, 'npm', 'ci', '--ignore-scripts');
+  await runCommand(directory, 'npm', 'run', 'build');
   writeFileSync(marker, '');
   return directory;
 }
 
 async function measureRound(root: string, args: readonly string[]): Promise<BenchResult[]> {
-  const printed = await output(
+  const printed = await runCommand(
     root,
     process.execPath,
     'build/bench/main.js',

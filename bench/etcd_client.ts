@@ -83,13 +83,13 @@ export class EtcdClient {
   }
 
   async put(key: Uint8Array, value: Uint8Array): Promise<void> {
-    const answer = messageIn(await this.#call('/etcdserverpb.KV/Put', [key, value]));
-    if (findField(answer, 1) === undefined) throw new Error('etcd: the answer to a put has no header');
+    const response = unframeMessage(await this.#call('/etcdserverpb.KV/Put', [key, value]));
+    if (findField(response, 1) === undefined) throw new Error('etcd: the answer to a put has no header');
   }
 
   /** Performs a linearizable read. Resolves to undefined if the key does not exist. */
   async get(key: Uint8Array): Promise<Buffer | undefined> {
-    const found = findField(messageIn(await this.#call('/etcdserverpb.KV/Range', [key])), 2);
+    const found = findField(unframeMessage(await this.#call('/etcdserverpb.KV/Range', [key])), 2);
     return found === undefined ? undefined : (findField(found, 5) ?? Buffer.alloc(0));
   }
 
@@ -102,7 +102,7 @@ export class EtcdClient {
   }
 }
 
-function messageIn(body: Buffer): Buffer {
+function unframeMessage(body: Buffer): Buffer {
   if (body.length < PREFIX_BYTES || body.length !== PREFIX_BYTES + body.readUInt32BE(1))
     throw new Error('etcd: the answer is not one whole message');
   return body.subarray(PREFIX_BYTES);

@@ -7,11 +7,11 @@ import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { findBinary, skippedLine } from '../test/binaries.ts';
 import { EtcdClient } from './etcd_client.ts';
-import { anyEnds, eventually, freePorts, residentMb, startChild, stopChild } from './processes.ts';
+import { eventually, freePorts, rejectOnExit, residentMb, startChild, stopChild } from './processes.ts';
 import type { BenchOptions } from './result.ts';
 
 const NODES = 3;
-const START_LIMIT_MS = 30_000;
+const START_TIMEOUT_MS = 30_000;
 /**
  * Two sessions per node measured fastest for puts and gets. Each session is one connection with one read loop
  * in etcd.
@@ -59,11 +59,11 @@ export async function startEtcd(options: BenchOptions): Promise<EtcdCluster | un
   };
   try {
     for (const { clientUrl } of nodes) {
-      const healthy = eventually(START_LIMIT_MS, async () => {
-        const answer = await fetch(`${clientUrl}/health`);
-        if (!(await answer.text()).includes('true')) throw new Error(`etcd at ${clientUrl} is not healthy`);
+      const healthy = eventually(START_TIMEOUT_MS, async () => {
+        const response = await fetch(`${clientUrl}/health`);
+        if (!(await response.text()).includes('true')) throw new Error(`etcd at ${clientUrl} is not healthy`);
       });
-      await Promise.race([healthy, anyEnds(children)]);
+      await Promise.race([healthy, rejectOnExit(children)]);
     }
     const urls = nodes.flatMap(({ clientUrl }) => Array.from({ length: SESSIONS_PER_NODE }, () => clientUrl));
     const client = await EtcdClient.connect(urls);

@@ -24,9 +24,9 @@ import { eventually, freePorts, startChild, stopChild } from './processes.ts';
 import type { BenchOptions, Emit } from './result.ts';
 
 const NODES = 3;
-const LIMIT_MS = 30_000;
+const TIMEOUT_MS = 30_000;
 /** The failover counts as complete after this many acknowledged puts. */
-const ANSWERS_AFTER = 20;
+const ACKS_AFTER_FAILOVER = 20;
 const COMMAND = fileURLToPath(new URL('../src/cli/main.js', import.meta.url));
 
 /** Durations of one failover and its phases, in milliseconds. */
@@ -38,42 +38,42 @@ interface Failover {
 }
 
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
-  const trio = await Trio.start(options);
-  const found: Failover[] = [];
+  const cluster = await FailoverCluster.start(options);
+  const failovers: Failover[] = [];
   try {
-    for (let i = 0; i < options.kills; i++) found.push(await trio.killLeader());
+    for (let i = 0; i < options.kills; i++) failovers.push(await cluster.killLeader());
   } finally {
-    await trio.stop();
+    await cluster.stop();
   }
   for (const part of ['gap', 'noticed', 'elected', 'answered'] as const) {
-    const sorted = found.map((one) => one[part]).sort((a, b) => a - b);
-    const at = (share: number): number => sorted[Math.ceil(share * sorted.length) - 1]!;
+    const sorted = failovers.map((failover) => failover[part]).sort((a, b) => a - b);
+    const percentile = (share: number): number => sorted[Math.ceil(share * sorted.length) - 1]!;
     emit({
       peer: 'kvorum',
       case: `failover ${part}`,
-      p50Us: at(0.5) * 1_000,
-      p95Us: at(0.95) * 1_000,
-      p99Us: at(0.99) * 1_000,
-      note: `${found.length} kills; median ${at(0.5).toFixed(0)} ms, longest ${at(1).toFixed(0)} ms`,
+      p50Us: percentile(0.5) * 1_000,
+      p95Us: percentile(0.95) * 1_000,
+      p99Us: percentile(0.99) * 1_000,
+      note: `${failovers.length} kills; median ${percentile(0.5).toFixed(0)} ms, longest ${percentile(1).toFixed(0)} ms`,
     });
   }
 }
 
-interface RoleLine {
+interface RoleLogLine {
   readonly time: string;
   readonly msg: string;
   readonly role: string;
   readonly leader: number;
 }
 
-class Trio {
+class FailoverCluster {
   readonly #directory: string;
   readonly #nodes: readonly { readonly id: number; readonly client: string; readonly peer: string }[];
   readonly #children = new Map<number, ChildProcess>();
   readonly #admin: AdminClient;
   #store!: Store;
-  #answeredMs: number[] = [];
-  #writing: Promise<void> | undefined;
+  #ackTimesMs: number[] = [];
+  #writeLoop: Promise<void> | undefined;
   #stopped = false;
 
   private constructor(directory: string, ports: readonly number[]) {
@@ -86,18 +86,18 @@ class Trio {
     this.#admin = connectAdmin({ endpoints: this.#endpoints, ports: realPorts() });
   }
 
-  static async start(options: BenchOptions): Promise<Trio> {
+  static async start(options: BenchOptions): Promise<FailoverCluster> {
     const directory = join(options.directory, 'failover');
     mkdirSync(directory, { recursive: true });
-    const trio = new Trio(directory, await freePorts(NODES * 2));
+    const cluster = new FailoverCluster(directory, await freePorts(NODES * 2));
     try {
-      for (const { id } of trio.#nodes) trio.#startNode(id);
-      await trio.#settled();
-      trio.#store = await connect({ endpoints: trio.#endpoints, timeoutMs: LIMIT_MS });
-      trio.#writing = trio.#write();
-      return trio;
+      for (const { id } of cluster.#nodes) cluster.#startNode(id);
+      await cluster.#waitForLeader();
+      cluster.#store = await connect({ endpoints: cluster.#endpoints, timeoutMs: TIMEOUT_MS });
+      cluster.#writeLoop = cluster.#write();
+      return cluster;
     } catch (error) {
-      await trio.stop();
+      await cluster.stop();
       throw error;
     }
   }
@@ -107,18 +107,18 @@ class Trio {
   }
 
   async killLeader(): Promise<Failover> {
-    const leader = await this.#settled();
+    const leader = await this.#waitForLeader();
     // Kill at a random point between two heartbeats.
     await sleep(Math.random() * 200);
-    this.#answeredMs = [];
+    this.#ackTimesMs = [];
     const killedMs = Date.now();
     this.#children.get(leader)!.kill('SIGKILL');
-    await this.#until(() => this.#answeredMs.length > ANSWERS_AFTER);
-    const { gap, endMs } = longestPause(killedMs, this.#answeredMs);
+    await this.#waitUntil(() => this.#ackTimesMs.length > ACKS_AFTER_FAILOVER);
+    const { gap, endMs } = longestPause(killedMs, this.#ackTimesMs);
     const lines = this.#nodes
       .filter(({ id }) => id !== leader)
-      .flatMap(({ id }) => this.#roles(id, killedMs));
-    const first = (test: (line: RoleLine) => boolean): number =>
+      .flatMap(({ id }) => this.#readRoleChanges(id, killedMs));
+    const first = (test: (line: RoleLogLine) => boolean): number =>
       Math.min(endMs, ...lines.filter(test).map(({ time }) => Date.parse(time)));
     const noticedMs = first((line) => line.leader !== leader);
     const electedMs = first((line) => line.role === 'leader');
@@ -133,7 +133,7 @@ class Trio {
 
   async stop(): Promise<void> {
     this.#stopped = true;
-    await this.#writing;
+    await this.#writeLoop;
     await this.#store?.close();
     await this.#admin.close();
     await Promise.all([...this.#children.values()].map(stopChild));
@@ -143,22 +143,22 @@ class Trio {
   async #write(): Promise<void> {
     for (let i = 0; !this.#stopped; i++) {
       await this.#store.put('key', String(i));
-      this.#answeredMs.push(Date.now());
+      this.#ackTimesMs.push(Date.now());
     }
   }
 
   #startNode(id: number): void {
     const { client, peer } = this.#nodes[id - 1]!;
-    const founders = this.#nodes.map((node) => `${node.id}=${node.peer}/${node.client}`).join(',');
+    const initialCluster = this.#nodes.map((node) => `${node.id}=${node.peer}/${node.client}`).join(',');
     const args = [COMMAND, 'serve', '--data', join(this.#directory, `node-${id}`), '--log-level', 'info'];
     args.push('--listen', client, '--peer-listen', peer, '--etcd-listen', 'none');
-    args.push('--id', String(id), '--cluster', founders);
-    this.#children.set(id, startChild(process.execPath, args, this.#logOf(id)));
+    args.push('--id', String(id), '--cluster', initialCluster);
+    this.#children.set(id, startChild(process.execPath, args, this.#logPath(id)));
   }
 
   /** Waits until all nodes are up and agree on a leader. Resolves to the leader's id. */
-  #settled(): Promise<number> {
-    return eventually(LIMIT_MS, async () => {
+  #waitForLeader(): Promise<number> {
+    return eventually(TIMEOUT_MS, async () => {
       const nodes: NodeStatus[] = await this.#admin.clusterStatus({ timeoutMs: 2_000 });
       const leader = nodes.find(({ role }) => role === 'leader')?.id;
       if (leader === undefined || nodes.length < NODES || nodes.some((node) => node.leader !== leader))
@@ -167,31 +167,31 @@ class Trio {
     });
   }
 
-  async #until(test: () => boolean): Promise<void> {
-    await eventually(LIMIT_MS, async () => {
+  async #waitUntil(test: () => boolean): Promise<void> {
+    await eventually(TIMEOUT_MS, async () => {
       if (!test()) throw new Error('the client got no answers after the leader was killed');
     });
   }
 
-  #logOf(id: number): string {
+  #logPath(id: number): string {
     return join(this.#directory, `node-${id}.log`);
   }
 
   /** Returns the role changes that a node has logged since `sinceMs`. */
-  #roles(id: number, sinceMs: number): RoleLine[] {
-    const lines = readFileSync(this.#logOf(id), 'utf8').split('\n');
+  #readRoleChanges(id: number, sinceMs: number): RoleLogLine[] {
+    const lines = readFileSync(this.#logPath(id), 'utf8').split('\n');
     return lines
       .filter((line) => line.includes('"msg":"role"'))
-      .map((line): RoleLine => JSON.parse(line))
+      .map((line): RoleLogLine => JSON.parse(line))
       .filter(({ time }) => Date.parse(time) >= sinceMs);
   }
 }
 
 /** Returns the length and end time of the longest interval without an acknowledgement. */
-function longestPause(fromMs: number, answeredMs: readonly number[]): { gap: number; endMs: number } {
+function longestPause(fromMs: number, ackTimesMs: readonly number[]): { gap: number; endMs: number } {
   let longest = { gap: 0, endMs: fromMs };
   let lastMs = fromMs;
-  for (const ms of answeredMs) {
+  for (const ms of ackTimesMs) {
     if (ms - lastMs > longest.gap) longest = { gap: ms - lastMs, endMs: ms };
     lastMs = ms;
   }

@@ -47,7 +47,7 @@ export class GrpcConnection {
   readonly #headers = new HeaderDecoder({ maxTableBytes: 4096, maxListBytes: 16_384 });
   /** Header values in the server's HPACK table, newest first. */
   readonly #indexed: string[] = [];
-  readonly #open = new PendingMap<number, Call>();
+  readonly #inFlight = new PendingMap<number, Call>();
   readonly #queued: Call[] = [];
   #nextStreamId = 1;
   #sendWindowBytes = DEFAULT_WINDOW;
@@ -111,7 +111,7 @@ export class GrpcConnection {
     const out = this.#out;
     const streamId = this.#nextStreamId;
     this.#nextStreamId += 2;
-    this.#open.set(streamId, call);
+    this.#inFlight.set(streamId, call);
     const headers = beginFrame(out, FRAME.HEADERS, FLAG.END_HEADERS, streamId);
     out.u8(HPACK.indexed | HPACK.post);
     out.u8(HPACK.indexed | HPACK.http);
@@ -146,7 +146,7 @@ export class GrpcConnection {
   }
 
   #handleFrame({ type, flags, streamId, payload }: FrameReader): void {
-    const call = this.#open.get(streamId);
+    const call = this.#inFlight.get(streamId);
     switch (type) {
       case FRAME.DATA:
         this.#receivedBytes += payload.length;
@@ -156,13 +156,13 @@ export class GrpcConnection {
       case FRAME.HEADERS: {
         const headers = this.#headers.decode(payload) ?? [];
         if (call === undefined || (flags & FLAG.END_STREAM) === 0) return;
-        this.#open.delete(streamId);
+        this.#inFlight.delete(streamId);
         const status = headerValue(headers, 'grpc-status');
         if (status === '0') return call.resolve(call.body ?? Buffer.alloc(0));
         return call.reject(new Error(`etcd: status ${status}: ${headerValue(headers, 'grpc-message')}`));
       }
       case FRAME.RST_STREAM:
-        this.#open.delete(streamId);
+        this.#inFlight.delete(streamId);
         return call?.reject(new Error(`etcd: the stream was reset with code ${readU32(payload, 0)}`));
       case FRAME.WINDOW_UPDATE:
         if (streamId === 0) this.#sendWindowBytes += readU32(payload, 0);
@@ -176,8 +176,8 @@ export class GrpcConnection {
   }
 
   #failAll(error: Error): void {
-    for (const call of [...this.#open.values(), ...this.#queued.splice(0)]) call.reject(error);
-    this.#open.clear();
+    for (const call of [...this.#inFlight.values(), ...this.#queued.splice(0)]) call.reject(error);
+    this.#inFlight.clear();
   }
 }
 

@@ -9,17 +9,17 @@ const HEAD_END = Buffer.from('\r\n\r\n');
 class Connection {
   readonly #socket: Socket;
   #received: Buffer = Buffer.alloc(0);
-  #settle: { resolve(body: Buffer): void; reject(error: Error): void } | undefined;
+  #pending: { resolve(body: Buffer): void; reject(error: Error): void } | undefined;
 
   constructor(port: number) {
     this.#socket = connect({ host: '127.0.0.1', port, noDelay: true });
     this.#socket.on('data', (chunk) => this.#read(chunk));
-    this.#socket.on('error', (error) => this.#settle?.reject(error));
+    this.#socket.on('error', (error) => this.#pending?.reject(error));
   }
 
   request(head: string, body: Uint8Array | undefined): Promise<Buffer> {
     return new Promise((resolve, reject) => {
-      this.#settle = { resolve, reject };
+      this.#pending = { resolve, reject };
       this.#socket.write(body === undefined ? head : Buffer.concat([Buffer.from(head), body]));
     });
   }
@@ -38,8 +38,8 @@ class Connection {
     if (this.#received.length < bodyAt + length) return;
     const body = this.#received.subarray(bodyAt, bodyAt + length);
     this.#received = Buffer.alloc(0);
-    if (/^HTTP\/1\.1 200/.test(head)) this.#settle?.resolve(body);
-    else this.#settle?.reject(new Error(`${head}\n${body}`));
+    if (/^HTTP\/1\.1 200/.test(head)) this.#pending?.resolve(body);
+    else this.#pending?.reject(new Error(`${head}\n${body}`));
   }
 }
 
@@ -60,9 +60,9 @@ export class HttpClient {
     const connection = this.#idle.pop()!;
     const length = body === undefined ? '' : `content-length: ${body.length}\r\n`;
     const head = `${method} ${path} HTTP/1.1\r\nhost: 127.0.0.1:${this.#port}\r\n${length}\r\n`;
-    const answer = await connection.request(head, body);
+    const response = await connection.request(head, body);
     this.#idle.push(connection);
-    return answer;
+    return response;
   }
 
   close(): void {

@@ -9,11 +9,11 @@ import { fileURLToPath } from 'node:url';
 import type { ConnectOptions } from '../src/client/connect.ts';
 import type { Store } from '../src/client/types/store_types.ts';
 import { connect } from '../src/index.ts';
-import { anyEnds, eventually, freePorts, residentMb, startChild, stopChild } from './processes.ts';
+import { eventually, freePorts, rejectOnExit, residentMb, startChild, stopChild } from './processes.ts';
 import type { BenchOptions } from './result.ts';
 
 const NODES = 3;
-const START_LIMIT_MS = 30_000;
+const START_TIMEOUT_MS = 30_000;
 const COMMAND = fileURLToPath(new URL('../esm/cli/main.js', import.meta.url));
 
 export interface KvorumCluster {
@@ -27,7 +27,7 @@ export interface KvorumCluster {
   stop(): Promise<void>;
 }
 
-export interface ClusterForm {
+export interface ClusterOptions {
   /** Number of nodes. Default: 3. */
   readonly count?: number;
   /** Address of a NATS server. The nodes serve clients through it and use it as their only peer transport. */
@@ -52,7 +52,7 @@ export async function startKvorum(
     name = nats === undefined ? 'kvorum' : 'kvorum-nats',
     flagsOf,
     client: more,
-  }: ClusterForm = {},
+  }: ClusterOptions = {},
 ): Promise<KvorumCluster> {
   const ports = await freePorts(count * 3);
   const nodes = Array.from({ length: count }, (_, i) => ({
@@ -61,10 +61,10 @@ export async function startKvorum(
     peer: nats === undefined ? `127.0.0.1:${ports[i * 3 + 1]}` : `nats://node-${i + 1}`,
     etcd: `127.0.0.1:${ports[i * 3 + 2]}`,
   }));
-  const founders = nodes.map(({ id, peer, client }) => `${id}=${peer}/${client}`).join(',');
+  const initialCluster = nodes.map(({ id, peer, client }) => `${id}=${peer}/${client}`).join(',');
   const directory = join(options.directory, name);
   mkdirSync(directory, { recursive: true });
-  const logOf = (id: number): string => join(directory, `node-${id}.log`);
+  const logPath = (id: number): string => join(directory, `node-${id}.log`);
   const children: ChildProcess[] = nodes.map(({ id, peer, client, etcd }) =>
     startChild(
       process.execPath,
@@ -72,20 +72,20 @@ export async function startKvorum(
         ...[COMMAND, 'serve', '--data', join(directory, `node-${id}`), '--durability', 'fsync'],
         ...['--listen', client, '--etcd-listen', etcd],
         ...(nats === undefined ? ['--peer-listen', peer] : ['--peer-listen', 'none', '--nats', nats]),
-        ...(count > 1 ? ['--id', String(id), '--cluster', founders] : []),
+        ...(count > 1 ? ['--id', String(id), '--cluster', initialCluster] : []),
         ...['--log-level', 'warn'],
         ...(flagsOf?.(id) ?? []),
       ],
-      logOf(id),
+      logPath(id),
     ),
   );
-  const connecting = { ...more, endpoints: nodes.map(({ client }) => client) };
+  const connectOptions = { ...more, endpoints: nodes.map(({ client }) => client) };
   const stopNodes = async (): Promise<void> => {
     await Promise.all(children.map(stopChild));
   };
   try {
-    const ready = eventually(START_LIMIT_MS, async () => {
-      const opened = await connect(connecting);
+    const ready = eventually(START_TIMEOUT_MS, async () => {
+      const opened = await connect(connectOptions);
       try {
         await opened.put('ready', '');
         return opened;
@@ -94,10 +94,10 @@ export async function startKvorum(
         throw error;
       }
     });
-    const store = await Promise.race([ready, anyEnds(children)]);
+    const store = await Promise.race([ready, rejectOnExit(children)]);
     return {
       store,
-      options: connecting,
+      options: connectOptions,
       etcdUrls: nodes.map(({ etcd }) => `http://${etcd}`),
       pids: children.map((child) => child.pid!),
       residentMb: () => residentMb(children.map((child) => child.pid)),
@@ -108,7 +108,7 @@ export async function startKvorum(
     };
   } catch (cause) {
     await stopNodes();
-    const words = nodes.map(({ id }) => readFileSync(logOf(id), 'utf8').trim().slice(-500)).join('\n');
-    throw new Error(`the cluster did not start: ${String(cause)}\n${words}`, { cause });
+    const logTails = nodes.map(({ id }) => readFileSync(logPath(id), 'utf8').trim().slice(-500)).join('\n');
+    throw new Error(`the cluster did not start: ${String(cause)}\n${logTails}`, { cause });
   }
 }

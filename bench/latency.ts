@@ -8,7 +8,7 @@ const SUB_BITS = 6;
 const SUB_BUCKETS = 1 << SUB_BITS;
 const BUCKETS = (32 - SUB_BITS + 1) * SUB_BUCKETS;
 const TENTHS_PER_MS = 10_000;
-const LARGEST = 0xffff_ffff;
+const MAX_TENTHS = 0xffff_ffff;
 
 function bucketOf(tenths: number): number {
   if (tenths < SUB_BUCKETS) return tenths;
@@ -17,7 +17,7 @@ function bucketOf(tenths: number): number {
 }
 
 /** Returns the midpoint of a bucket, in tenths of a microsecond. */
-function middleOf(bucket: number): number {
+function bucketMidpoint(bucket: number): number {
   if (bucket < SUB_BUCKETS) return bucket;
   const shift = Math.floor(bucket / SUB_BUCKETS) - 1;
   const low = (SUB_BUCKETS + (bucket % SUB_BUCKETS)) * 2 ** shift;
@@ -35,7 +35,7 @@ export class LatencyHistogram {
   /** Records one sample, in fractional milliseconds. */
   recordMs(milliseconds: number): void {
     const tenths = milliseconds * TENTHS_PER_MS;
-    const bucket = bucketOf(tenths >= LARGEST ? LARGEST : tenths <= 0 ? 0 : Math.round(tenths));
+    const bucket = bucketOf(tenths >= MAX_TENTHS ? MAX_TENTHS : tenths <= 0 ? 0 : Math.round(tenths));
     this.#counts[bucket] = this.#counts[bucket]! + 1;
     this.#count++;
   }
@@ -61,13 +61,13 @@ export class LatencyHistogram {
   /** Returns the latency at quantile `fraction` (0 to 1) in microseconds, or NaN if there are no samples. */
   percentileUs(fraction: number): number {
     if (this.#count === 0) return Number.NaN;
-    const wanted = Math.max(1, Math.ceil(this.#count * fraction));
+    const rank = Math.max(1, Math.ceil(this.#count * fraction));
     let seen = 0;
     for (let i = 0; i < BUCKETS; i++) {
       seen += this.#counts[i]!;
-      if (seen >= wanted) return middleOf(i) / 10;
+      if (seen >= rank) return bucketMidpoint(i) / 10;
     }
-    return middleOf(BUCKETS - 1) / 10;
+    return bucketMidpoint(BUCKETS - 1) / 10;
   }
 }
 

@@ -8,7 +8,7 @@
 import { cpus } from 'node:os';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../src/errors.ts';
-import { BARS, judge } from './bars.ts';
+import { BARS, evaluateBar } from './bars.ts';
 import { run as cluster } from './cluster.ts';
 import { compareWith } from './compare.ts';
 import { TREE_VARIABLE } from './engine/peers/kvorum.ts';
@@ -65,9 +65,9 @@ Groups: micro, engine, cluster, grpc, scale, nats, rest, secure, operate, failov
 
 Example: npm run bench -- cluster --etcd`;
 
-const ALL = Object.keys(GROUPS).filter((group) => group !== 'embedded');
+const DEFAULT_GROUPS = Object.keys(GROUPS).filter((group) => group !== 'embedded');
 
-function positive(name: string, text: string): number {
+function parsePositive(name: string, text: string): number {
   const value = Number(text);
   if (!(value > 0)) throw new Error(`--${name} is ${text}, allowed: a number above 0`);
   return value;
@@ -106,7 +106,7 @@ function parse(): Arguments {
   if (section !== undefined) throw new Error(`no section ${section}; there are ${SECTION_NAMES.join(', ')}`);
   if (values.tree !== undefined) process.env[TREE_VARIABLE] = values.tree;
   return {
-    groups: positionals.length > 0 ? positionals : ALL,
+    groups: positionals.length > 0 ? positionals : DEFAULT_GROUPS,
     json: values.json,
     compare: values.compare,
     options: {
@@ -115,21 +115,21 @@ function parse(): Arguments {
       chart: values.chart,
       progress: values.progress,
       sections: values.only,
-      seconds: positive('seconds', values.seconds),
-      rounds: Math.ceil(positive('rounds', values.rounds)),
-      kills: Math.ceil(positive('kills', values.kills)),
-      keys: Math.ceil(positive('keys', values.keys)),
-      largeKeys: Math.ceil(positive('large-keys', values['large-keys'])),
+      seconds: parsePositive('seconds', values.seconds),
+      rounds: Math.ceil(parsePositive('rounds', values.rounds)),
+      kills: Math.ceil(parsePositive('kills', values.kills)),
+      keys: Math.ceil(parsePositive('keys', values.keys)),
+      largeKeys: Math.ceil(parsePositive('large-keys', values['large-keys'])),
     },
   };
 }
 
-function number(value: number | undefined, digits: number): string {
+function formatNumber(value: number | undefined, digits: number): string {
   if (value === undefined || Number.isNaN(value)) return '-';
   return value.toLocaleString('en-US', { minimumFractionDigits: digits, maximumFractionDigits: digits });
 }
 
-function row(cells: readonly string[]): string {
+function formatRow(cells: readonly string[]): string {
   const [peer, name, rate, p50, p95, p99, rss, note] = cells as [string, ...string[]];
   const numbers = [
     rate!.padStart(11),
@@ -140,23 +140,23 @@ function row(cells: readonly string[]): string {
 }
 
 /** Formats a result's extra metric (CPU, bandwidth or bytes per key) for the note column. */
-function measures({ mbPerSecond, bytesPerKey, cpuPercent, cpuMs }: BenchResult): string {
-  if (cpuMs !== undefined) return `${number(cpuMs, 1)} ms of processor time; `;
-  if (cpuPercent !== undefined) return `${number(cpuPercent, 0)} % of a core; `;
-  if (mbPerSecond !== undefined) return `${number(mbPerSecond, 0)} MB/s; `;
-  return bytesPerKey === undefined ? '' : `${number(bytesPerKey, 1)} B a key; `;
+function formatExtraMetric({ mbPerSecond, bytesPerKey, cpuPercent, cpuMs }: BenchResult): string {
+  if (cpuMs !== undefined) return `${formatNumber(cpuMs, 1)} ms of processor time; `;
+  if (cpuPercent !== undefined) return `${formatNumber(cpuPercent, 0)} % of a core; `;
+  if (mbPerSecond !== undefined) return `${formatNumber(mbPerSecond, 0)} MB/s; `;
+  return bytesPerKey === undefined ? '' : `${formatNumber(bytesPerKey, 1)} B a key; `;
 }
 
 function resultRow(result: BenchResult): string {
   const latency = (value: number | undefined): string =>
-    number(value, value !== undefined && value < 1_000 ? 1 : 0);
-  return row([
+    formatNumber(value, value !== undefined && value < 1_000 ? 1 : 0);
+  return formatRow([
     result.peer,
     result.case,
-    number(result.opsPerSecond, 0),
+    formatNumber(result.opsPerSecond, 0),
     ...[result.p50Us, result.p95Us, result.p99Us].map(latency),
-    number(result.rssMb, 0),
-    `${measures(result)}${result.note ?? ''}`,
+    formatNumber(result.rssMb, 0),
+    `${formatExtraMetric(result)}${result.note ?? ''}`,
   ]);
 }
 
@@ -171,7 +171,12 @@ async function printComparison(revision: string, rounds: number, json: boolean):
     if (!json) console.log(line('ops/s', revision, 'this version', 'ratio'));
     for (const comparison of comparisons) {
       const { before, now, verdict } = comparison;
-      const cells = [number(before, 0), number(now, 0), `${number(now / before, 2)}x`, verdict];
+      const cells = [
+        formatNumber(before, 0),
+        formatNumber(now, 0),
+        `${formatNumber(now / before, 2)}x`,
+        verdict,
+      ];
       console.log(json ? JSON.stringify(comparison) : line(comparison.case, ...cells));
     }
   } catch (error) {
@@ -181,9 +186,9 @@ async function printComparison(revision: string, rounds: number, json: boolean):
 }
 
 async function main(): Promise<void> {
-  let words: Arguments;
+  let parsed: Arguments;
   try {
-    words = parse();
+    parsed = parse();
   } catch (error) {
     console.error(
       `bench: ${error instanceof Error ? error.message : String(error)}\n--help shows the options`,
@@ -191,7 +196,7 @@ async function main(): Promise<void> {
     process.exitCode = 2;
     return;
   }
-  const { groups, json, compare, options: given } = words;
+  const { groups, json, compare, options: given } = parsed;
   if (compare !== undefined) return printComparison(compare, given.rounds, json);
   cleanUpAtExit();
   const results: BenchResult[] = [];
@@ -202,7 +207,7 @@ async function main(): Promise<void> {
   // With --json, keep standard output pure JSON.
   const log = (line: string): void => (json ? console.error(line) : console.log(line));
   log(`Node ${process.version}, ${cpus().length} cores, ${cpus()[0]?.model ?? 'unknown processor'}`);
-  if (!json) console.log(row(['peer', 'case', 'ops/s', 'p50 us', 'p95 us', 'p99 us', 'RSS MiB', '']));
+  if (!json) console.log(formatRow(['peer', 'case', 'ops/s', 'p50 us', 'p95 us', 'p99 us', 'RSS MiB', '']));
   for (const group of groups) {
     const directory = makeDirectory();
     const options: BenchOptions = { ...given, directory, log };
@@ -216,7 +221,7 @@ async function main(): Promise<void> {
     }
   }
   for (const bar of BARS) {
-    const verdict = judge(bar, results);
+    const verdict = evaluateBar(bar, results);
     if (verdict === undefined) continue;
     if (json) console.log(JSON.stringify({ bar: verdict.text, value: verdict.value, met: verdict.met }));
     else console.log(`${verdict.met ? 'met    ' : 'NOT met'} ${verdict.text}`);

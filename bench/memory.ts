@@ -25,7 +25,11 @@ const sampleSchema = z.object({
 type Sample = z.infer<typeof sampleSchema>;
 
 /** Runs the measured process to completion and returns its samples. The last sample is the summary. */
-async function watch(options: BenchOptions, name: string, args: readonly string[]): Promise<Sample[]> {
+async function collectSamples(
+  options: BenchOptions,
+  name: string,
+  args: readonly string[],
+): Promise<Sample[]> {
   const directory = join(options.directory, name);
   mkdirSync(directory, { recursive: true });
   const log = join(directory, 'samples.log');
@@ -44,7 +48,7 @@ async function watch(options: BenchOptions, name: string, args: readonly string[
 }
 
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
-  const overwrites = await watch(options, 'overwrite', ['overwrite', '1000000', '100', '10']);
+  const overwrites = await collectSamples(options, 'overwrite', ['overwrite', '1000000', '100', '10']);
   const last = overwrites.at(-1)!;
   emit({
     peer: 'kvorum',
@@ -53,7 +57,12 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
     rssMb: last.largestMb ?? last.rssMb,
     note: `largest RSS; ${last.operations} puts of 100 B values`,
   });
-  const sustained = await watch(options, 'sustain', ['sustain', '100000', '1024', String(SUSTAIN_SECONDS)]);
+  const sustained = await collectSamples(options, 'sustain', [
+    'sustain',
+    '100000',
+    '1024',
+    String(SUSTAIN_SECONDS),
+  ]);
   const end = sustained.at(-1)!;
   const early = sustained.find((sample) => sample.atSeconds >= EARLY_SECONDS) ?? end;
   const rate = (sample: Sample): number => sample.operations / sample.atSeconds;

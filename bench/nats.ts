@@ -13,14 +13,14 @@ import { fileURLToPath } from 'node:url';
 import { connect, type NatsConnection } from '@nats-io/transport-node';
 import { storedKey } from '../src/kv/model/keyspace.ts';
 import { ByteReader, ByteWriter } from '../src/wire/bytes/varint.ts';
-import { readGot, writeGet } from '../src/wire/client/client_codec.ts';
+import { readGetResponse, writeGet } from '../src/wire/client/client_codec.ts';
 import { MANY_CALLERS } from './cluster.ts';
+import { compareInterleaved } from './interleaved.ts';
 import { type KvorumCluster, startKvorum } from './kvorum_cluster.ts';
 import { makeKeys, makeValues, type Operation } from './load.ts';
 import { BUCKET, makeBucket, type NatsServers, startNats } from './nats_servers.ts';
 import { startChild, stopChild } from './processes.ts';
 import type { BenchOptions, Emit } from './result.ts';
-import { compareInTurns } from './turns.ts';
 
 const KEYS = 10_000;
 const ECHO = fileURLToPath(new URL('./nats_echo.js', import.meta.url));
@@ -31,13 +31,13 @@ const keyAt = (n: number): Buffer => keys[n % KEYS]!;
 const valueAt = (n: number): Uint8Array => values[n % values.length]!;
 
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
-  const one = await startNats(options, 1);
-  if (one === undefined) return;
+  const running = await startNats(options, 1);
+  if (running === undefined) return;
   try {
-    await measureGets(one, emit, options);
-    await measurePuts(one, emit, options);
+    await measureGets(running, emit, options);
+    await measurePuts(running, emit, options);
   } finally {
-    await one.stop();
+    await running.stop();
   }
 }
 
@@ -55,7 +55,7 @@ async function measureGets(server: NatsServers, emit: Emit, options: BenchOption
       await Promise.all(keys.slice(from, from + 1_000).map((key, i) => kvorum.store.put(key, valueAt(i))));
     const name = `nats request ${MANY_CALLERS}`;
     const note = 'one node, 1 KiB values, the client of NATS alone';
-    await compareInTurns(emit, options, 'reads', name, note, [
+    await compareInterleaved(emit, options, 'reads', name, note, [
       ['kvorum', (n) => getByRequest(connection, keyAt(n))],
       ['nats echo', async (n) => void (await connection.request(ECHO_SUBJECT, valueAt(n)))],
     ]);
@@ -69,19 +69,19 @@ async function getByRequest(connection: NatsConnection, key: Uint8Array): Promis
   const request = new ByteWriter(64).varint(0);
   writeGet(request, { key: storedKey(key), level: 'linearizable', minRevision: 0, revision: 0 });
   const { data } = await connection.request('kvorum.main.v1.get', request.finish());
-  if (readGot(new ByteReader(data)).record?.value.length !== values[0]!.length)
+  if (readGetResponse(new ByteReader(data)).record?.value.length !== values[0]!.length)
     throw new Error('a key that was written is not read');
 }
 
 async function measurePuts(server: NatsServers, emit: Emit, options: BenchOptions): Promise<void> {
   const started: { stop(): Promise<void> }[] = [];
-  const begin = async (form?: { readonly nats: string }): Promise<KvorumCluster> => {
-    const cluster = await startKvorum(options, form);
+  const startCluster = async (clusterOptions?: { readonly nats: string }): Promise<KvorumCluster> => {
+    const cluster = await startKvorum(options, clusterOptions);
     started.push(cluster);
     return cluster;
   };
   try {
-    const [overTcp, overNats] = [await begin(), await begin({ nats: server.addresses[0]! })];
+    const [overTcp, overNats] = [await startCluster(), await startCluster({ nats: server.addresses[0]! })];
     const jetstream = await startNats(options, 3);
     if (jetstream === undefined) return;
     started.unshift(jetstream);
@@ -93,7 +93,7 @@ async function measurePuts(server: NatsServers, emit: Emit, options: BenchOption
       (n) =>
         store.put(keyAt(n), valueAt(n));
     const name = `put ${MANY_CALLERS} three nodes`;
-    await compareInTurns(
+    await compareInterleaved(
       emit,
       options,
       'writes',
@@ -105,14 +105,14 @@ async function measurePuts(server: NatsServers, emit: Emit, options: BenchOption
         [
           'jetstream',
           async (n) => {
-            const answer = await connection.request(`$KV.${BUCKET}.${keyAt(n)}`, valueAt(n));
-            const { error } = answer.json<{ error?: { description: string } }>();
+            const response = await connection.request(`$KV.${BUCKET}.${keyAt(n)}`, valueAt(n));
+            const { error } = response.json<{ error?: { description: string } }>();
             if (error !== undefined) throw new Error(error.description);
           },
         ],
       ],
     );
   } finally {
-    for (const one of started) await one.stop();
+    for (const running of started) await running.stop();
   }
 }

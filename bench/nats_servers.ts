@@ -10,7 +10,7 @@ import { findBinary, skippedLine } from '../test/binaries.ts';
 import { eventually, freePorts, residentMb, startChild, stopChild } from './processes.ts';
 import type { BenchOptions } from './result.ts';
 
-const START_LIMIT_MS = 30_000;
+const START_TIMEOUT_MS = 30_000;
 export const BUCKET = 'bench';
 
 export interface NatsServers {
@@ -35,8 +35,8 @@ export async function startNats(options: BenchOptions, count: 1 | 3): Promise<Na
     const file = join(directory, `server-${i + 1}.conf`);
     const cluster = `cluster { name: bench, listen: "${new URL(route).host}", routes: [${routes.join(', ')}] }`;
     const store = `jetstream { store_dir: "${join(directory, `store-${i + 1}`)}" }`;
-    const more = count > 1 ? `${cluster}\n${store}` : '';
-    writeFileSync(file, `listen: "127.0.0.1:${ports[i]}"\nserver_name: server-${i + 1}\n${more}\n`);
+    const clusterConfig = count > 1 ? `${cluster}\n${store}` : '';
+    writeFileSync(file, `listen: "127.0.0.1:${ports[i]}"\nserver_name: server-${i + 1}\n${clusterConfig}\n`);
     return startChild(binary, ['-c', file], join(directory, `server-${i + 1}.log`));
   });
   const servers: NatsServers = {
@@ -45,7 +45,7 @@ export async function startNats(options: BenchOptions, count: 1 | 3): Promise<Na
     stop: async () => void (await Promise.all(children.map(stopChild))),
   };
   try {
-    const probe = await eventually(START_LIMIT_MS, () => connect({ servers: [...servers.addresses] }));
+    const probe = await eventually(START_TIMEOUT_MS, () => connect({ servers: [...servers.addresses] }));
     await probe.close();
     return servers;
   } catch (error) {
@@ -67,10 +67,10 @@ export async function makeBucket(connection: NatsConnection): Promise<void> {
     deny_delete: true,
     allow_direct: true,
   };
-  await eventually(START_LIMIT_MS, async () => {
+  await eventually(START_TIMEOUT_MS, async () => {
     const subject = `$JS.API.STREAM.CREATE.${config.name}`;
-    const answer = await connection.request(subject, JSON.stringify(config), { timeout: 5_000 });
-    const { error } = answer.json<{ error?: { description: string } }>();
+    const response = await connection.request(subject, JSON.stringify(config), { timeout: 5_000 });
+    const { error } = response.json<{ error?: { description: string } }>();
     if (error !== undefined) throw new Error(error.description);
   });
 }

@@ -10,7 +10,7 @@ import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
-const STOP_LIMIT_MS = 5_000;
+const STOP_TIMEOUT_MS = 5_000;
 const TMPFS_MAGIC = 0x01021994;
 
 const children = new Set<ChildProcess>();
@@ -75,7 +75,7 @@ export function stopChild(child: ChildProcess): Promise<void> {
   if (child.pid === undefined || child.exitCode !== null || child.signalCode !== null)
     return Promise.resolve();
   return new Promise((resolve) => {
-    const timer = setTimeout(() => child.kill('SIGKILL'), STOP_LIMIT_MS);
+    const timer = setTimeout(() => child.kill('SIGKILL'), STOP_TIMEOUT_MS);
     child.on('exit', () => {
       clearTimeout(timer);
       resolve();
@@ -85,7 +85,7 @@ export function stopChild(child: ChildProcess): Promise<void> {
 }
 
 /** Rejects as soon as any of the children exits. Race it against a readiness check to fail fast. */
-export function anyEnds(running: readonly ChildProcess[]): Promise<never> {
+export function rejectOnExit(running: readonly ChildProcess[]): Promise<never> {
   return new Promise((_resolve, reject) => {
     for (const child of running) {
       child.on('error', reject);
@@ -133,9 +133,9 @@ export async function freePorts(count: number): Promise<number[]> {
   return ports;
 }
 
-/** Retries `attempt` until it succeeds. Rethrows its last error after `limitMs`. */
-export async function eventually<T>(limitMs: number, attempt: () => Promise<T>): Promise<T> {
-  const end = performance.now() + limitMs;
+/** Retries `attempt` until it succeeds. Rethrows its last error after `timeoutMs`. */
+export async function eventually<T>(timeoutMs: number, attempt: () => Promise<T>): Promise<T> {
+  const end = performance.now() + timeoutMs;
   for (;;) {
     try {
       return await attempt();
@@ -148,14 +148,14 @@ export async function eventually<T>(limitMs: number, attempt: () => Promise<T>):
 
 const TICK_MS = 10;
 /** Index of utime in /proc/PID/stat, counted from the field after the process name. */
-const USER_TIME_AT = 11;
+const UTIME_FIELD_INDEX = 11;
 
 /** Returns a process's CPU time in milliseconds, or NaN if it is unavailable. */
-export function processorMs(pid: number): number {
+export function cpuTimeMs(pid: number): number {
   try {
     // The process name, in parentheses, may contain spaces.
     const [, fields = ''] = /^.*\) (.*)$/s.exec(readFileSync(`/proc/${pid}/stat`, 'utf8')) ?? [];
-    const [user, system] = fields.split(' ').slice(USER_TIME_AT);
+    const [user, system] = fields.split(' ').slice(UTIME_FIELD_INDEX);
     return (Number(user) + Number(system)) * TICK_MS;
   } catch {
     // This system has no /proc.

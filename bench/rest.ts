@@ -13,7 +13,7 @@ import { eventually, freePorts, startChild, stopChild } from './processes.ts';
 import type { BenchOptions, Emit } from './result.ts';
 
 const KEYS = 10_000;
-const START_LIMIT_MS = 10_000;
+const START_TIMEOUT_MS = 10_000;
 const ECHO = fileURLToPath(new URL('./http_echo.js', import.meta.url));
 
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
@@ -22,7 +22,7 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
   const kvorum = await startKvorum(options, { count: 1 });
   const clients: { readonly peer: string; readonly client: HttpClient }[] = [];
   try {
-    await eventually(START_LIMIT_MS, () => fetch(`http://127.0.0.1:${port}`));
+    await eventually(START_TIMEOUT_MS, () => fetch(`http://127.0.0.1:${port}`));
     const [endpoint = ''] = kvorum.options.endpoints;
     const open = (at: number): HttpClient => new HttpClient(at, MANY_CALLERS);
     clients.push({ peer: 'kvorum', client: open(Number(endpoint.split(':')[1])) });
@@ -30,8 +30,8 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
     const paths = makeKeys(KEYS).map((key) => `/v1/kv/${key}`);
     const values = makeValues(randomBytes);
     for (let from = 0; from < KEYS; from += MANY_CALLERS) {
-      const some = paths.slice(from, from + MANY_CALLERS);
-      await Promise.all(some.map((path) => clients[0]!.client.request('PUT', path, values[0])));
+      const batch = paths.slice(from, from + MANY_CALLERS);
+      await Promise.all(batch.map((path) => clients[0]!.client.request('PUT', path, values[0])));
     }
     const put = (client: HttpClient, n: number) =>
       client.request('PUT', paths[n % KEYS]!, values[n % values.length]);

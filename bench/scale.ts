@@ -20,13 +20,13 @@ const CONNECTIONS = 4;
 const EVENTS_PER_SECOND = 1_000;
 const LEASES = 100_000;
 const LEASE_TTL_MS = 60_000;
-const AT_ONCE = 256;
+const CONCURRENCY = 256;
 /**
  * Only a major GC frees off-heap garbage, and here one runs about every 100 s. Each half of the run must
  * include one.
  */
 const WATCH_SECONDS = 240;
-const ARRIVE_LIMIT_MS = 30_000;
+const EVENT_TIMEOUT_MS = 30_000;
 /** USER_HZ, the unit of CPU times in /proc. It is the same on every Linux platform that Node supports. */
 const TICKS_PER_SECOND = 100;
 
@@ -34,69 +34,69 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
   const seconds = options.seconds * options.rounds;
   const cluster = await startKvorum(options, { count: 1 });
   try {
-    await watchers(cluster, Math.max(WATCH_SECONDS, seconds), emit);
-    await leases(cluster, seconds, emit);
+    await measureWatchers(cluster, Math.max(WATCH_SECONDS, seconds), emit);
+    await measureLeases(cluster, seconds, emit);
   } finally {
     await cluster.stop();
   }
 }
 
-async function watchers(cluster: KvorumCluster, seconds: number, emit: Emit): Promise<void> {
+async function measureWatchers(cluster: KvorumCluster, seconds: number, emit: Emit): Promise<void> {
   const { pids, store } = cluster;
-  const ended = new AbortController();
+  const stopWatches = new AbortController();
   // Use several connections, because each allows at most 4,096 streams.
   const stores = await Promise.all(Array.from({ length: CONNECTIONS }, () => connect(cluster.options)));
   const seen = new Uint32Array(WATCHERS);
   const latency = new LatencyHistogram();
   const sentMs = new Float64Array(WATCHERS);
-  const put = new Uint32Array(WATCHERS);
-  let wrong = 0;
+  const putCounts = new Uint32Array(WATCHERS);
+  let badEvents = 0;
   const watch = async (i: number): Promise<void> => {
     for await (const { value } of stores[i % CONNECTIONS]!.watch({
       key: keyOf(i),
       fromRevision: 1,
-      signal: ended.signal,
+      signal: stopWatches.signal,
     })) {
       // Values are per-key sequence numbers, which exposes lost, duplicated and reordered events.
-      if (Number(Buffer.from(value ?? '').toString()) !== ++seen[i]!) wrong++;
+      if (Number(Buffer.from(value ?? '').toString()) !== ++seen[i]!) badEvents++;
       latency.recordMs(performance.now() - sentMs[i]!);
     }
   };
   const watching = Promise.allSettled(Array.from({ length: WATCHERS }, (_, i) => watch(i)));
   // The watches start at revision 1, so they see these puts even if they open later.
-  await eachOf(WATCHERS, async (i) => {
+  await forEachConcurrent(WATCHERS, async (i) => {
     sentMs[i] = performance.now();
-    put[i] = 1;
+    putCounts[i] = 1;
     await store.put(keyOf(i), '1');
   });
-  await arrived(seen, put);
-  const before = usage(pids);
-  const beganMs = performance.now();
+  await waitForEvents(seen, putCounts);
+  const before = sampleUsage(pids);
+  const startedMs = performance.now();
   let sent = 0;
   /** Peak RSS in each half of the run. */
   const peaksMb = [0, 0];
-  let lookedMs = 0;
+  let sampledMs = 0;
   const failures: unknown[] = [];
-  while (performance.now() - beganMs < seconds * 1_000) {
-    const elapsedMs = performance.now() - beganMs;
-    if (elapsedMs - lookedMs >= 1_000) {
-      lookedMs = elapsedMs;
+  while (performance.now() - startedMs < seconds * 1_000) {
+    const elapsedMs = performance.now() - startedMs;
+    if (elapsedMs - sampledMs >= 1_000) {
+      sampledMs = elapsedMs;
       const half = elapsedMs < seconds * 500 ? 0 : 1;
-      peaksMb[half] = Math.max(peaksMb[half]!, usage(pids).rssMb);
+      peaksMb[half] = Math.max(peaksMb[half]!, sampleUsage(pids).rssMb);
     }
-    const due = ((performance.now() - beganMs) / 1_000) * EVENTS_PER_SECOND;
+    const due = ((performance.now() - startedMs) / 1_000) * EVENTS_PER_SECOND;
     for (; sent < due; sent++) {
       const i = sent % WATCHERS;
       sentMs[i] = performance.now();
-      store.put(keyOf(i), String(++put[i]!)).catch((error: unknown) => failures.push(error));
+      store.put(keyOf(i), String(++putCounts[i]!)).catch((error: unknown) => failures.push(error));
     }
     await sleep(2);
   }
-  await arrived(seen, put);
-  const after = usage(pids);
-  if (wrong > 0 || failures.length > 0)
+  await waitForEvents(seen, putCounts);
+  const after = sampleUsage(pids);
+  if (badEvents > 0 || failures.length > 0)
     throw new Error(
-      `${wrong} events were lost, doubled or out of order; puts that failed: ${failures.length} ${failures[0]}`,
+      `${badEvents} events were lost, doubled or out of order; puts that failed: ${failures.length} ${failures[0]}`,
     );
   emit({
     peer: 'kvorum',
@@ -114,31 +114,31 @@ async function watchers(cluster: KvorumCluster, seconds: number, emit: Emit): Pr
     rssMb: peaksMb[1],
     note: `one node, fsync: events, every one seen once, in ${seconds} s; the largest RSS in the second half; ${before.rssMb.toFixed(0)} MiB at the beginning, ${after.rssMb.toFixed(0)} at the end`,
   });
-  ended.abort();
+  stopWatches.abort();
   await watching;
   await Promise.all(stores.map((opened) => opened.close()));
 }
 
-async function leases(cluster: KvorumCluster, seconds: number, emit: Emit): Promise<void> {
+async function measureLeases(cluster: KvorumCluster, seconds: number, emit: Emit): Promise<void> {
   const { store, pids } = cluster;
   const ids: bigint[] = [];
-  await eachOf(LEASES, async () => {
+  await forEachConcurrent(LEASES, async () => {
     ids.push((await store.leases.grant({ ttlMs: LEASE_TTL_MS })).id);
   });
   let lost = 0;
-  const kept: Disposable[] = [];
+  const keepAlives: Disposable[] = [];
   // Stagger the keep-alives over a third of the TTL, as with many independent clients.
-  const beganMs = performance.now();
-  await eachOf(LEASES, async (i) => {
-    const dueMs = beganMs + ((LEASE_TTL_MS / 3) * i) / LEASES;
+  const startedMs = performance.now();
+  await forEachConcurrent(LEASES, async (i) => {
+    const dueMs = startedMs + ((LEASE_TTL_MS / 3) * i) / LEASES;
     if (dueMs > performance.now()) await sleep(dueMs - performance.now());
     const lease = await store.leases.keepAlive(ids[i]!);
     lease.signal.addEventListener('abort', () => lost++);
-    kept.push(lease);
+    keepAlives.push(lease);
   });
-  const before = usage(pids);
+  const before = sampleUsage(pids);
   await sleep(Math.max(seconds * 1_000, LEASE_TTL_MS));
-  const after = usage(pids);
+  const after = sampleUsage(pids);
   if (lost > 0) throw new Error(`${lost} of ${LEASES} leases ended although they were kept alive`);
   emit({
     peer: 'kvorum',
@@ -148,23 +148,23 @@ async function leases(cluster: KvorumCluster, seconds: number, emit: Emit): Prom
     rssMb: after.rssMb,
     note: `one node, fsync: renewals of leases of ${LEASE_TTL_MS / 1_000} s; RSS grew by ${(after.rssMb - before.rssMb).toFixed(0)} MiB`,
   });
-  for (const lease of kept) lease[Symbol.dispose]();
+  for (const lease of keepAlives) lease[Symbol.dispose]();
 }
 
 const keyOf = (i: number): string => `watched/${String(i).padStart(6, '0')}`;
 
 /** Runs `work` for 0 to `count` - 1 with bounded concurrency. */
-async function eachOf(count: number, work: (i: number) => Promise<void>): Promise<void> {
+async function forEachConcurrent(count: number, work: (i: number) => Promise<void>): Promise<void> {
   let next = 0;
   const worker = async (): Promise<void> => {
     for (let i = next++; i < count; i = next++) await work(i);
   };
-  await Promise.all(Array.from({ length: AT_ONCE }, worker));
+  await Promise.all(Array.from({ length: CONCURRENCY }, worker));
 }
 
-async function arrived(seen: Uint32Array, put: Uint32Array): Promise<void> {
-  const end = performance.now() + ARRIVE_LIMIT_MS;
-  while (seen.some((count, i) => count < put[i]!)) {
+async function waitForEvents(seen: Uint32Array, putCounts: Uint32Array): Promise<void> {
+  const end = performance.now() + EVENT_TIMEOUT_MS;
+  while (seen.some((count, i) => count < putCounts[i]!)) {
     if (performance.now() > end) throw new Error('events are missing');
     await sleep(10);
   }
@@ -191,7 +191,7 @@ class Usage {
  * Samples the cumulative CPU time and current RSS of the processes.
  * REQUIRES: /proc.
  */
-function usage(pids: readonly number[]): Usage {
+function sampleUsage(pids: readonly number[]): Usage {
   let ticks = 0;
   for (const pid of pids) {
     const stat = readFileSync(`/proc/${pid}/stat`, 'utf8');

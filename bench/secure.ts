@@ -15,17 +15,17 @@ import { type CertificateAndKey, issueCertificate, makeAuthority } from '../src/
 import { connect } from '../src/index.ts';
 import { readTlsFiles } from '../src/tls/tls_files.ts';
 import { MANY_CALLERS } from './cluster.ts';
+import { compareInterleaved } from './interleaved.ts';
 import { type KvorumCluster, startKvorum } from './kvorum_cluster.ts';
 import { median } from './latency.ts';
 import { makeKeys, makeValues, type Operation } from './load.ts';
-import { eventually, forkChild, freePorts, processorMs, stopChild } from './processes.ts';
+import { cpuTimeMs, eventually, forkChild, freePorts, stopChild } from './processes.ts';
 import type { BenchOptions, Emit } from './result.ts';
-import { compareInTurns } from './turns.ts';
 
 const KEYS = 10_000;
 const CONNECTIONS = 300;
 const CONNECTION_ROUNDS = 3;
-const START_LIMIT_MS = 30_000;
+const START_TIMEOUT_MS = 30_000;
 const TLS_SERVER = fileURLToPath(new URL('./tls_server.js', import.meta.url));
 const HOST = '127.0.0.1';
 const PASSWORD = randomBytes(12).toString('hex');
@@ -58,7 +58,7 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
     throw error;
   });
   try {
-    await enforceRights(secure);
+    await enableAuth(secure);
     const store = await connect({ ...secure.options, user: 'bench', password: PASSWORD });
     try {
       const note = '1 KiB values, three nodes, fsync; with mutual TLS, rights, JWT and audit, and without';
@@ -66,7 +66,7 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
         (to: KvorumCluster['store']): Operation =>
         (n) =>
           to.put(keys[n % KEYS]!, values[n % values.length]!);
-      await compareInTurns(emit, options, 'writes', `secure put ${MANY_CALLERS}`, note, [
+      await compareInterleaved(emit, options, 'writes', `secure put ${MANY_CALLERS}`, note, [
         ['kvorum', put(store)],
         ['kvorum plain', put(plain.store)],
       ]);
@@ -74,7 +74,7 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
         (from: KvorumCluster['store']): Operation =>
         (n) =>
           from.get(keys[n % KEYS]!);
-      await compareInTurns(emit, options, 'reads', `secure get linearizable ${MANY_CALLERS}`, note, [
+      await compareInterleaved(emit, options, 'reads', `secure get linearizable ${MANY_CALLERS}`, note, [
         ['kvorum', get(store)],
         ['kvorum plain', get(plain.store)],
       ]);
@@ -99,27 +99,27 @@ async function measureConnections(emit: Emit, secure: KvorumCluster, secrets: Se
     // Reuse one secure context, as Kvorum's client does.
     const secureContext = createSecureContext(readTlsFiles(secrets.client).options);
     const [endpoint = ''] = secure.options.endpoints;
-    const ends: readonly [string, number, number][] = [
+    const servers: readonly [string, number, number][] = [
       ['kvorum', Number(endpoint.split(':').at(-1)), secure.pids[0] ?? 0],
       ['node:tls', port, bare.pid ?? 0],
     ];
-    for (const [, to] of ends)
-      await eventually(START_LIMIT_MS, () => connectTimes(CONNECTIONS / 10, to, secureContext));
-    const spent = ends.map((): number[] => []);
-    const spentByServer = ends.map((): number[] => []);
+    for (const [, to] of servers)
+      await eventually(START_TIMEOUT_MS, () => connectTimes(CONNECTIONS / 10, to, secureContext));
+    const totalCpuMs = servers.map((): number[] => []);
+    const serverCpuMs = servers.map((): number[] => []);
     for (let round = 0; round < CONNECTION_ROUNDS; round++) {
-      for (const [i, [, to, pid]] of ends.entries()) {
-        const serverBefore = processorMs(pid);
-        const before = serverBefore + processorMs(process.pid);
+      for (const [i, [, to, pid]] of servers.entries()) {
+        const serverBefore = cpuTimeMs(pid);
+        const before = serverBefore + cpuTimeMs(process.pid);
         await connectTimes(CONNECTIONS, to, secureContext);
-        spent[i]!.push(processorMs(pid) + processorMs(process.pid) - before);
-        spentByServer[i]!.push(processorMs(pid) - serverBefore);
+        totalCpuMs[i]!.push(cpuTimeMs(pid) + cpuTimeMs(process.pid) - before);
+        serverCpuMs[i]!.push(cpuTimeMs(pid) - serverBefore);
       }
     }
-    for (const [i, [peer]] of ends.entries())
-      emit({ peer, case: 'secure connection', cpuMs: median(spent[i]!) / CONNECTIONS, note });
-    for (const [i, [peer]] of ends.entries())
-      emit({ peer, case: 'secure connection, server', cpuMs: median(spentByServer[i]!) / CONNECTIONS });
+    for (const [i, [peer]] of servers.entries())
+      emit({ peer, case: 'secure connection', cpuMs: median(totalCpuMs[i]!) / CONNECTIONS, note });
+    for (const [i, [peer]] of servers.entries())
+      emit({ peer, case: 'secure connection, server', cpuMs: median(serverCpuMs[i]!) / CONNECTIONS });
   } finally {
     await stopChild(bare);
   }
@@ -144,7 +144,7 @@ function makeSecrets(directory: string): Secrets {
     writeFileSync(path, text, { mode: 0o600 });
     return path;
   };
-  const saveBoth = (name: string, { certificatePem, keyPem }: CertificateAndKey) => ({
+  const saveCertAndKey = (name: string, { certificatePem, keyPem }: CertificateAndKey) => ({
     certFile: save(`${name}.pem`, certificatePem),
     keyFile: save(`${name}-key.pem`, keyPem),
   });
@@ -155,18 +155,18 @@ function makeSecrets(directory: string): Secrets {
   const client = issueCertificate(authority, { commonName: 'bench', usage: 'client', nowMs });
   const bare = issueCertificate(authority, { commonName: 'bare', usage: 'node', hosts: [HOST], nowMs });
   return {
-    client: { caFile, ...saveBoth('client', client) },
-    node: { caFile, ...saveBoth('bare', bare) },
+    client: { caFile, ...saveCertAndKey('client', client) },
+    node: { caFile, ...saveCertAndKey('bare', bare) },
     flagsOf(id) {
       const uris = [`kvorum://main/${id}`];
-      const made = issueCertificate(authority, {
+      const issued = issueCertificate(authority, {
         commonName: `node-${id}`,
         usage: 'node',
         hosts: [HOST],
         uris,
         nowMs,
       });
-      const { certFile, keyFile } = saveBoth(`node-${id}`, made);
+      const { certFile, keyFile } = saveCertAndKey(`node-${id}`, issued);
       const token = `jwt,pub-key=${publicFile},priv-key=${privateFile},sign-method=ES256,ttl=10m`;
       return [
         ...['--cert-file', certFile, '--key-file', keyFile, '--trusted-ca-file', caFile],
@@ -177,7 +177,7 @@ function makeSecrets(directory: string): Secrets {
   };
 }
 
-async function enforceRights({ store: { auth } }: KvorumCluster): Promise<void> {
+async function enableAuth({ store: { auth } }: KvorumCluster): Promise<void> {
   await auth.addUser('root', PASSWORD);
   await auth.grantRole('root', 'root');
   await auth.addRole('bench');

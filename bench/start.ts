@@ -14,11 +14,11 @@ const STARTS_PER_ROUND = 5;
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
   const node = await startKvorum(options, { count: 1 });
   const program = (code: string): string[] => ['--input-type=module', '--eval', code];
-  const opens = `const { open } = await import('${PACKAGE}'); await (await open({ memory: true })).close();`;
+  const openScript = `const { open } = await import('${PACKAGE}'); await (await open({ memory: true })).close();`;
   const cases = [
     { peer: 'floor', name: 'start import', args: program('0') },
     { peer: 'kvorum', name: 'start import', args: program(`import '${PACKAGE}';`) },
-    { peer: 'kvorum', name: 'start import and open', args: program(opens) },
+    { peer: 'kvorum', name: 'start import and open', args: program(openScript) },
     {
       peer: 'kvorum',
       name: 'start command',
@@ -29,15 +29,21 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
     const timesMs = cases.map((): number[] => []);
     for (let start = 0; start < options.rounds * STARTS_PER_ROUND; start++) {
       for (const [i, { args }] of cases.entries()) {
-        const beganMs = performance.now();
+        const startedMs = performance.now();
         // An empty environment: NODE_OPTIONS or NODE_EXTRA_CA_CERTS would add their own start-up time.
         execFileSync(process.execPath, args, { env: {} });
-        timesMs[i]!.push(performance.now() - beganMs);
+        timesMs[i]!.push(performance.now() - startedMs);
       }
     }
     for (const [i, { peer, name }] of cases.entries()) {
-      const tookMs = median(timesMs[i]!);
-      emit({ peer, case: name, opsPerSecond: 1_000 / tookMs, p50Us: tookMs * 1_000, note: 'whole process' });
+      const medianMs = median(timesMs[i]!);
+      emit({
+        peer,
+        case: name,
+        opsPerSecond: 1_000 / medianMs,
+        p50Us: medianMs * 1_000,
+        note: 'whole process',
+      });
     }
   } finally {
     await node.stop();

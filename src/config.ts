@@ -8,12 +8,12 @@
 
 import type { z } from 'zod';
 import { KvError } from './errors.ts';
-import { nearestOf } from './foundation/did_you_mean.ts';
+import { findSimilarWord } from './foundation/did_you_mean.ts';
 import { isObject } from './foundation/is_object.ts';
 import { clip, describeIssue } from './foundation/schema_issues.ts';
 import { addressSchema, configSchema, SECTIONS } from './settings/config_schema.ts';
+import { redactConfig } from './settings/redacted_config.ts';
 import { withCurrentSections } from './settings/renamed_section.ts';
-import { shownConfig } from './settings/shown_config.ts';
 
 const KIB = 1024;
 
@@ -43,15 +43,15 @@ export type ConfigInput = z.input<typeof configSchema> & {
  * Validates settings and fills in defaults.
  * @throws KvError CONFIG_INVALID that lists each invalid setting, its value and the allowed values
  */
-export function parseConfig(given: unknown): Config {
-  const input = isObject(given) ? withCurrentSections(given) : given;
+export function parseConfig(fullName: unknown): Config {
+  const input = isObject(fullName) ? withCurrentSections(fullName) : fullName;
   const result = configSchema.safeParse(input ?? {});
   if (!result.success) {
     const { issues } = result.error;
-    const shown = shownConfig(input);
+    const redacted = redactConfig(input);
     const problems = issues
       .slice(0, MAX_PROBLEMS)
-      .map((issue) => clip(problemOf(issue, shown), MAX_PROBLEM_LENGTH));
+      .map((issue) => clip(problemOf(issue, redacted), MAX_PROBLEM_LENGTH));
     if (issues.length > MAX_PROBLEMS) problems.push(`and ${issues.length - MAX_PROBLEMS} more`);
     throw new KvError('CONFIG_INVALID', `wrong configuration: ${problems.join('; ')}`, {
       details: { setting: settingOf(issues[0]!) },
@@ -79,7 +79,7 @@ export function parseConfig(given: unknown): Config {
       { details: { setting: 'server.maxFrameBytes' } },
     );
   }
-  checkOneSecret(config.nats);
+  checkSecretSources(config.nats);
   return deepFreeze(config);
 }
 
@@ -87,13 +87,13 @@ export function parseConfig(given: unknown): Config {
  * Rejects a secret that is set both inline and as a file.
  * @throws KvError CONFIG_INVALID
  */
-function checkOneSecret({ password, passwordFile, token, tokenFile }: Config['nats']): void {
-  const twice = [
+function checkSecretSources({ password, passwordFile, token, tokenFile }: Config['nats']): void {
+  const conflict = [
     ['password', password, passwordFile],
     ['token', token, tokenFile],
   ].find(([, value, file]) => value !== undefined && file !== undefined);
-  if (twice === undefined) return;
-  const [name] = twice;
+  if (conflict === undefined) return;
+  const [name] = conflict;
   throw new KvError(
     'CONFIG_INVALID',
     `wrong configuration: nats.${name} and nats.${name}File are both set, allowed: one of them`,
@@ -109,23 +109,23 @@ function settingOf(issue: z.core.$ZodIssue): string {
 
 /** Formats an unknown setting with a hint: the likely intended name, or its correct section. */
 function unknownSetting(section: string, name: string): string {
-  const given = section === '' ? name : `${section}.${name}`;
-  const near = nearestOf(name, namesIn(section));
-  if (near !== undefined) return `${given} (did you mean ${near}?)`;
-  const home = Object.keys(SECTIONS).find((one) => namesIn(one).includes(name));
-  return home === undefined ? given : `${given} (it belongs to ${home})`;
+  const fullName = section === '' ? name : `${section}.${name}`;
+  const closest = findSimilarWord(name, namesIn(section));
+  if (closest !== undefined) return `${fullName} (did you mean ${closest}?)`;
+  const owningSection = Object.keys(SECTIONS).find((one) => namesIn(one).includes(name));
+  return owningSection === undefined ? fullName : `${fullName} (it belongs to ${owningSection})`;
 }
 
 /** Returns the setting names in a section, or the section names if `section` is empty. */
 const namesIn = (section: string): string[] =>
   Object.keys(section === '' ? SECTIONS : (SECTIONS[section as keyof typeof SECTIONS]?.shape ?? {}));
 
-function problemOf(issue: z.core.$ZodIssue, shown: unknown): string {
+function problemOf(issue: z.core.$ZodIssue, redacted: unknown): string {
   if (issue.code === 'unrecognized_keys') {
     const path = issue.path.map(String).join('.');
     return `unknown setting ${issue.keys.map((key) => unknownSetting(path, key)).join(', ')}`;
   }
-  return describeIssue(issue, shown, 'configuration');
+  return describeIssue(issue, redacted, 'configuration');
 }
 
 function deepFreeze<T extends object>(value: T): T {

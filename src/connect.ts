@@ -13,7 +13,7 @@ import type { Dial } from './streams/byte_stream.ts';
 import { dialTcpUnref } from './streams/net_streams.ts';
 
 /** Decoding options: a codec for values, and text keys. */
-type Form<V> = KeyForm & { readonly codec?: Codec<V> | undefined };
+type DecodingOptions<V> = KeyForm & { readonly codec?: Codec<V> | undefined };
 type TextKeys = { readonly keys: 'utf8' };
 type AnyStore<V> = Store<Value, Uint8Array, Uint8Array | string> | Store<V, V, Uint8Array | string>;
 
@@ -29,12 +29,12 @@ export function connect<V>(
 export function connect<V>(options: ConnectOptions & { codec: Codec<V> }): Promise<Store<V, V>>;
 export function connect(options: ConnectOptions & TextKeys): Promise<Store<Value, Uint8Array, string>>;
 export function connect(options: ConnectOptions): Promise<Store>;
-export async function connect<V>(options: ConnectOptions & Form<V>): Promise<AnyStore<V>> {
+export async function connect<V>(options: ConnectOptions & DecodingOptions<V>): Promise<AnyStore<V>> {
   // Validate first, because JavaScript callers may omit the options.
   if (options?.nats === undefined) parseEndpoints(options?.endpoints);
   const { codec, keys, nats, ...rest } = options;
   const textKeys = wantsTextKeys({ keys });
-  const store = await (nats === undefined ? overTcp(rest) : overNats(rest, nats));
+  const store = await (nats === undefined ? connectOverTcp(rest) : connectOverNats(rest, nats));
   const withKeys = textKeys ? store.withTextKeys() : store;
   return codec === undefined ? withKeys : withKeys.withCodec(codec);
 }
@@ -43,18 +43,18 @@ export async function connect<V>(options: ConnectOptions & Form<V>): Promise<Any
  * Returns the node addresses and a dialer, which uses TLS if `tls` or an https:// endpoint requests it.
  * @throws KvError INVALID_ARGUMENT, CONFIG_INVALID
  */
-export async function wayTo({
+export async function resolveTransport({
   endpoints: given,
   tls,
 }: Pick<ConnectOptions, 'endpoints' | 'tls'>): Promise<{ endpoints: readonly string[]; dial: Dial }> {
   const { addresses: endpoints, secure } = parseEndpoints(given);
-  const isAsked = tls !== undefined && tls !== false;
-  if ((isAsked && secure === false) || (tls === false && secure === true))
+  const wantsTls = tls !== undefined && tls !== false;
+  if ((wantsTls && secure === false) || (tls === false && secure === true))
     throw new KvError(
       'INVALID_ARGUMENT',
       `endpoints begin with http${secure ? 's' : ''}://, and tls says otherwise`,
     );
-  if (!isAsked && secure !== true) return { endpoints, dial: dialTcpUnref };
+  if (!wantsTls && secure !== true) return { endpoints, dial: dialTcpUnref };
   const options = typeof tls === 'object' ? tls : {};
   TLS_OPTIONS.check(options);
   // Imported lazily, because plaintext clients do not need it.
@@ -62,20 +62,20 @@ export async function wayTo({
   return { endpoints, dial: tlsDialer(options) };
 }
 
-async function overTcp(options: ConnectOptions): Promise<Store> {
-  const way = await wayTo(options);
-  let forget: (() => void) | undefined;
-  const store = await connectWith({ ...options, endpoints: way.endpoints }, realPorts(), {
+async function connectOverTcp(options: ConnectOptions): Promise<Store> {
+  const transport = await resolveTransport(options);
+  let unregister: (() => void) | undefined;
+  const store = await connectWith({ ...options, endpoints: transport.endpoints }, realPorts(), {
     background: unrefPorts(),
-    dial: way.dial,
-    onClose: () => forget?.(),
+    dial: transport.dial,
+    onClose: () => unregister?.(),
   });
-  forget = closeOnExit({ isBusy: () => false, close: () => store.close() });
+  unregister = closeOnExit({ isBusy: () => false, close: () => store.close() });
   return store;
 }
 
 /** Connects through NATS. This is the only place where a client loads the NATS library. */
-async function overNats(options: ConnectOptions, nats: NatsConnectOptions): Promise<Store> {
+async function connectOverNats(options: ConnectOptions, nats: NatsConnectOptions): Promise<Store> {
   NATS_OPTIONS.check(nats);
   const { cluster = 'main', ...server } = nats;
   if (options.endpoints !== undefined)

@@ -5,7 +5,7 @@
  */
 import { resolve } from 'node:path';
 import { MemoryNetwork } from '../transports/memory.ts';
-import { withinOptions } from './client/requests/call_options.ts';
+import { withSignalAndTimeout } from './client/requests/call_options.ts';
 import { OPEN_OPTIONS } from './client/requests/option_names.ts';
 import { type KeyForm, wantsTextKeys } from './client/requests/text_keys.ts';
 import { createStore } from './client/store.ts';
@@ -16,7 +16,7 @@ import { closeOnExit, keepProcessAlive } from './embedded/close_on_exit.ts';
 import { EmbeddedChannel } from './embedded/embedded_channel.ts';
 import { isError, KvError } from './errors.ts';
 import { VERSION } from './foundation/version.ts';
-import { foundAlone } from './node/directory/founding.ts';
+import { singleNodeIdentity } from './node/directory/founding.ts';
 import { KvorumNode } from './node/node.ts';
 import { type Logger, silentLogger } from './observability/logger.ts';
 import type { Tracer } from './observability/tracing/tracer.ts';
@@ -79,10 +79,10 @@ export async function open(options: OpenOptions): Promise<EmbeddedStore | Embedd
   OPEN_OPTIONS.check(options);
   const textKeys = wantsTextKeys(options);
   // The store's background timers do not keep the process alive, so hold it open during startup.
-  return keepProcessAlive(() => openHere(options, textKeys));
+  return keepProcessAlive(() => openEmbedded(options, textKeys));
 }
 
-async function openHere(
+async function openEmbedded(
   options: OpenOptions,
   textKeys: boolean,
 ): Promise<EmbeddedStore | EmbeddedStore<string>> {
@@ -90,7 +90,7 @@ async function openHere(
   const ports = unrefPorts();
   const config = parseConfig(options.config);
   const address = 'embedded:0';
-  let ended: KvError | undefined;
+  let fatalError: KvError | undefined;
   const shared =
     options.readers === undefined || options.readers === 0 ? undefined : new SharedReads(options.readers);
   const node = await KvorumNode.start({
@@ -103,23 +103,23 @@ async function openHere(
     pid: process.pid,
     rssBytes: () => process.memoryUsage.rss(),
     create: async () =>
-      foundAlone(ports.random, { peerAddress: address, clientAddress: address }, config.storage.tree),
+      singleNodeIdentity(ports.random, { peerAddress: address, clientAddress: address }, config.storage.tree),
     transport: (identity) => new MemoryNetwork({ ports }).transport(identity.nodeId),
     endpoints: [],
     batching: 'turn',
     embedded: true,
     shared,
     onEnd: (error) => {
-      ended = error;
+      fatalError = error;
     },
   });
   try {
-    await node.whenLed(OPEN_TIMEOUT_MS);
+    await node.waitForLeader(OPEN_TIMEOUT_MS);
     await node.whenApplied(OPEN_TIMEOUT_MS);
     await node.whenExpired();
   } catch (error) {
     await node.stop();
-    throw ended ?? error;
+    throw fatalError ?? error;
   }
   const readers = shared === undefined ? undefined : new StoreReaders(shared, node, config, ports);
   // Calls use referenced timers, so that a pending call keeps the process alive.
@@ -127,7 +127,7 @@ async function openHere(
   const channel = new EmbeddedChannel(
     node.service,
     () => {
-      forget();
+      unregister();
       return keepProcessAlive(async () => {
         await readers?.close();
         await node.stop();
@@ -141,7 +141,7 @@ async function openHere(
     ports: callPorts,
     maxSessionResults: config.limits.maxSessionResults,
   });
-  const forget = closeOnExit({ isBusy: () => node.pending || channel.busy, close: () => store.close() });
+  const unregister = closeOnExit({ isBusy: () => node.pending || channel.busy, close: () => store.close() });
   const threads = readers?.threads ?? [];
   return textKeys
     ? withReaders(store.withTextKeys(), node, threads, callPorts.timers)
@@ -194,7 +194,7 @@ function withReaders<K>(
     getMany: async (keys: readonly Key[], options: CallOptions = {}): Promise<(Uint8Array | undefined)[]> => {
       const { revision } = node.service.status();
       const running = readers.filter((reader) => reader.running);
-      return withinOptions(options, false, timers, () =>
+      return withSignalAndTimeout(options, false, timers, () =>
         getMany(keys, revision, running, (key) => store.get(key, { revision })),
       );
     },

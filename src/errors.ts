@@ -152,7 +152,7 @@ export function messageOf(thrown: unknown): string {
 }
 
 /** Returns whether an error reports on-disk corruption. */
-export function isDamage(error: unknown): boolean {
+export function isCorruptionError(error: unknown): boolean {
   return error instanceof KvError && error.code === 'CORRUPT';
 }
 

@@ -5,7 +5,7 @@ import type { Ports } from './ports.ts';
 
 /** The longest delay that Node.js timers support (about 24 days). A longer one would fire immediately. */
 const MAX_TIMER_MS = 2 ** 31 - 1;
-const settled = Promise.resolve();
+const resolvedPromise = Promise.resolve();
 
 export function realPorts(): Ports {
   return portsWith((timer) => timer);
@@ -18,20 +18,20 @@ export function unrefPorts(): Ports {
   return { ...portsWith((timer) => timer.unref()), background: true };
 }
 
-function portsWith(made: (timer: NodeJS.Timeout) => NodeJS.Timeout): Ports {
+function portsWith(configureTimer: (timer: NodeJS.Timeout) => NodeJS.Timeout): Ports {
   return {
     clock: { wallMs: () => Date.now(), monotonicMs: () => performance.now() },
     timers: {
       after(delayMs, run) {
-        const timer = made(setTimeout(run, Math.min(delayMs, MAX_TIMER_MS)));
+        const timer = configureTimer(setTimeout(run, Math.min(delayMs, MAX_TIMER_MS)));
         return { cancel: () => clearTimeout(timer) };
       },
       every(intervalMs, run) {
-        const timer = made(setInterval(run, intervalMs));
+        const timer = configureTimer(setInterval(run, intervalMs));
         return { cancel: () => clearInterval(timer) };
       },
       // A microtask without the bookkeeping of queueMicrotask.
-      soon: (run) => void settled.then(run),
+      soon: (run) => void resolvedPromise.then(run),
       afterIo: (run) => void setImmediate(run),
     },
     random: { next: () => Math.random(), bytes: (count) => randomBytes(count) },

@@ -109,27 +109,27 @@ const NO_BYTES = new Uint8Array(0);
  * Returns whether the bytes are borrowed from a memtable, whose shared memory is reused. Records read from
  * the tree own their bytes.
  */
-export function isLent(bytes: Uint8Array): boolean {
+export function isBorrowed(bytes: Uint8Array): boolean {
   return bytes.buffer instanceof SharedArrayBuffer;
 }
 
 /** Copies a record if its bytes are borrowed, otherwise returns it unchanged. */
 export function ownedRecord(record: StoredRecord): StoredRecord {
-  return isLent(record.value) || isLent(record.key) ? copyRecord(record) : record;
+  return isBorrowed(record.value) || isBorrowed(record.key) ? copyRecord(record) : record;
 }
 
 /** Copies a record and its bytes, so that it can outlive the current event loop turn. */
 export function copyRecord(record: StoredRecord): StoredRecord {
-  return copyWith(record, record.value.length === 0 ? NO_BYTES : new Uint8Array(record.value));
+  return copyWithValue(record, record.value.length === 0 ? NO_BYTES : new Uint8Array(record.value));
 }
 
 /** Copies a record, leaving the value empty. */
 export function copyWithoutValue(record: StoredRecord): StoredRecord {
-  return copyWith(record, NO_BYTES);
+  return copyWithValue(record, NO_BYTES);
 }
 
 /** Copies a record, using a `value` that the caller has already copied. */
-export function copyWith(record: StoredRecord, value: Uint8Array): StoredRecord {
+export function copyWithValue(record: StoredRecord, value: Uint8Array): StoredRecord {
   return {
     // Avoid `slice()`: on a Buffer it returns a view, not a copy.
     key: new Uint8Array(record.key),

@@ -16,10 +16,10 @@ import { type Config, type ConfigInput, parseConfig } from './config.ts';
 import { KvError } from './errors.ts';
 import { VERSION } from './foundation/version.ts';
 import type { KvService } from './node/calls/kv_service.ts';
-import { foundAlone, foundTogether } from './node/directory/founding.ts';
+import { AddressReconciler } from './node/directory/address_reconciler.ts';
+import { initialMemberIdentity, singleNodeIdentity } from './node/directory/founding.ts';
 import type { Identity } from './node/directory/identity.ts';
-import { joinedConfiguration, keepPromoting } from './node/directory/joining.ts';
-import { OwnAddresses } from './node/directory/own_addresses.ts';
+import { joinedConfiguration, startAutoPromotion } from './node/directory/joining.ts';
 import { KvorumNode } from './node/node.ts';
 import type { Logger } from './observability/logger.ts';
 import type { Tracer } from './observability/tracing/tracer.ts';
@@ -27,27 +27,27 @@ import { realPorts } from './real_ports.ts';
 import { type AuditTrail, openAuditTrail } from './server/audit_trail.ts';
 import { callObservers } from './server/call_observers.ts';
 import { openDoors } from './server/doors.ts';
-import { checkFounders, type Founders, ownIdIn, withOwnId } from './server/founders.ts';
+import { checkFounders, type Founders, requireOwnId, withOwnId } from './server/founders.ts';
 import { type JoinOptions, joinCluster } from './server/join.ts';
 import { serverMetrics } from './server/metrics/server_metrics.ts';
-import { PeerReports } from './server/peer_reports.ts';
+import { PeerEventLogger } from './server/peer_event_logger.ts';
 import {
+  type NetworkOptions,
   natsNameIn,
   natsNameOfNode,
   openBus,
-  ownPlaces,
+  ownPeerAddresses,
   peerWays,
-  type WaysOptions,
 } from './server/peer_ways.ts';
 import { openProbes, type Probes } from './server/probes.ts';
-import { type Guards, openGuards } from './server/security/guards.ts';
 import { warnOfInsecurePorts } from './server/security/insecure_ports.ts';
 import { warnIfReadable } from './server/security/readable_directory.ts';
+import { openSecurity, type ServerSecurity } from './server/security/server_security.ts';
 import { CallActivity } from './service/call_activity.ts';
-import { CallerRates } from './service/limits/caller_rates.ts';
+import { CallerRateLimiter } from './service/limits/caller_rates.ts';
 import { FailedLogins } from './service/limits/failed_logins.ts';
-import { RequestRates } from './service/limits/request_rates.ts';
-import { type Middleware, throughPipeline } from './service/pipeline.ts';
+import { QuotaRateLimiter } from './service/limits/quota_rate_limiter.ts';
+import { type Middleware, withMiddleware } from './service/pipeline.ts';
 import { NodeDisk } from './storage/disk/node_disk.ts';
 import type { MemberAddRequest } from './wire/messages/messages.ts';
 
@@ -101,22 +101,27 @@ export interface Server {
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address taken, cluster to join not
  * reachable)
  */
-export async function startServer(given: ServerOptions): Promise<Server> {
+export async function startServer(input: ServerOptions): Promise<Server> {
   const ports = realPorts();
-  const config = parseConfig(given.config);
+  const config = parseConfig(input.config);
   const addresses = await resolveListenAddresses(config.server);
-  const founders = withOwnId(given.founders, addresses.peerAdvertise ?? addresses.peerListen);
-  const options = { ...given, founders };
+  const founders = withOwnId(input.founders, addresses.peerAdvertise ?? addresses.peerListen);
+  const options = { ...input, founders };
   const bus = openBus(config, ports, options.logger);
   if (addresses.peerListen === undefined && bus === undefined)
     throw new KvError('CONFIG_INVALID', 'server.peerListen is none, and nats.servers names no other way');
-  let guards: Guards | undefined;
+  let guards: ServerSecurity | undefined;
   let probes: Probes | undefined;
   try {
     probes = await openProbes(config.probes, ports, options.logger);
-    guards = await openGuards(config, ports, options.logger);
+    guards = await openSecurity(config, ports, options.logger);
     warnOfInsecurePorts(config, addresses, options.logger);
-    return await startOn({ config, addresses, bus, peerTls: guards.peerTls, ports }, options, guards, probes);
+    return await startNodeAndDoors(
+      { config, addresses, bus, peerTls: guards.peerTls, ports },
+      options,
+      guards,
+      probes,
+    );
   } catch (error) {
     await probes?.close();
     guards?.close();
@@ -125,10 +130,10 @@ export async function startServer(given: ServerOptions): Promise<Server> {
   }
 }
 
-async function startOn(
-  base: WaysOptions,
+async function startNodeAndDoors(
+  base: NetworkOptions,
   options: ServerOptions,
-  guards: Guards,
+  guards: ServerSecurity,
   probes: Probes,
 ): Promise<Server> {
   const { config, addresses, bus, peerTls, ports } = base;
@@ -137,7 +142,7 @@ async function startOn(
     end = resolve;
   });
   const activity = new CallActivity(ports.clock);
-  let onReplaced: AuditTrail['replaced'] = () => undefined;
+  let onReplaced: AuditTrail['recordReplacement'] = () => undefined;
   const node = await KvorumNode.start({
     // Resolve the path now, because the application may change its working directory.
     path: resolve(options.path),
@@ -165,11 +170,11 @@ async function startOn(
     tracer: options.tracer,
   });
   probes.opened(node);
-  peerTls?.expectNode(node.identity.nodeId);
+  peerTls?.checkOwnCertificate(node.identity.nodeId);
   warnIfReadable(resolve(options.path), options.logger);
   const natsName = bus === undefined ? undefined : natsNameOfNode(config, node.identity);
   const own = ownAddressesOf(options, node.identity.nodeId, addresses, natsName);
-  const ownAddresses = new OwnAddresses({
+  const ownAddresses = new AddressReconciler({
     node,
     addresses: own,
     ports,
@@ -178,7 +183,7 @@ async function startOn(
   });
   await ownAddresses.start();
   const metrics = serverMetrics({ node, guards, ports, logger: options.logger });
-  const rates = new RequestRates(() => node.service.quotas.inForce(), ports.clock);
+  const rates = new QuotaRateLimiter(() => node.service.quotas.inForce(), ports.clock);
   const stopNode = async (error: unknown): Promise<never> => {
     ownAddresses.stop();
     metrics.close();
@@ -189,12 +194,14 @@ async function startOn(
   const { clock } = ports;
   const observers = callObservers({ config, logger, clock, service: node.service, tracer });
   const audit = await openAuditTrail(config.audit, { ports, logger, ...node.identity }).catch(stopNode);
-  onReplaced = audit.replaced;
-  const limits = [new FailedLogins(config.rates), new CallerRates(config.rates), rates];
+  onReplaced = audit.recordReplacement;
+  const limits = [new FailedLogins(config.rates), new CallerRateLimiter(config.rates), rates];
   audit.addMetrics(metrics.registry);
   const counters = [metrics.calls, activity, ...observers];
-  const around = [...counters, ...audit.middleware, ...(options.middleware ?? []), ...limits];
-  const service = activity.around(audit.around(throughPipeline(node.service, ports.clock, around)));
+  const middlewareChain = [...counters, ...audit.middleware, ...(options.middleware ?? []), ...limits];
+  const service = activity.wrapService(
+    audit.wrapService(withMiddleware(node.service, ports.clock, middlewareChain)),
+  );
   const traces = tracer !== undefined;
   const parts = { service, metrics: metrics.registry, tls: guards.tls, life: probes.life, traces };
   const doors = await openDoors(options, base, parts).catch(async (error) => {
@@ -202,7 +209,7 @@ async function startOn(
     return stopNode(error);
   });
   probes.serve(doors.pages);
-  const promotion = keepPromoting(node, ports, options.logger);
+  const promotion = startAutoPromotion(node, ports, options.logger);
   return {
     nodeId: node.identity.nodeId,
     clusterId: node.identity.clusterId,
@@ -211,7 +218,7 @@ async function startOn(
     etcdAddress: doors.etcdAddress,
     service: node.service,
     ended,
-    whenLed: (timeoutMs) => node.whenLed(timeoutMs),
+    whenLed: (timeoutMs) => node.waitForLeader(timeoutMs),
     async stop() {
       await probes.drain(node);
       promotion.stop();
@@ -230,14 +237,14 @@ async function startOn(
   };
 }
 
-async function createIdentity(options: ServerOptions, base: WaysOptions): Promise<Identity> {
+async function createIdentity(options: ServerOptions, base: NetworkOptions): Promise<Identity> {
   const { join, joinAs, learner, founders, logger } = options;
   const { config, addresses, bus, ports } = base;
   const { tree } = config.storage;
   // A joining node has no id yet, so it gets a random name.
-  const unnamed =
+  const defaultName =
     join === undefined ? 'node-1' : `node-${Buffer.from(ports.random.bytes(4)).toString('hex')}`;
-  const natsName = config.nats.node ?? natsNameIn(addresses.peerAdvertise) ?? unnamed;
+  const natsName = config.nats.node ?? natsNameIn(addresses.peerAdvertise) ?? defaultName;
   const own = ownAddressesOf(options, founders?.id, addresses, bus === undefined ? undefined : natsName);
   if (join !== undefined) {
     const ways = peerWays(base, natsName);
@@ -255,10 +262,10 @@ async function createIdentity(options: ServerOptions, base: WaysOptions): Promis
       await Promise.all(ways.map((way) => way.close()));
     }
   }
-  if (founders === undefined) return foundAlone(ports.random, own, tree);
-  const id = ownIdIn(founders);
+  if (founders === undefined) return singleNodeIdentity(ports.random, own, tree);
+  const id = requireOwnId(founders);
   checkFounders(founders.members);
-  return foundTogether(id, founders.members, tree);
+  return initialMemberIdentity(id, founders.members, tree);
 }
 
 /**
@@ -273,14 +280,14 @@ function ownAddressesOf(
 ): MemberAddRequest {
   const listed = founders?.members.find(({ id }) => id === nodeId);
   return {
-    peerAddress: addresses.peerAdvertise ?? listed?.peerAddress ?? ownPlaces(addresses, natsName),
+    peerAddress: addresses.peerAdvertise ?? listed?.peerAddress ?? ownPeerAddresses(addresses, natsName),
     clientAddress: addresses.clientAdvertise ?? listed?.clientAddress ?? addresses.clientListen,
   };
 }
 
 function makeTransport(
   identity: Identity,
-  base: WaysOptions,
+  base: NetworkOptions,
   { founders, logger }: ServerOptions,
 ): StreamTransport {
   const { config, ports } = base;
@@ -293,7 +300,7 @@ function makeTransport(
     maxFrameBytes: peerFrameBytes(config),
     ports,
     listed,
-    onEvent: new PeerReports(logger, ports.clock).onEvent,
+    onEvent: new PeerEventLogger(logger, ports.clock).onEvent,
   });
 }
 

@@ -5,6 +5,7 @@
 export type { ConfigInput } from './config.ts';
 export { KvError } from './errors.ts';
 export type { CheckResult, Undecided, Verdict } from './history/check_result.ts';
+export { pictureHtml } from './history/html_diagram.ts';
 export { type CheckOptions, checkHistory } from './history/linearizability.ts';
 export {
   type EventType,
@@ -14,7 +15,6 @@ export {
   parseHistory,
 } from './history/model/history.ts';
 export { MODEL_NAMES, MODELS, type Model } from './history/model/models.ts';
-export { pictureHtml } from './history/picture.ts';
 export { resultText, sceneOfResult } from './history/report.ts';
 export type { Scene } from './history/scene.ts';
 export { type SchedulerLimits, SimulationError } from './sim/core/scheduler.ts';

@@ -7,7 +7,7 @@ import {
   isWildcard,
   parseAddress,
   parseEndpoints,
-  reachedBy,
+  resolveWildcard,
 } from '../src/foundation/address.ts';
 import { connect } from '../src/index.ts';
 import { codeOf, failureOf } from './outcomes.ts';
@@ -56,13 +56,13 @@ test('the same place is known in other spellings, and at another port it is anot
 });
 
 test('a wildcard gets the host by which somebody came, and every other address stays', () => {
-  assert.is(reachedBy('0.0.0.0:7400', '10.0.0.7'), '10.0.0.7:7400');
-  assert.is(reachedBy('[::]:7400', '::ffff:10.0.0.7'), '10.0.0.7:7400');
-  assert.is(reachedBy('[::]:7400', 'fd00::7'), '[fd00::7]:7400');
-  assert.is(reachedBy('node-1:7400', '10.0.0.7'), 'node-1:7400');
+  assert.is(resolveWildcard('0.0.0.0:7400', '10.0.0.7'), '10.0.0.7:7400');
+  assert.is(resolveWildcard('[::]:7400', '::ffff:10.0.0.7'), '10.0.0.7:7400');
+  assert.is(resolveWildcard('[::]:7400', 'fd00::7'), '[fd00::7]:7400');
+  assert.is(resolveWildcard('node-1:7400', '10.0.0.7'), 'node-1:7400');
   // What is local to a link means something else on the next machine.
-  assert.is(reachedBy('[::]:7400', 'fe80::7%eth0'), '[::]:7400');
-  assert.is(reachedBy('0.0.0.0:7400', undefined), '0.0.0.0:7400');
+  assert.is(resolveWildcard('[::]:7400', 'fe80::7%eth0'), '[::]:7400');
+  assert.is(resolveWildcard('0.0.0.0:7400', undefined), '0.0.0.0:7400');
 });
 
 test('what is given to find nodes by is a list of addresses, or refused with how it is written', async () => {

@@ -1,7 +1,7 @@
 /** Times as people type them. */
 import * as assert from 'uvu/assert';
 import { KvError } from '../src/errors.ts';
-import { millisecondsOf, shownTime } from '../src/foundation/durations.ts';
+import { formatDuration, parseDurationMs } from '../src/foundation/durations.ts';
 import { test } from './suite.ts';
 
 test('with a unit, in any case and with a space; without one they are milliseconds', () => {
@@ -15,11 +15,11 @@ test('with a unit, in any case and with a space; without one they are millisecon
     ['2d', 172_800_000],
     ['30000', 30_000],
   ];
-  for (const [text, ms] of typed) assert.is(millisecondsOf('--ttl', text), ms, text);
-  assert.is(millisecondsOf('touch', '0', 0), 0);
+  for (const [text, ms] of typed) assert.is(parseDurationMs('--ttl', text), ms, text);
+  assert.is(parseDurationMs('touch', '0', 0), 0);
   for (const text of ['', '5x', '-5s', 's', '0', '1e3', '5s5', '9999999999999d']) {
     assert.throws(
-      () => millisecondsOf('--ttl', text),
+      () => parseDurationMs('--ttl', text),
       (error: unknown) => error instanceof KvError && error.message.includes('500ms, 5s, 10m or 2h'),
       text,
     );
@@ -27,7 +27,7 @@ test('with a unit, in any case and with a space; without one they are millisecon
 });
 
 test('are shown exactly', () => {
-  assert.equal([30, 1_000, 90_500, 5_400_000, 0].map(shownTime), [
+  assert.equal([30, 1_000, 90_500, 5_400_000, 0].map(formatDuration), [
     '30 ms',
     '1 s',
     '1 min 30 s 500 ms',

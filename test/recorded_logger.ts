@@ -1,10 +1,10 @@
 /** A logger that keeps its lines, for tests that ask what an operator is told. */
-import type { Facts, Logger } from '../src/observability/logger.ts';
+import type { LogFields, Logger } from '../src/observability/logger.ts';
 
 export interface RecordedLine {
   readonly level: 'debug' | 'info' | 'warn' | 'error';
   readonly message: string;
-  readonly facts: Facts | undefined;
+  readonly facts: LogFields | undefined;
 }
 
 export class RecordedLogger implements Logger {
@@ -15,16 +15,16 @@ export class RecordedLogger implements Logger {
     return this.lines.filter((line) => line.level === level).map(({ message }) => message);
   }
 
-  debug(message: string, facts?: Facts): void {
+  debug(message: string, facts?: LogFields): void {
     this.lines.push({ level: 'debug', message, facts });
   }
-  info(message: string, facts?: Facts): void {
+  info(message: string, facts?: LogFields): void {
     this.lines.push({ level: 'info', message, facts });
   }
-  warn(message: string, facts?: Facts): void {
+  warn(message: string, facts?: LogFields): void {
     this.lines.push({ level: 'warn', message, facts });
   }
-  error(message: string, facts?: Facts): void {
+  error(message: string, facts?: LogFields): void {
     this.lines.push({ level: 'error', message, facts });
   }
 }

@@ -44,7 +44,7 @@ const MIB = 1024 * 1024;
 const HEALTHY: LinkFault = {};
 
 /** A frame in flight. `due` becomes true once its delay has elapsed. */
-interface Flight {
+interface InFlightFrame {
   readonly target: MemoryTransport;
   readonly payload: Uint8Array;
   due: boolean;
@@ -54,7 +54,7 @@ interface Flight {
 class Link {
   readonly from: MemoryTransport;
   /** In-flight frames start at index `head`. Earlier slots are empty. */
-  queue: (Flight | undefined)[] = [];
+  queue: (InFlightFrame | undefined)[] = [];
   head = 0;
   queuedBytes = 0;
   fault: LinkFault = HEALTHY;
@@ -101,7 +101,7 @@ export class MemoryNetwork {
       const link = transport.links.get(to);
       if (link === undefined) continue;
       link.fault = fault;
-      this.#pump(link);
+      this.#deliverDue(link);
     }
   }
 
@@ -157,16 +157,16 @@ export class MemoryNetwork {
   }
 
   /** @internal Schedules a frame for delivery. Returns false if a fault drops it. */
-  carry(link: Link, target: MemoryTransport, payload: Uint8Array): boolean {
+  transmit(link: Link, target: MemoryTransport, payload: Uint8Array): boolean {
     const fault = link.fault;
     if (fault.blocked === true) return false;
     if (fault.dropRate !== undefined && this.#random.next() < fault.dropRate) return false;
-    const flight: Flight = { target, payload, due: false };
-    link.queue.push(flight);
+    const frame: InFlightFrame = { target, payload, due: false };
+    link.queue.push(frame);
     link.queuedBytes += payload.length;
     const arrive = () => {
-      flight.due = true;
-      this.#pump(link);
+      frame.due = true;
+      this.#deliverDue(link);
     };
     const delayMs = fault.delayMs ?? 0;
     if (delayMs > 0) this.#timers.after(delayMs, arrive);
@@ -175,10 +175,10 @@ export class MemoryNetwork {
   }
 
   /** Delivers the due frames at the head of the link's queue. */
-  #pump(link: Link): void {
+  #deliverDue(link: Link): void {
     while (link.fault.held !== true) {
-      const flight = link.queue[link.head];
-      if (flight === undefined || !flight.due) return;
+      const frame = link.queue[link.head];
+      if (frame === undefined || !frame.due) return;
       link.queue[link.head++] = undefined;
       if (link.head === link.queue.length) {
         link.queue.length = 0;
@@ -187,9 +187,9 @@ export class MemoryNetwork {
         link.queue = link.queue.slice(link.head);
         link.head = 0;
       }
-      link.queuedBytes -= flight.payload.length;
+      link.queuedBytes -= frame.payload.length;
       if (link.fault.blocked === true) link.from.countDropped();
-      else flight.target.deliver(link.from.id, flight.payload);
+      else frame.target.deliver(link.from.id, frame.payload);
     }
   }
 }
@@ -254,7 +254,7 @@ class MemoryTransport implements Transport {
       this.links.set(to, link);
     }
     const payload = joinParts(parts, length);
-    if (this.#network.carry(link, target, payload)) {
+    if (this.#network.transmit(link, target, payload)) {
       this.#framesSent++;
       this.#bytesSent += length;
     } else this.#framesDropped++;

@@ -8,11 +8,11 @@
 
 import { KvError } from '../src/errors.ts';
 import { isNatsName, natsAddress, natsNameOf } from '../src/foundation/address.ts';
-import { type Bus, type BusSubscription, cutOff } from '../src/nats/bus.ts';
+import { type Bus, type BusSubscription, disconnectedMessage } from '../src/nats/bus.ts';
 import { BusStreams } from '../src/nats/bus_streams.ts';
 import { subjectsOf } from '../src/nats/subjects.ts';
 import type { Ports } from '../src/ports.ts';
-import type { PeerSocket, PeerVoucher, PeerWay, WayEvents } from './way.ts';
+import type { ConnectorEvents, PeerConnector, PeerIdentity, PeerSocket } from './connector.ts';
 
 /**
  * Flow control window per peer. Large enough for snapshots over high-latency links, and well below the NATS
@@ -20,7 +20,7 @@ import type { PeerSocket, PeerVoucher, PeerWay, WayEvents } from './way.ts';
  */
 const WINDOW_BYTES = 4 * 1024 * 1024;
 
-export interface NatsWayOptions {
+export interface NatsConnectorOptions {
   readonly bus: Bus;
   readonly cluster: string;
   /** This node's name in subjects. */
@@ -28,26 +28,26 @@ export interface NatsWayOptions {
   readonly ports: Ports;
 }
 
-export class NatsWay implements PeerWay {
+export class NatsConnector implements PeerConnector {
   readonly scheme = 'nats';
-  readonly #options: NatsWayOptions;
+  readonly #options: NatsConnectorOptions;
   readonly #streams: BusStreams;
   readonly #subject: (to: string, from: string) => string;
   readonly #subscription: BusSubscription;
-  #events: WayEvents | undefined;
-  #forget: (() => void) | undefined;
+  #events: ConnectorEvents | undefined;
+  #unsubscribe: (() => void) | undefined;
 
   /** @throws KvError CONFIG_INVALID */
-  constructor(options: NatsWayOptions) {
+  constructor(options: NatsConnectorOptions) {
     const { bus, cluster, name, ports } = options;
     if (!isNatsName(name))
       throw new KvError('CONFIG_INVALID', `the name ${JSON.stringify(name)} can't be part of a subject`);
     this.#options = options;
     this.#subject = subjectsOf(cluster).peer;
     this.#streams = new BusStreams(bus, ports, WINDOW_BYTES);
-    const own = this.#subject(name, '');
-    this.#subscription = bus.subscribe(`${own}*`, (message) => {
-      const peer = natsAddress(message.subject.slice(own.length));
+    const inboxPrefix = this.#subject(name, '');
+    this.#subscription = bus.subscribe(`${inboxPrefix}*`, (message) => {
+      const peer = natsAddress(message.subject.slice(inboxPrefix.length));
       const accept = this.#events?.accept;
       this.#streams.receive(message, message.subject, accept, peer);
     });
@@ -57,28 +57,28 @@ export class NatsWay implements PeerWay {
     const { bus, name } = this.#options;
     const peer = natsNameOf(address);
     if (peer === undefined) throw new KvError('INVALID_ARGUMENT', `${address} is not nats://NAME`);
-    if (!bus.connected) throw new KvError('UNAVAILABLE', `this node has ${cutOff(bus)}`);
+    if (!bus.connected) throw new KvError('UNAVAILABLE', `this node has ${disconnectedMessage(bus)}`);
     const to = this.#subject(peer, name);
     const stream = this.#streams.dial({ to, from: this.#subject(name, peer), remote: natsAddress(peer) });
     stream.on('connect', ready);
     return stream;
   }
 
-  async listen(events: WayEvents): Promise<string> {
+  async listen(events: ConnectorEvents): Promise<string> {
     this.#events = events;
     const { bus, name } = this.#options;
-    this.#forget = bus.onChange((connected) => {
+    this.#unsubscribe = bus.onChange((connected) => {
       if (connected) events.restored();
     });
     return natsAddress(name);
   }
 
-  vouchesFor(socket: PeerSocket): PeerVoucher {
+  verifierFor(socket: PeerSocket): PeerIdentity {
     return { address: socket.remoteAddress };
   }
 
   async close(): Promise<void> {
-    this.#forget?.();
+    this.#unsubscribe?.();
     this.#streams.close();
     this.#subscription.close();
   }

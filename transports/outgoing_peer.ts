@@ -13,19 +13,19 @@
  */
 
 import { KvError } from '../src/errors.ts';
-import { peerPlaces } from '../src/foundation/address.ts';
+import { splitPeerAddress } from '../src/foundation/address.ts';
 import type { TimerHandle } from '../src/ports.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import { Backoff } from './backoff.ts';
+import { type PeerIdentity, type PeerSocket, stripPlainScheme } from './connector.ts';
 import {
   CLOSED_BY_PEER,
-  NOT_RENEWED,
   PeerConnection,
   type PeerConnectionSettings,
+  RENEWAL_TIMED_OUT,
 } from './peer_connection.ts';
 import { decodeWelcome, encodeHello, encodeRefusal } from './peer_handshake.ts';
 import { PeerTraffic } from './peer_traffic.ts';
-import { type PeerSocket, type PeerVoucher, recordedPlace } from './way.ts';
 
 export interface OutgoingPeerSettings extends PeerConnectionSettings {
   readonly id: NodeId;
@@ -33,36 +33,36 @@ export interface OutgoingPeerSettings extends PeerConnectionSettings {
   readonly reconnectMinMs: number;
   readonly reconnectMaxMs: number;
   readonly refusedRetryMs: number;
-  readonly betterWayMs: number;
+  readonly preferredEndpointRetryMs: number;
   /** Fallback peer addresses, tried after the registered address until the peer has been reached. */
   readonly listed: ReadonlyMap<NodeId, string>;
   /**
    * Connects to an endpoint and calls `ready` once the socket is writable.
    * @throws KvError if the attempt cannot be started.
    */
-  readonly dial: (place: string, ready: () => void) => PeerSocket;
+  readonly dial: (endpoint: string, ready: () => void) => PeerSocket;
   /** Returns the connector's evidence of the remote peer's identity, if any. */
-  readonly vouchesFor: (place: string, socket: PeerSocket) => PeerVoucher | undefined;
+  readonly verifierFor: (endpoint: string, socket: PeerSocket) => PeerIdentity | undefined;
   /** Returns the plaintext fallback for an endpoint, or undefined if none is allowed. */
-  readonly plainAlternativeTo: (place: string) => string | undefined;
+  readonly plainAlternativeTo: (endpoint: string) => string | undefined;
 }
 
 export interface OutgoingPeerEvents {
-  connected(place: string): void;
+  connected(endpoint: string): void;
   /** An established connection was lost. */
   disconnected(reason: string): void;
   /** None of the peer's endpoints responded. */
   unreachable(): void;
   /** A connection attempt failed. The next one starts after `retryMs`. */
-  failed(error: KvError, retryMs: number, place: string): void;
-  /** A connection was created. Its `gone` promise resolves when the socket closes. */
+  failed(error: KvError, retryMs: number, endpoint: string): void;
+  /** A connection was created. Its `socketClosed` promise resolves when the socket closes. */
   opened(connection: PeerConnection): void;
 }
 
 /** Maximum delay before probing a peer's new address. */
-const MOVED_MS = 500;
+const NEW_ADDRESS_PROBE_MS = 500;
 /** Maximum time that frames are held while a connection is replaced. Below the election timeout. */
-const HAND_OVER_MS = 300;
+const HANDOVER_TIMEOUT_MS = 300;
 const RENEWAL_ATTEMPTS = 3;
 const HUNG_UP = 'it hung up on the TLS handshake, as a node does whose peerTls.mode is off';
 
@@ -79,7 +79,7 @@ interface RenewalFailure {
   readonly isDistrusted: boolean;
 }
 
-interface Outcome {
+interface AttemptCallbacks {
   established(attempt: Attempt): void;
   /** `refusal` is set if either side rejected the handshake. */
   closed(attempt: Attempt, reason: string, refusal: KvError | undefined): void;
@@ -89,13 +89,13 @@ export class OutgoingPeer {
   readonly id: NodeId;
   readonly traffic = new PeerTraffic();
   /** The peer's registered endpoints, most preferred first. */
-  #places: readonly string[];
+  #endpoints: readonly string[];
   /** Fallback endpoints from the configuration. */
-  readonly #listed: readonly string[];
+  readonly #fallbackEndpoints: readonly string[];
   /** Index into `#candidates` of the next endpoint to dial. */
-  #turn = 0;
+  #candidateIndex = 0;
   /** The last endpoint that worked. Kept because a new address may be wrong or not yet live. */
-  #answeredAt: string | undefined;
+  #lastGoodEndpoint: string | undefined;
   readonly #settings: OutgoingPeerSettings;
   readonly #events: OutgoingPeerEvents;
   readonly #backoff: Backoff;
@@ -103,16 +103,16 @@ export class OutgoingPeer {
   #current: Attempt | undefined;
   #retry: TimerHandle | undefined;
   /** A pending replacement for the active connection: a better endpoint or a TLS renewal. */
-  #better: Attempt | undefined;
-  #betterTimer: TimerHandle | undefined;
+  #replacement: Attempt | undefined;
+  #probeTimer: TimerHandle | undefined;
   #renewal: Promise<boolean> | undefined;
   #establishedMs = 0;
   #closed = false;
 
   constructor(id: NodeId, address: string, settings: OutgoingPeerSettings, events: OutgoingPeerEvents) {
     this.id = id;
-    this.#places = peerPlaces(address);
-    this.#listed = peerPlaces(settings.listed.get(id) ?? address);
+    this.#endpoints = splitPeerAddress(address);
+    this.#fallbackEndpoints = splitPeerAddress(settings.listed.get(id) ?? address);
     this.#settings = settings;
     this.#events = events;
     this.#backoff = new Backoff(settings.reconnectMinMs, settings.reconnectMaxMs, settings.ports.random);
@@ -127,13 +127,13 @@ export class OutgoingPeer {
   }
 
   /** Returns whether the endpoint is registered for this peer. */
-  isAt(place: string): boolean {
-    return this.#places.includes(place);
+  hasEndpoint(endpoint: string): boolean {
+    return this.#endpoints.includes(endpoint);
   }
 
   /** The peer's endpoints from the membership record and from the initial member list. */
-  get knownPlaces(): readonly string[] {
-    return [...this.#places, ...this.#listed];
+  get knownEndpoints(): readonly string[] {
+    return [...this.#endpoints, ...this.#fallbackEndpoints];
   }
 
   /** False when there is no connection or its queue is full. */
@@ -150,15 +150,15 @@ export class OutgoingPeer {
   connect(): void {
     this.#retry = undefined;
     if (this.#closed) return;
-    const place = this.#candidates[this.#turn] ?? this.#places[0]!;
+    const endpoint = this.#candidates[this.#candidateIndex] ?? this.#endpoints[0]!;
     try {
-      this.#current = this.#open(place, {
-        established: (attempt) => this.#use(attempt),
-        closed: (attempt, reason, refusal) => this.#lost(attempt, reason, refusal),
+      this.#current = this.#open(endpoint, {
+        established: (attempt) => this.#activate(attempt),
+        closed: (attempt, reason, refusal) => this.#onClosed(attempt, reason, refusal),
       });
     } catch (error) {
       if (!(error instanceof KvError)) throw error;
-      this.#retryLater(error, place);
+      this.#retryLater(error, endpoint);
     }
   }
 
@@ -167,23 +167,23 @@ export class OutgoingPeer {
    * The peer may move only when it restarts, and until then it needs this node's responses, for example to
    * commit as leader.
    */
-  moveTo(address: string): void {
-    const places = peerPlaces(address);
-    if (places.join() === this.#places.join()) return;
-    this.#places = places;
+  updateAddress(address: string): void {
+    const endpoints = splitPeerAddress(address);
+    if (endpoints.join() === this.#endpoints.join()) return;
+    this.#endpoints = endpoints;
     if (this.connected) {
-      this.#lookForBetter(MOVED_MS);
+      this.#scheduleProbe(NEW_ADDRESS_PROBE_MS);
       return;
     }
     this.#backoff.reset();
     // Aborting a pending attempt increments the index, so -1 selects the first new endpoint.
-    this.#turn = this.#current === undefined ? 0 : -1;
+    this.#candidateIndex = this.#current === undefined ? 0 : -1;
     if (this.#current !== undefined) this.#current.connection.destroy('the address changed');
-    else this.hurry();
+    else this.retryNow();
   }
 
   /** Skips the remaining backoff delay, if any. */
-  hurry(): void {
+  retryNow(): void {
     if (this.#retry === undefined) return;
     this.#retry.cancel();
     this.connect();
@@ -205,22 +205,22 @@ export class OutgoingPeer {
   close(reason: string): void {
     this.#closed = true;
     this.#retry?.cancel();
-    this.#betterTimer?.cancel();
-    this.#better?.connection.destroy(reason);
+    this.#probeTimer?.cancel();
+    this.#replacement?.connection.destroy(reason);
     this.#current?.connection.destroy(reason);
   }
 
   async #renew(): Promise<boolean> {
     for (let attempt = 1; ; attempt++) {
-      const before = this.#current;
-      if (this.#closed || before?.connection.encrypted !== true || !before.connection.established)
+      const previous = this.#current;
+      if (this.#closed || previous?.connection.encrypted !== true || !previous.connection.established)
         return true;
-      const failure = await this.#openBeside(before.place);
+      const failure = await this.#openReplacement(previous.place);
       if (failure === undefined || this.#closed) return true;
       const { error, isRefusal, isDistrusted } = failure;
-      if (!this.connected) this.#retryLater(error, before.place);
+      if (!this.connected) this.#retryLater(error, previous.place);
       else if (isRefusal && !isDistrusted)
-        this.#events.failed(error, this.#settings.betterWayMs, before.place);
+        this.#events.failed(error, this.#settings.preferredEndpointRetryMs, previous.place);
       else if (isDistrusted || attempt === RENEWAL_ATTEMPTS) this.#current?.connection.close(error.message);
       // Retry: the peer may have reloaded its certificates during the handshake.
       else continue;
@@ -229,23 +229,23 @@ export class OutgoingPeer {
   }
 
   /** Opens a second connection to the endpoint and switches to it. Resolves to the failure, if any. */
-  #openBeside(place: string): Promise<RenewalFailure | undefined> {
-    const other = this.#better;
-    this.#better = undefined;
+  #openReplacement(endpoint: string): Promise<RenewalFailure | undefined> {
+    const other = this.#replacement;
+    this.#replacement = undefined;
     other?.connection.destroy('the connection in use is renewed');
     return new Promise((resolve) => {
-      this.#better = this.#open(place, {
+      this.#replacement = this.#open(endpoint, {
         established: (attempt) => {
           this.#switchTo(attempt);
           resolve(undefined);
         },
         closed: (attempt, reason, refusal) => {
-          if (this.#better !== attempt) {
-            this.#lost(attempt, reason, refusal);
+          if (this.#replacement !== attempt) {
+            this.#onClosed(attempt, reason, refusal);
             return;
           }
-          this.#better = undefined;
-          const error = refusal ?? new KvError('UNAVAILABLE', `${place}: ${reason}`);
+          this.#replacement = undefined;
+          const error = refusal ?? new KvError('UNAVAILABLE', `${endpoint}: ${reason}`);
           resolve({ error, isRefusal: refusal !== undefined, isDistrusted: attempt.isDistrusted });
         },
       });
@@ -253,40 +253,45 @@ export class OutgoingPeer {
   }
 
   get #candidates(): readonly string[] {
-    const known = this.#answeredAt;
-    const others = known === undefined ? this.#listed : this.isAt(known) ? [] : [known, ...this.#listed];
-    return [...new Set([...this.#places, ...others])].flatMap((place) => {
-      const plain = this.#settings.plainAlternativeTo(place);
-      return plain === undefined ? [place] : [place, plain];
+    const lastGood = this.#lastGoodEndpoint;
+    const others =
+      lastGood === undefined
+        ? this.#fallbackEndpoints
+        : this.hasEndpoint(lastGood)
+          ? []
+          : [lastGood, ...this.#fallbackEndpoints];
+    return [...new Set([...this.#endpoints, ...others])].flatMap((endpoint) => {
+      const plain = this.#settings.plainAlternativeTo(endpoint);
+      return plain === undefined ? [endpoint] : [endpoint, plain];
     });
   }
 
-  #open(place: string, outcome: Outcome): Attempt {
+  #open(endpoint: string, callbacks: AttemptCallbacks): Attempt {
     const settings = this.#settings;
     let refusal: KvError | undefined;
     let isReady = false;
-    const socket = settings.dial(place, () => {
+    const socket = settings.dial(endpoint, () => {
       isReady = true;
-      const claim = { id: this.id, places: [recordedPlace(place)] };
-      const objection = settings.vouchesFor(place, socket)?.objectionTo?.(claim);
-      if (objection === undefined) {
+      const claim = { id: this.id, places: [stripPlainScheme(endpoint)] };
+      const rejection = settings.verifierFor(endpoint, socket)?.verifyClaim?.(claim);
+      if (rejection === undefined) {
         connection.sendHandshake(encodeHello(settings.clusterId, settings.id, this.id));
         return;
       }
-      const { code, message } = objection;
-      refusal = new KvError(code, `refused ${place}: ${message}`);
+      const { code, message } = rejection;
+      refusal = new KvError(code, `refused ${endpoint}: ${message}`);
       attempt.isDistrusted = true;
       connection.refuse(encodeRefusal(code, message), 'refused');
     });
     const connection = new PeerConnection(socket, settings, {
       handshake: (payload) => {
-        refusal = this.#refusalIn(payload, place);
+        refusal = this.#checkWelcome(payload, endpoint);
         if (refusal !== undefined) {
           connection.close('refused');
           return;
         }
         connection.establish();
-        outcome.established(attempt);
+        callbacks.established(attempt);
       },
       data: () => {
         throw new KvError('PROTOCOL', 'data from the accepting end');
@@ -295,120 +300,120 @@ export class OutgoingPeer {
       answered: (roundTripMs) => this.traffic.roundTripSeconds.observe(roundTripMs / 1_000),
       closed: (reason) => {
         const hungUp = connection.encrypted && !isReady && reason === CLOSED_BY_PEER;
-        outcome.closed(attempt, hungUp ? HUNG_UP : reason, refusal);
+        callbacks.closed(attempt, hungUp ? HUNG_UP : reason, refusal);
       },
     });
-    const attempt: Attempt = { connection, place, isDistrusted: false };
+    const attempt: Attempt = { connection, place: endpoint, isDistrusted: false };
     this.#events.opened(connection);
     return attempt;
   }
 
-  #refusalIn(payload: Uint8Array, place: string): KvError | undefined {
-    const answer = decodeWelcome(payload);
-    if ('code' in answer) return new KvError(answer.code, `refused by ${place}: ${answer.message}`);
-    const { clusterId, id } = answer;
+  #checkWelcome(payload: Uint8Array, endpoint: string): KvError | undefined {
+    const response = decodeWelcome(payload);
+    if ('code' in response) return new KvError(response.code, `refused by ${endpoint}: ${response.message}`);
+    const { clusterId, id } = response;
     if (clusterId === this.#settings.clusterId && id === this.id) return undefined;
-    return new KvError('CLUSTER_MISMATCH', `${place} is node ${id} of cluster ${clusterId}`);
+    return new KvError('CLUSTER_MISMATCH', `${endpoint} is node ${id} of cluster ${clusterId}`);
   }
 
-  #use(attempt: Attempt): void {
+  #activate(attempt: Attempt): void {
     this.#current = attempt;
     this.#establishedMs = this.#settings.ports.clock.monotonicMs();
-    this.#answeredAt = recordedPlace(attempt.place);
-    this.#turn = 0;
+    this.#lastGoodEndpoint = stripPlainScheme(attempt.place);
+    this.#candidateIndex = 0;
     this.#events.connected(attempt.place);
-    this.#lookForBetter();
+    this.#scheduleProbe();
   }
 
-  #lost({ connection, place }: Attempt, reason: string, refusal: KvError | undefined): void {
+  #onClosed({ connection, place }: Attempt, reason: string, refusal: KvError | undefined): void {
     // This connection has already been replaced.
     if (this.#current !== undefined && this.#current.connection !== connection) {
-      if (reason === NOT_RENEWED) this.#events.disconnected(reason);
+      if (reason === RENEWAL_TIMED_OUT) this.#events.disconnected(reason);
       return;
     }
     this.#current = undefined;
     if (connection.established) {
-      const livedMs = this.#settings.ports.clock.monotonicMs() - this.#establishedMs;
+      const uptimeMs = this.#settings.ports.clock.monotonicMs() - this.#establishedMs;
       // Reset the backoff only after a stable connection, so that a flapping one is not redialed at full
       // speed.
-      if (livedMs >= this.#settings.reconnectMaxMs) this.#backoff.reset();
+      if (uptimeMs >= this.#settings.reconnectMaxMs) this.#backoff.reset();
       this.#events.disconnected(reason);
-    } else if (refusal === undefined && !this.#closed && this.#isLastOfRound) this.#events.unreachable();
+    } else if (refusal === undefined && !this.#closed && this.#isLastCandidate) this.#events.unreachable();
     // Do not redial yet: the peer closes the old connection when it accepts the replacement.
-    if (this.#better !== undefined) return;
+    if (this.#replacement !== undefined) return;
     const error = refusal ?? new KvError('UNAVAILABLE', `${place}: ${reason}`);
     this.#retryLater(error, place, connection.established);
   }
 
-  get #isLastOfRound(): boolean {
-    return this.#turn + 1 >= this.#candidates.length;
+  get #isLastCandidate(): boolean {
+    return this.#candidateIndex + 1 >= this.#candidates.length;
   }
 
-  #retryLater(error: KvError, place: string, wasEstablished = false): void {
+  #retryLater(error: KvError, endpoint: string, wasEstablished = false): void {
     if (this.#closed) return;
     const { refusedRetryMs, ports } = this.#settings;
     let retryMs = 0;
-    if (wasEstablished || this.#isLastOfRound) {
-      this.#turn = 0;
+    if (wasEstablished || this.#isLastCandidate) {
+      this.#candidateIndex = 0;
       retryMs = this.#backoff.nextMs();
       if (error.code !== 'UNAVAILABLE') retryMs = Math.max(retryMs, refusedRetryMs);
-    } else this.#turn++;
+    } else this.#candidateIndex++;
     this.#retry = ports.timers.after(retryMs, () => this.connect());
-    this.#events.failed(error, retryMs, place);
+    this.#events.failed(error, retryMs, endpoint);
   }
 
   /** Probes better endpoints periodically, until the preferred one is in use. */
-  #lookForBetter(firstMs = Number.POSITIVE_INFINITY): void {
-    this.#betterTimer?.cancel();
-    const { betterWayMs, ports } = this.#settings;
-    if (this.#closed || this.#current?.place === this.#places[0]) return;
-    const waitMs = Math.min(firstMs, betterWayMs) * (0.5 + ports.random.next() / 2);
-    this.#betterTimer = ports.timers.after(waitMs, () => this.#tryBetter(0));
+  #scheduleProbe(firstMs = Number.POSITIVE_INFINITY): void {
+    this.#probeTimer?.cancel();
+    const { preferredEndpointRetryMs, ports } = this.#settings;
+    if (this.#closed || this.#current?.place === this.#endpoints[0]) return;
+    const waitMs = Math.min(firstMs, preferredEndpointRetryMs) * (0.5 + ports.random.next() / 2);
+    this.#probeTimer = ports.timers.after(waitMs, () => this.#probeEndpoint(0));
   }
 
-  #tryBetter(at: number): void {
-    const place = this.#places[at];
-    const isBetter = place !== undefined && place !== this.#current?.place;
-    if (!this.connected || this.#better !== undefined || !isBetter) {
-      this.#lookForBetter();
+  #probeEndpoint(at: number): void {
+    const endpoint = this.#endpoints[at];
+    const isBetter = endpoint !== undefined && endpoint !== this.#current?.place;
+    if (!this.connected || this.#replacement !== undefined || !isBetter) {
+      this.#scheduleProbe();
       return;
     }
     try {
-      this.#better = this.#open(place, {
+      this.#replacement = this.#open(endpoint, {
         established: (attempt) => this.#switchTo(attempt),
         closed: (attempt, reason, refusal) => {
-          if (this.#better === attempt)
-            this.#notBetter(at, refusal ?? new KvError('UNAVAILABLE', `${place}: ${reason}`));
-          else this.#lost(attempt, reason, refusal);
+          if (this.#replacement === attempt)
+            this.#onProbeFailed(at, refusal ?? new KvError('UNAVAILABLE', `${endpoint}: ${reason}`));
+          else this.#onClosed(attempt, reason, refusal);
         },
       });
     } catch (error) {
       if (!(error instanceof KvError)) throw error;
-      this.#tryBetter(at + 1);
+      this.#probeEndpoint(at + 1);
     }
   }
 
-  #notBetter(at: number, error: KvError): void {
-    this.#better = undefined;
+  #onProbeFailed(at: number, error: KvError): void {
+    this.#replacement = undefined;
     if (this.#closed) return;
-    if (this.connected) this.#tryBetter(at + 1);
-    else this.#retryLater(error, this.#places[at] ?? '');
+    if (this.connected) this.#probeEndpoint(at + 1);
+    else this.#retryLater(error, this.#endpoints[at] ?? '');
   }
 
   #switchTo(attempt: Attempt): void {
-    const before = this.#current?.connection;
-    this.#better = undefined;
+    const previous = this.#current?.connection;
+    this.#replacement = undefined;
     this.#current = attempt;
-    const isSamePlace = recordedPlace(this.#answeredAt ?? '') === recordedPlace(attempt.place);
-    if (before?.established === true && isSamePlace && attempt.connection.encrypted) {
+    const isSameEndpoint = stripPlainScheme(this.#lastGoodEndpoint ?? '') === stripPlainScheme(attempt.place);
+    if (previous?.established === true && isSameEndpoint && attempt.connection.encrypted) {
       // Preserve frame order: hold new frames until the peer has drained and closed the old connection.
-      attempt.connection.holdUntil(before.gone);
-      before.renew(HAND_OVER_MS);
-    } else if (before !== undefined) {
+      attempt.connection.corkUntil(previous.socketClosed);
+      previous.renew(HANDOVER_TIMEOUT_MS);
+    } else if (previous !== undefined) {
       // Report a disconnect, because frames in flight on the old connection may be lost.
-      if (before.established) this.#events.disconnected(`it is reached at ${attempt.place} now`);
-      before.close('a better way was found');
+      if (previous.established) this.#events.disconnected(`it is reached at ${attempt.place} now`);
+      previous.close('a better way was found');
     }
-    this.#use(attempt);
+    this.#activate(attempt);
   }
 }

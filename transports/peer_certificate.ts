@@ -12,9 +12,9 @@ import { isIP } from 'node:net';
 import { type CertificateNames, namesOf } from '../src/certificates/names.ts';
 import { OID } from '../src/certificates/object_ids.ts';
 import { natsNameOf, parseAddress } from '../src/foundation/address.ts';
+import type { PeerClaim } from './connector.ts';
 import type { Refusal } from './peer_handshake.ts';
 import { FIRST_PROBE_ID } from './probe.ts';
-import type { PeerClaim } from './way.ts';
 
 export interface PeerCertificateRules {
   /** The cluster name that a certificate's `kvorum://` URI must have, if there is one. */
@@ -23,7 +23,7 @@ export interface PeerCertificateRules {
   readonly allowedHostname?: string | undefined;
 }
 
-export interface ShownCertificate {
+export interface PresentedCertificate {
   /** Undefined if the peer presented no certificate. */
   readonly certificate: X509Certificate | undefined;
   /** The TLS verification error code. Undefined if the certificate is valid and from a trusted CA. */
@@ -32,7 +32,7 @@ export interface ShownCertificate {
 
 const SCHEME = 'kvorum:';
 /** Maximum length of peer-controlled certificate text quoted in a rejection. */
-const MAX_SHOWN_LENGTH = 120;
+const MAX_QUOTED_LENGTH = 120;
 const CONTROL = /\p{Cc}/gu;
 
 const REASONS: Readonly<Record<string, string>> = {
@@ -47,8 +47,8 @@ const UNTRUSTED =
   /^(SELF_SIGNED_CERT_IN_CHAIN|DEPTH_ZERO_SELF_SIGNED_CERT|UNABLE_TO_GET_ISSUER_CERT(_LOCALLY)?|UNABLE_TO_VERIFY_LEAF_SIGNATURE|CERT_SIGNATURE_FAILURE)$/;
 
 /** Returns a rejection if the certificate does not belong to the claimed node, otherwise undefined. */
-export function certificateObjection(
-  { certificate, invalid }: ShownCertificate,
+export function checkPeerCertificate(
+  { certificate, invalid }: PresentedCertificate,
   claim: PeerClaim,
   rules: PeerCertificateRules,
 ): Refusal | undefined {
@@ -61,19 +61,19 @@ export function certificateObjection(
   if (certificate === undefined)
     return refusal(`no certificate; it should be one of the cluster ${rules.cluster}`);
   const names = namesOf(certificate.raw);
-  const shown = `the certificate of ${clipped(names.commonName ?? 'nobody')}`;
+  const description = `the certificate of ${sanitize(names.commonName ?? 'nobody')}`;
   if (invalid !== undefined) {
     const untrusted = 'from an authority that is not in the trusted file of the other node';
-    return refusal(`${shown}, ${UNTRUSTED.test(invalid) ? untrusted : (REASONS[invalid] ?? invalid)}`);
+    return refusal(`${description}, ${UNTRUSTED.test(invalid) ? untrusted : (REASONS[invalid] ?? invalid)}`);
   }
-  const wanted = expected(names, certificate, claim, rules, isProbe);
-  if (wanted === undefined) return undefined;
-  const holds = [...names.uris, ...names.hosts].join(', ');
-  return refusal(`${shown} for ${clipped(holds || 'no name')}; it should be ${wanted}`);
+  const requirement = unmetRequirement(names, certificate, claim, rules, isProbe);
+  if (requirement === undefined) return undefined;
+  const altNames = [...names.uris, ...names.hosts].join(', ');
+  return refusal(`${description} for ${sanitize(altNames || 'no name')}; it should be ${requirement}`);
 }
 
 /** Describes the first requirement that the certificate fails, or returns undefined if it meets all. */
-function expected(
+function unmetRequirement(
   names: CertificateNames,
   certificate: X509Certificate,
   { id, places }: PeerClaim,
@@ -82,27 +82,27 @@ function expected(
 ): string | undefined {
   if (allowedCn !== undefined && names.commonName !== allowedCn)
     return `for the common name ${allowedCn} (peerTls.allowedCn)`;
-  if (allowedHostname !== undefined && !isFor(certificate, allowedHostname))
+  if (allowedHostname !== undefined && !matchesHost(certificate, allowedHostname))
     return `for the host ${allowedHostname} (peerTls.allowedHostname)`;
   const uris = names.uris.filter((uri) => uri.toLowerCase().startsWith(SCHEME));
   // The same CA issues user certificates. They allow only client authentication and name no cluster or host.
-  const isOfUser = certificate.keyUsage?.includes(OID.serverAuth) === false;
-  if (isOfUser || (uris.length === 0 && names.hosts.length === 0))
+  const isUserCertificate = certificate.keyUsage?.includes(OID.serverAuth) === false;
+  if (isUserCertificate || (uris.length === 0 && names.hosts.length === 0))
     return 'for a node: with its cluster or its hosts, and for both ends of a connection';
-  const own = `kvorum://${cluster}`;
-  const isOfCluster = uris.some((uri) => uri === own || uri.startsWith(`${own}/`));
-  if (uris.length > 0 && !isOfCluster) return `for ${isProbe ? own : `${own}/${id}`}`;
+  const clusterUri = `kvorum://${cluster}`;
+  const matchesCluster = uris.some((uri) => uri === clusterUri || uri.startsWith(`${clusterUri}/`));
+  if (uris.length > 0 && !matchesCluster) return `for ${isProbe ? clusterUri : `${clusterUri}/${id}`}`;
   // A probing node has no ID yet. Its ID is checked after it joins.
-  if (isProbe || uris.includes(`${own}/${id}`)) return undefined;
-  if (uris.length > 0 && !uris.includes(own)) return `for ${own}/${id}`;
+  if (isProbe || uris.includes(`${clusterUri}/${id}`)) return undefined;
+  if (uris.length > 0 && !uris.includes(clusterUri)) return `for ${clusterUri}/${id}`;
   const hosts = places
-    .filter((place) => natsNameOf(place) === undefined)
-    .map((place) => parseAddress(place).host);
-  if (hosts.length === 0 || hosts.some((host) => isFor(certificate, host))) return undefined;
-  return `for ${own}/${id}, or for ${hosts.join(' or ')}, where the node is on record`;
+    .filter((endpoint) => natsNameOf(endpoint) === undefined)
+    .map((endpoint) => parseAddress(endpoint).host);
+  if (hosts.length === 0 || hosts.some((host) => matchesHost(certificate, host))) return undefined;
+  return `for ${clusterUri}/${id}, or for ${hosts.join(' or ')}, where the node is on record`;
 }
 
-function isFor(certificate: X509Certificate, host: string): boolean {
+function matchesHost(certificate: X509Certificate, host: string): boolean {
   const name = host.replace(/\.$/, '');
   // Match only subject alternative names. The common name is just a display name.
   const found =
@@ -110,7 +110,7 @@ function isFor(certificate: X509Certificate, host: string): boolean {
   return found !== undefined;
 }
 
-const clipped = (text: string): string => {
+const sanitize = (text: string): string => {
   const clean = text.replace(CONTROL, '?');
-  return clean.length > MAX_SHOWN_LENGTH ? `${clean.slice(0, MAX_SHOWN_LENGTH)}...` : clean;
+  return clean.length > MAX_QUOTED_LENGTH ? `${clean.slice(0, MAX_QUOTED_LENGTH)}...` : clean;
 };

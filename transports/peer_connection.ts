@@ -11,15 +11,15 @@
 import { KvError } from '../src/errors.ts';
 import type { Ports, TimerHandle } from '../src/ports.ts';
 import { FrameDecoder, FrameWriter } from '../src/wire/bytes/frame.ts';
+import type { PeerSocket } from './connector.ts';
 import { KIND_DATA, KIND_PING, KIND_PONG, KIND_RENEW, MAX_HANDSHAKE_BYTES } from './peer_handshake.ts';
-import { PART_SIGN_MS } from './transport.ts';
-import type { PeerSocket } from './way.ts';
+import { RECEIVE_PROGRESS_MS } from './transport.ts';
 
 /** Close reasons that other modules match to distinguish them from generic failures. */
 export const CLOSED_BY_PEER = 'closed by the other end';
 export const REPLACED = 'replaced by a newer connection';
 /** The renewal timed out. Frames in flight may be lost. */
-export const NOT_RENEWED = 'it was not renewed in time';
+export const RENEWAL_TIMED_OUT = 'it was not renewed in time';
 export const TLS_REFUSED = 'it begins with TLS, which this node does not speak (its peerTls.mode is off)';
 
 export interface PeerConnectionSettings {
@@ -64,17 +64,17 @@ export class PeerConnection {
   #keepAlive: TimerHandle | undefined;
   #established = false;
   #closed = false;
-  #heardMs = 0;
+  #lastReceivedMs = 0;
   #checkedMs = 0;
   /** Send time of the oldest unanswered ping, or 0 if there is none. */
-  #pingedMs = 0;
+  #pingSentMs = 0;
   bytesReceived = 0;
   /** Bytes received since the last complete frame. */
-  #partBytes = 0;
-  #partToldMs = 0;
+  #partialFrameBytes = 0;
+  #progressReportedMs = 0;
   /** Resolves when the socket has fully closed. */
-  readonly gone: Promise<void>;
-  readonly #onFrame = (payload: Uint8Array) => this.#frame(payload);
+  readonly socketClosed: Promise<void>;
+  readonly #onFrame = (payload: Uint8Array) => this.#handleFrame(payload);
 
   constructor(socket: PeerSocket, settings: PeerConnectionSettings, events: PeerConnectionEvents) {
     this.#socket = socket;
@@ -86,7 +86,7 @@ export class PeerConnection {
       maxQueuedBytes: settings.maxQueuedBytes,
       schedule: (run) => settings.ports.timers.afterIo(run),
     });
-    this.gone = new Promise((resolve) => {
+    this.socketClosed = new Promise((resolve) => {
       socket.on('close', () => {
         this.close('connection closed');
         this.#deadline?.cancel();
@@ -126,8 +126,8 @@ export class PeerConnection {
     this.#deadline = undefined;
     this.#established = true;
     this.#decoder.setMaxFrameBytes(this.#settings.maxFrameBytes + 1);
-    this.#heardMs = clock.monotonicMs();
-    this.#checkedMs = this.#heardMs;
+    this.#lastReceivedMs = clock.monotonicMs();
+    this.#checkedMs = this.#lastReceivedMs;
     this.#keepAlive = timers.every(this.#settings.keepAliveMs, () => this.#checkAlive());
   }
 
@@ -162,11 +162,11 @@ export class PeerConnection {
     this.#writer.writePayload(RENEW);
     this.#writer.flush();
     this.#deadline?.cancel();
-    this.#deadline = this.#settings.ports.timers.after(limitMs, () => this.destroy(NOT_RENEWED));
+    this.#deadline = this.#settings.ports.timers.after(limitMs, () => this.destroy(RENEWAL_TIMED_OUT));
   }
 
   /** Buffers all writes until `before` resolves. */
-  holdUntil(before: Promise<void>): void {
+  corkUntil(before: Promise<void>): void {
     this.#socket.cork();
     void before.then(() => this.#socket.uncork());
   }
@@ -203,11 +203,11 @@ export class PeerConnection {
   #receive(chunk: Uint8Array): void {
     if (this.#closed) return;
     this.bytesReceived += chunk.length;
-    if (this.#established) this.#heardMs = this.#settings.ports.clock.monotonicMs();
-    this.#partBytes += chunk.length;
+    if (this.#established) this.#lastReceivedMs = this.#settings.ports.clock.monotonicMs();
+    this.#partialFrameBytes += chunk.length;
     try {
       this.#decoder.push(chunk, this.#onFrame);
-      if (this.#partBytes >= LARGE_FRAME_BYTES && !this.#closed) this.#tellReceiving();
+      if (this.#partialFrameBytes >= LARGE_FRAME_BYTES && !this.#closed) this.#reportProgress();
     } catch (error) {
       // Other errors are local bugs and must not be reported as the peer's protocol errors.
       if (!(error instanceof KvError)) throw error;
@@ -216,14 +216,14 @@ export class PeerConnection {
     }
   }
 
-  #tellReceiving(): void {
-    if (!this.#established || this.#heardMs - this.#partToldMs < PART_SIGN_MS) return;
-    this.#partToldMs = this.#heardMs;
+  #reportProgress(): void {
+    if (!this.#established || this.#lastReceivedMs - this.#progressReportedMs < RECEIVE_PROGRESS_MS) return;
+    this.#progressReportedMs = this.#lastReceivedMs;
     this.#events.receiving?.();
   }
 
-  #frame(payload: Uint8Array): void {
-    this.#partBytes = 0;
+  #handleFrame(payload: Uint8Array): void {
+    this.#partialFrameBytes = 0;
     if (!this.#established) {
       this.#events.handshake(payload);
       return;
@@ -237,9 +237,9 @@ export class PeerConnection {
         this.#writer.writePayload(PONG);
         return;
       case KIND_PONG:
-        if (this.#pingedMs > 0)
-          this.#events.answered?.(this.#settings.ports.clock.monotonicMs() - this.#pingedMs);
-        this.#pingedMs = 0;
+        if (this.#pingSentMs > 0)
+          this.#events.answered?.(this.#settings.ports.clock.monotonicMs() - this.#pingSentMs);
+        this.#pingSentMs = 0;
         return;
       case KIND_RENEW:
         this.#events.renew();
@@ -254,12 +254,12 @@ export class PeerConnection {
     // After a local process pause, the peer's data may still be unread. Allow one more interval.
     const paused = nowMs - this.#checkedMs > 2 * this.#settings.keepAliveMs;
     this.#checkedMs = nowMs;
-    const silentMs = nowMs - this.#heardMs;
+    const silentMs = nowMs - this.#lastReceivedMs;
     if (silentMs >= this.#settings.deadAfterMs && !paused) {
       this.close(`nothing heard for ${Math.round(silentMs)} ms`);
       return;
     }
-    if (this.#pingedMs === 0) this.#pingedMs = nowMs;
+    if (this.#pingSentMs === 0) this.#pingSentMs = nowMs;
     this.#writer.writePayload(PING);
   }
 }

@@ -102,7 +102,7 @@ export function decodeWelcome(payload: Uint8Array): Welcome | Refusal {
 /**
  * Validates a hello against this node's cluster and ID. Returns a refusal, or undefined if it is acceptable.
  */
-export function objectionTo(hello: Hello, clusterId: bigint, id: NodeId): Refusal | undefined {
+export function checkHello(hello: Hello, clusterId: bigint, id: NodeId): Refusal | undefined {
   if (hello.clusterId !== clusterId)
     return { code: 'CLUSTER_MISMATCH', message: `this node belongs to cluster ${clusterId}` };
   if (hello.to !== id) return { code: 'MEMBER_NOT_FOUND', message: `this is node ${id}, not ${hello.to}` };

@@ -5,9 +5,9 @@
 import { KvError } from '../src/errors.ts';
 import type { Ports } from '../src/ports.ts';
 import type { NodeId } from '../src/raft/types.ts';
+import type { PeerConnector } from './connector.ts';
 import { OutgoingPeer } from './outgoing_peer.ts';
 import { resolveStreamOptions } from './stream_options.ts';
-import type { PeerWay } from './way.ts';
 
 /** IDs from this value up are never assigned to members, so the probed node sees an unknown peer. */
 export const FIRST_PROBE_ID = 2 ** 52;
@@ -18,7 +18,7 @@ export interface ProbeOptions {
   readonly address: string;
   readonly ports: Ports;
   readonly timeoutMs: number;
-  readonly ways: readonly PeerWay[];
+  readonly ways: readonly PeerConnector[];
 }
 
 /**

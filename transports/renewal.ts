@@ -13,9 +13,9 @@ import type { OutgoingPeer } from './outgoing_peer.ts';
 import type { PeerConnection } from './peer_connection.ts';
 
 /** Time that a peer has to reconnect after a renewal request. */
-const LIMIT_MS = 3_000;
+const REDIAL_TIMEOUT_MS = 3_000;
 
-export class Renewal {
+export class ConnectionRenewer {
   readonly #outgoing: ReadonlyMap<NodeId, OutgoingPeer>;
   readonly #incoming: ReadonlyMap<NodeId, PeerConnection>;
   #running = false;
@@ -31,7 +31,7 @@ export class Renewal {
   begin(): void {
     this.#isDue = true;
     // Retry disconnected peers now. The new credentials may fix a rejection by either side.
-    for (const peer of this.#outgoing.values()) peer.hurry();
+    for (const peer of this.#outgoing.values()) peer.retryNow();
     if (!this.#running) void this.#run();
   }
 
@@ -54,10 +54,10 @@ export class Renewal {
     const outgoing = this.#outgoing.get(id)?.renew();
     const incoming = this.#incoming.get(id);
     const isEncrypted = incoming?.encrypted === true;
-    if (isEncrypted) incoming.renew(LIMIT_MS);
+    if (isEncrypted) incoming.renew(REDIAL_TIMEOUT_MS);
     const isTrusted = await outgoing;
     if (!isEncrypted) return;
     if (isTrusted === false) incoming.close("the peer's certificate is no longer valid");
-    await incoming.gone;
+    await incoming.socketClosed;
   }
 }

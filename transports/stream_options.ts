@@ -2,8 +2,8 @@
 import { type ErrorCode, KvError } from '../src/errors.ts';
 import type { Ports } from '../src/ports.ts';
 import type { NodeId } from '../src/raft/types.ts';
+import { type PeerConnector, stripPlainScheme } from './connector.ts';
 import type { OutgoingPeerSettings } from './outgoing_peer.ts';
-import { type PeerWay, recordedPlace } from './way.ts';
 
 /** Connection events for the operator's log. */
 export type PeerEvent =
@@ -43,7 +43,7 @@ export interface StreamTransportOptions {
   /** A 64-bit ID, as a bigint or decimal string. Nodes reject peers from other clusters. */
   readonly clusterId: bigint | string;
   /** The connectors used to reach peers, such as TCP or NATS. */
-  readonly ways: readonly PeerWay[];
+  readonly ways: readonly PeerConnector[];
   readonly ports: Ports;
   /** Maximum size of sent and received frames. Default 20 MiB. */
   readonly maxFrameBytes?: number;
@@ -65,7 +65,7 @@ export interface StreamTransportOptions {
   /** Reconnect delay after a rejection, such as a cluster or version mismatch. Default 10000. */
   readonly refusedRetryMs?: number;
   /** Interval for probing a peer's preferred endpoint while connected to another one. Default 5000. */
-  readonly betterWayMs?: number;
+  readonly preferredEndpointRetryMs?: number;
   /**
    * Limit on established incoming connections, and separately on those still in their handshake. Default 128.
    */
@@ -76,7 +76,7 @@ export interface StreamTransportOptions {
 }
 
 export interface StreamSettings extends OutgoingPeerSettings {
-  readonly ways: readonly PeerWay[];
+  readonly ways: readonly PeerConnector[];
   readonly maxConnections: number;
   readonly onEvent: (event: PeerEvent) => void;
 }
@@ -86,8 +86,8 @@ const MAX_U64 = 0xffff_ffff_ffff_ffffn;
 
 /** Fills in defaults. @throws KvError CONFIG_INVALID */
 export function resolveStreamOptions(options: StreamTransportOptions): StreamSettings {
-  const keepAliveMs = positive('keepAliveMs', options.keepAliveMs, 1000);
-  const deadAfterMs = positive('deadAfterMs', options.deadAfterMs, Math.max(5000, 2 * keepAliveMs));
+  const keepAliveMs = positiveInteger('keepAliveMs', options.keepAliveMs, 1000);
+  const deadAfterMs = positiveInteger('deadAfterMs', options.deadAfterMs, Math.max(5000, 2 * keepAliveMs));
   if (deadAfterMs < 2 * keepAliveMs) {
     throw new KvError(
       'CONFIG_INVALID',
@@ -95,30 +95,34 @@ export function resolveStreamOptions(options: StreamTransportOptions): StreamSet
     );
   }
   return {
-    id: positive('id', options.id, 0),
+    id: positiveInteger('id', options.id, 0),
     clusterId: parseClusterId(options.clusterId),
     ways: options.ways,
     ports: options.ports,
-    maxFrameBytes: positive('maxFrameBytes', options.maxFrameBytes, 20 * MIB),
-    maxQueuedBytes: positive('maxQueuedBytes', options.maxQueuedBytes, 64 * MIB),
+    maxFrameBytes: positiveInteger('maxFrameBytes', options.maxFrameBytes, 20 * MIB),
+    maxQueuedBytes: positiveInteger('maxQueuedBytes', options.maxQueuedBytes, 64 * MIB),
     keepAliveMs,
     deadAfterMs,
-    handshakeTimeoutMs: positive('handshakeTimeoutMs', options.handshakeTimeoutMs, 3000),
-    reconnectMinMs: positive('reconnectMinMs', options.reconnectMinMs, 50),
-    reconnectMaxMs: positive('reconnectMaxMs', options.reconnectMaxMs, 2000),
-    betterWayMs: positive('betterWayMs', options.betterWayMs, 5000),
-    refusedRetryMs: positive('refusedRetryMs', options.refusedRetryMs, 10_000),
-    maxConnections: positive('maxConnections', options.maxConnections, 128),
+    handshakeTimeoutMs: positiveInteger('handshakeTimeoutMs', options.handshakeTimeoutMs, 3000),
+    reconnectMinMs: positiveInteger('reconnectMinMs', options.reconnectMinMs, 50),
+    reconnectMaxMs: positiveInteger('reconnectMaxMs', options.reconnectMaxMs, 2000),
+    preferredEndpointRetryMs: positiveInteger(
+      'preferredEndpointRetryMs',
+      options.preferredEndpointRetryMs,
+      5000,
+    ),
+    refusedRetryMs: positiveInteger('refusedRetryMs', options.refusedRetryMs, 10_000),
+    maxConnections: positiveInteger('maxConnections', options.maxConnections, 128),
     listed: options.listed ?? new Map(),
     onEvent: options.onEvent ?? (() => {}),
-    dial: (place, ready) => wayTo(place, options.ways).dial(place, ready),
-    vouchesFor: (place, socket) => wayTo(place, options.ways).vouchesFor?.(socket),
-    plainAlternativeTo: (place) => findWay(place, options.ways)?.plainAlternativeTo?.(place),
+    dial: (endpoint, ready) => connectorFor(endpoint, options.ways).dial(endpoint, ready),
+    verifierFor: (endpoint, socket) => connectorFor(endpoint, options.ways).verifierFor?.(socket),
+    plainAlternativeTo: (endpoint) => findConnector(endpoint, options.ways)?.plainAlternativeTo?.(endpoint),
   };
 }
 
-function positive(name: string, given: number | undefined, byDefault: number): number {
-  const value = given ?? byDefault;
+function positiveInteger(name: string, given: number | undefined, defaultValue: number): number {
+  const value = given ?? defaultValue;
   if (!Number.isSafeInteger(value) || value < 1)
     throw new KvError('CONFIG_INVALID', `${name} is ${value}, allowed: a whole number from 1`);
   return value;
@@ -132,15 +136,18 @@ function parseClusterId(given: bigint | string): bigint {
   return value;
 }
 
-const schemeOf = (place: string): string => /^(\w+):\/\//.exec(recordedPlace(place))?.[1] ?? 'tcp';
+const schemeOf = (endpoint: string): string => /^(\w+):\/\//.exec(stripPlainScheme(endpoint))?.[1] ?? 'tcp';
 
-const findWay = (place: string, ways: readonly PeerWay[]): PeerWay | undefined =>
-  ways.find(({ scheme }) => scheme === schemeOf(place));
+const findConnector = (endpoint: string, ways: readonly PeerConnector[]): PeerConnector | undefined =>
+  ways.find(({ scheme }) => scheme === schemeOf(endpoint));
 
 /** @throws KvError UNAVAILABLE if this node has no connector for the endpoint's scheme. */
-function wayTo(place: string, ways: readonly PeerWay[]): PeerWay {
-  const way = findWay(place, ways);
-  if (way !== undefined) return way;
-  const scheme = schemeOf(place);
-  throw new KvError('UNAVAILABLE', `${place} is reached over ${scheme}, which this node is not set up for`);
+function connectorFor(endpoint: string, ways: readonly PeerConnector[]): PeerConnector {
+  const connector = findConnector(endpoint, ways);
+  if (connector !== undefined) return connector;
+  const scheme = schemeOf(endpoint);
+  throw new KvError(
+    'UNAVAILABLE',
+    `${endpoint} is reached over ${scheme}, which this node is not set up for`,
+  );
 }

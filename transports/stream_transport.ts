@@ -1,6 +1,6 @@
 /**
- * The peer transport over byte streams from any `PeerWay`. docs/formats/peer_protocol.md describes the wire
- * format.
+ * The peer transport over byte streams from any `PeerConnector`. docs/formats/peer_protocol.md describes the
+ * wire format.
  *
  * Invariants:
  * - A node sends data only on connections that it dialed, so each pair of nodes has one connection per
@@ -12,21 +12,21 @@
  */
 import { KvError } from '../src/errors.ts';
 import type { NodeId } from '../src/raft/types.ts';
+import type { PeerConnector, PeerIdentity, PeerSocket } from './connector.ts';
 import { OutgoingPeer } from './outgoing_peer.ts';
 import { PeerConnection, REPLACED } from './peer_connection.ts';
 import {
+  checkHello,
   decodeHello,
   decodeWelcome,
   encodeRefusal,
   encodeWelcome,
   type Hello,
   KIND_REFUSAL,
-  objectionTo,
 } from './peer_handshake.ts';
-import { Renewal } from './renewal.ts';
+import { ConnectionRenewer } from './renewal.ts';
 import { resolveStreamOptions, type StreamSettings, type StreamTransportOptions } from './stream_options.ts';
-import type { TrafficWithPeer, Transport, TransportEvents, TransportStats } from './transport.ts';
-import type { PeerSocket, PeerVoucher, PeerWay } from './way.ts';
+import type { PeerTrafficStats, Transport, TransportEvents, TransportStats } from './transport.ts';
 
 export class StreamTransport implements Transport {
   readonly #settings: StreamSettings;
@@ -37,10 +37,10 @@ export class StreamTransport implements Transport {
    * Accepted connections that are still in their handshake, or were rejected and are not closed yet. Oldest
    * first.
    */
-  readonly #strangers = new Set<PeerConnection>();
+  readonly #pendingHandshakes = new Set<PeerConnection>();
   /** All connections whose socket has not closed yet. */
-  readonly #open = new Set<PeerConnection>();
-  readonly #renewal = new Renewal(this.#outgoing, this.#incoming);
+  readonly #openConnections = new Set<PeerConnection>();
+  readonly #renewal = new ConnectionRenewer(this.#outgoing, this.#incoming);
   #events: TransportEvents | undefined;
   #listening = false;
   #closing: Promise<void> | undefined;
@@ -61,20 +61,21 @@ export class StreamTransport implements Transport {
     if (this.#events !== undefined) throw new KvError('INTERNAL', 'the transport was started before');
     this.#events = events;
     const addresses = await Promise.all(
-      this.#settings.ways.map((way) =>
-        way.listen({
-          accept: (socket) => this.#accept(socket, way),
+      this.#settings.ways.map((connector) =>
+        connector.listen({
+          accept: (socket) => this.#accept(socket, connector),
           acceptFailed: (reason) => this.#settings.onEvent({ type: 'acceptFailed', reason }),
           refused: (reason, remote) =>
             this.#settings.onEvent({ type: 'incomingRefused', peer: 0, remote, code: 'PROTOCOL', reason }),
           credentialsChanged: () => {
             // Drop pending TLS connections. They were validated against the old files and would not be
             // checked again.
-            for (const stranger of this.#strangers) if (stranger.encrypted) stranger.destroy('made anew');
+            for (const pending of this.#pendingHandshakes)
+              if (pending.encrypted) pending.destroy('made anew');
             this.#renewal.begin();
           },
           restored: () => {
-            for (const peer of this.#outgoing.values()) peer.hurry();
+            for (const peer of this.#outgoing.values()) peer.retryNow();
           },
         }),
       ),
@@ -86,9 +87,9 @@ export class StreamTransport implements Transport {
 
   setPeer(id: NodeId, address: string): void {
     if (this.#closing !== undefined || id === this.#settings.id) return;
-    const known = this.#outgoing.get(id);
-    if (known !== undefined) {
-      known.moveTo(address);
+    const existing = this.#outgoing.get(id);
+    if (existing !== undefined) {
+      existing.updateAddress(address);
       return;
     }
     const peer = new OutgoingPeer(id, address, this.#settings, {
@@ -156,12 +157,12 @@ export class StreamTransport implements Transport {
       bytesSent: this.#bytesSent,
       bytesReceived: this.#bytesReceived,
       queuedBytes,
-      connections: this.#open.size,
+      connections: this.#openConnections.size,
       connectedPeers,
     };
   }
 
-  *traffic(): Generator<TrafficWithPeer> {
+  *traffic(): Generator<PeerTrafficStats> {
     for (const { id: peer, connected: isConnected, traffic } of this.#outgoing.values())
       yield { peer, isConnected, traffic };
   }
@@ -175,21 +176,21 @@ export class StreamTransport implements Transport {
     this.#renewal.stop();
     for (const peer of this.#outgoing.values()) peer.close('the transport was closed');
     this.#outgoing.clear();
-    const waysClosed = this.#settings.ways.map((way) => way.close());
-    const connections = [...this.#open];
+    const connectorsClosed = this.#settings.ways.map((connector) => connector.close());
+    const connections = [...this.#openConnections];
     for (const connection of connections) connection.destroy('the transport was closed');
-    await Promise.all([...waysClosed, ...connections.map((connection) => connection.gone)]);
+    await Promise.all([...connectorsClosed, ...connections.map((connection) => connection.socketClosed)]);
   }
 
   #track(connection: PeerConnection): void {
-    this.#open.add(connection);
-    void connection.gone.then(() => {
-      this.#open.delete(connection);
-      this.#strangers.delete(connection);
+    this.#openConnections.add(connection);
+    void connection.socketClosed.then(() => {
+      this.#openConnections.delete(connection);
+      this.#pendingHandshakes.delete(connection);
     });
   }
 
-  #accept(socket: PeerSocket, way: PeerWay): void {
+  #accept(socket: PeerSocket, connector: PeerConnector): void {
     const settings = this.#settings;
     if (this.#closing !== undefined) {
       socket.destroy();
@@ -198,18 +199,18 @@ export class StreamTransport implements Transport {
     let from: NodeId = 0;
     /** The peer's previous connection during a renewal. Its frames precede those of this connection. */
     let earlier: PeerConnection | undefined;
-    const voucher = way.vouchesFor?.(socket);
-    const remote = voucher?.address ?? remoteOf(socket);
+    const identity = connector.verifierFor?.(socket);
+    const remote = identity?.address ?? remoteOf(socket);
     const connection = new PeerConnection(socket, settings, {
       handshake: (payload) => {
-        from = this.#greet(connection, payload, remote, voucher);
+        from = this.#handleHello(connection, payload, remote, identity);
         if (from === 0) return;
         earlier = this.#incoming.get(from);
         // A TLS peer retires its previous connection itself, with a renew frame.
         if (!connection.encrypted) earlier?.close(REPLACED);
         this.#incoming.set(from, connection);
         // The peer has just accepted this node's certificate, so retry the outgoing connection now.
-        if (connection.encrypted) this.#outgoing.get(from)?.hurry();
+        if (connection.encrypted) this.#outgoing.get(from)?.retryNow();
       },
       renew: () => connection.close(REPLACED),
       data: (payload) => {
@@ -231,21 +232,21 @@ export class StreamTransport implements Transport {
       },
     });
     this.#track(connection);
-    this.#strangers.add(connection);
-    if (this.#strangers.size <= settings.maxConnections) return;
-    for (const oldest of this.#strangers) {
-      this.#strangers.delete(oldest);
+    this.#pendingHandshakes.add(connection);
+    if (this.#pendingHandshakes.size <= settings.maxConnections) return;
+    for (const oldest of this.#pendingHandshakes) {
+      this.#pendingHandshakes.delete(oldest);
       oldest.destroy('made room for a newer connection');
       break;
     }
   }
 
   /** Responds to a hello. Returns the peer's ID, or 0 if the handshake was rejected. */
-  #greet(
+  #handleHello(
     connection: PeerConnection,
     payload: Uint8Array,
     remote: string,
-    voucher: PeerVoucher | undefined,
+    identity: PeerIdentity | undefined,
   ): NodeId {
     const { clusterId, id, maxConnections, onEvent } = this.#settings;
     if (payload[0] === KIND_REFUSAL) {
@@ -264,32 +265,32 @@ export class StreamTransport implements Transport {
       connection.refuse(encodeRefusal(error.code, error.message), error.code);
       return 0;
     }
-    const places = this.#outgoing.get(hello.from)?.knownPlaces ?? [];
+    const places = this.#outgoing.get(hello.from)?.knownEndpoints ?? [];
     // Check the certificate first, so that an unauthenticated peer learns nothing about this node.
-    let objection = voucher?.objectionTo?.({ id: hello.from, places }) ?? objectionTo(hello, clusterId, id);
-    const address = voucher?.address;
+    let rejection = identity?.verifyClaim?.({ id: hello.from, places }) ?? checkHello(hello, clusterId, id);
+    const address = identity?.address;
     const other = address === undefined ? undefined : this.#memberAt(address);
     if (other !== undefined && other !== hello.from)
-      objection ??= { code: 'MEMBER_EXISTS', message: `${address} is node ${other}, not ${hello.from}` };
+      rejection ??= { code: 'MEMBER_EXISTS', message: `${address} is node ${other}, not ${hello.from}` };
     if (this.#events?.wasRemoved?.(hello.from) === true)
-      objection ??= { code: 'REMOVED', message: `node ${hello.from} was removed from the cluster` };
-    objection ??= this.#events?.objectionTo?.(hello.from);
+      rejection ??= { code: 'REMOVED', message: `node ${hello.from} was removed from the cluster` };
+    rejection ??= this.#events?.verifyClaim?.(hello.from);
     if (!this.#incoming.has(hello.from) && this.#incoming.size >= maxConnections)
-      objection ??= { code: 'OVERLOADED', message: 'too many connections' };
-    if (objection !== undefined) {
-      const { code, message: reason } = objection;
+      rejection ??= { code: 'OVERLOADED', message: 'too many connections' };
+    if (rejection !== undefined) {
+      const { code, message: reason } = rejection;
       onEvent({ type: 'incomingRefused', peer: hello.from, remote, code, reason });
-      connection.refuse(encodeRefusal(objection.code, objection.message), objection.code);
+      connection.refuse(encodeRefusal(rejection.code, rejection.message), rejection.code);
       return 0;
     }
-    this.#strangers.delete(connection);
+    this.#pendingHandshakes.delete(connection);
     connection.establish();
     connection.sendHandshake(encodeWelcome(clusterId, id));
     return hello.from;
   }
 
-  #memberAt(place: string): NodeId | undefined {
-    for (const [id, peer] of this.#outgoing) if (peer.isAt(place)) return id;
+  #memberAt(endpoint: string): NodeId | undefined {
+    for (const [id, peer] of this.#outgoing) if (peer.hasEndpoint(endpoint)) return id;
     return undefined;
   }
 }

@@ -3,16 +3,16 @@ import { createServer, connect as netConnect, type Server, type Socket } from 'n
 import { KvError } from '../src/errors.ts';
 import { formatAddress, type HostPort, isPeerAddress, parseAddress } from '../src/foundation/address.ts';
 import {
-  isPlainPlace,
+  type ConnectorEvents,
+  isPlainEndpoint,
+  type PeerConnector,
+  type PeerIdentity,
   type PeerSocket,
-  type PeerVoucher,
-  type PeerWay,
-  plainPlace,
-  recordedPlace,
-  type WayEvents,
-} from './way.ts';
+  plainEndpoint,
+  stripPlainScheme,
+} from './connector.ts';
 
-export type AcceptEvents = Pick<WayEvents, 'accept' | 'refused' | 'credentialsChanged'>;
+export type AcceptEvents = Pick<ConnectorEvents, 'accept' | 'refused' | 'credentialsChanged'>;
 
 /** Creates client and server sockets, for either plain TCP or TLS (tls_sockets.ts). */
 export interface SocketLayer {
@@ -20,7 +20,7 @@ export interface SocketLayer {
   dial(address: HostPort, ready: () => void): Socket;
   /** Creates a server that passes each ready connection to `accept`. The caller starts listening. */
   createServer(events: AcceptEvents): Server;
-  vouchesFor?(socket: PeerSocket): PeerVoucher | undefined;
+  verifierFor?(socket: PeerSocket): PeerIdentity | undefined;
   /** Returns whether to dial the peer in plaintext because it did not understand the last TLS handshake. */
   lacksTls?(address: HostPort): boolean;
   close?(): void;
@@ -38,7 +38,7 @@ export const plainSockets: SocketLayer = {
   },
 };
 
-export interface TcpWayOptions {
+export interface TcpConnectorOptions {
   /** HOST:PORT to listen on. Port 0 selects a free port. */
   readonly listen: string;
   /** HOST:PORT advertised to peers. Defaults to `listen`. Port 0 is replaced by the bound port. */
@@ -47,7 +47,7 @@ export interface TcpWayOptions {
   readonly sockets?: SocketLayer | undefined;
 }
 
-export class TcpWay implements PeerWay {
+export class TcpConnector implements PeerConnector {
   readonly scheme = 'tcp';
   readonly #listen: HostPort;
   readonly #advertise: HostPort;
@@ -55,27 +55,27 @@ export class TcpWay implements PeerWay {
   #server: Server | undefined;
 
   /** @throws KvError CONFIG_INVALID */
-  constructor({ listen, advertise = listen, sockets = plainSockets }: TcpWayOptions) {
+  constructor({ listen, advertise = listen, sockets = plainSockets }: TcpConnectorOptions) {
     this.#listen = configuredAddress('listen', listen);
     this.#advertise = configuredAddress('advertise', advertise);
     this.#sockets = sockets;
   }
 
   dial(address: string, ready: () => void): PeerSocket {
-    const sockets = isPlainPlace(address) ? plainSockets : this.#sockets;
-    return sockets.dial(parseAddress(recordedPlace(address)), ready);
+    const sockets = isPlainEndpoint(address) ? plainSockets : this.#sockets;
+    return sockets.dial(parseAddress(stripPlainScheme(address)), ready);
   }
 
-  vouchesFor(socket: PeerSocket): PeerVoucher | undefined {
-    return this.#sockets.vouchesFor?.(socket);
+  verifierFor(socket: PeerSocket): PeerIdentity | undefined {
+    return this.#sockets.verifierFor?.(socket);
   }
 
-  plainAlternativeTo(place: string): string | undefined {
-    const lacksTls = isPeerAddress(place) && this.#sockets.lacksTls?.(parseAddress(place));
-    return lacksTls === true ? plainPlace(place) : undefined;
+  plainAlternativeTo(endpoint: string): string | undefined {
+    const lacksTls = isPeerAddress(endpoint) && this.#sockets.lacksTls?.(parseAddress(endpoint));
+    return lacksTls === true ? plainEndpoint(endpoint) : undefined;
   }
 
-  async listen(events: WayEvents): Promise<string> {
+  async listen(events: ConnectorEvents): Promise<string> {
     const { host, port } = this.#listen;
     const server = this.#sockets.createServer(events);
     this.#server = server;
@@ -95,8 +95,8 @@ export class TcpWay implements PeerWay {
     const bound = server.address();
     if (bound === null || typeof bound === 'string')
       throw new KvError('INTERNAL', 'a TCP server without an address');
-    const shown = this.#advertise;
-    return formatAddress(shown.host, shown.port === 0 ? bound.port : shown.port);
+    const advertised = this.#advertise;
+    return formatAddress(advertised.host, advertised.port === 0 ? bound.port : advertised.port);
   }
 
   close(): Promise<void> {

@@ -2,8 +2,8 @@
  * Peer connections over mutual TLS 1.3.
  *
  * node:tls verifies the peer's certificate chain. The expected identity depends on the node ID that the peer
- * claims, so the transport checks it later through `vouchesFor`. Rejections are sent in the peer protocol, so
- * that both sides can log the reason.
+ * claims, so the transport checks it later through `verifierFor`. Rejections are sent in the peer protocol,
+ * so that both sides can log the reason.
  *
  * Invariants:
  * - Sessions are never resumed, because resumption skips certificate checks.
@@ -17,10 +17,10 @@ import { formatAddress, type HostPort } from '../src/foundation/address.ts';
 import type { Ports } from '../src/ports.ts';
 import { TlsAcceptor } from '../src/tls/tls_acceptor.ts';
 import type { TlsCredentials } from '../src/tls/tls_credentials.ts';
-import { certificateObjection, type PeerCertificateRules } from './peer_certificate.ts';
+import type { PeerIdentity, PeerSocket } from './connector.ts';
+import { checkPeerCertificate, type PeerCertificateRules } from './peer_certificate.ts';
 import type { Refusal } from './peer_handshake.ts';
 import { type AcceptEvents, SOCKET_OPTIONS, type SocketLayer } from './tcp.ts';
-import type { PeerSocket, PeerVoucher } from './way.ts';
 
 export interface TlsSocketsOptions {
   readonly credentials: TlsCredentials;
@@ -35,7 +35,7 @@ export interface TlsSocketsOptions {
 }
 
 /** Error codes seen when a plaintext peer treats the TLS handshake as a corrupt frame and disconnects. */
-const HUNG_UP: readonly unknown[] = ['ECONNRESET', 'EPIPE', 'ERR_SSL_WRONG_VERSION_NUMBER'];
+const PLAINTEXT_PEER_ERRORS: readonly unknown[] = ['ECONNRESET', 'EPIPE', 'ERR_SSL_WRONG_VERSION_NUMBER'];
 
 const NO_TLS: Refusal = {
   code: 'UNAUTHENTICATED',
@@ -45,11 +45,11 @@ const NO_TLS: Refusal = {
 export class TlsSockets implements SocketLayer {
   readonly #options: TlsSocketsOptions;
   /** Addresses that dropped the last TLS handshake. Bounded by the number of registered peer addresses. */
-  readonly #withoutTls = new Set<string>();
+  readonly #plaintextPeers = new Set<string>();
   /** Accepted connections with a pending handshake, oldest first. */
   readonly #handshakes = new Set<Socket>();
   #acceptor: TlsAcceptor | undefined;
-  #forget: (() => void) | undefined;
+  #unsubscribe: (() => void) | undefined;
 
   constructor(options: TlsSocketsOptions) {
     this.#options = options;
@@ -63,7 +63,7 @@ export class TlsSockets implements SocketLayer {
       port,
       secureContext: this.#options.credentials.clientContext,
       ...(isIP(host) === 0 && { servername: host }),
-      // `vouchesFor` validates the certificate instead, so that a rejection can include the reason.
+      // `verifierFor` validates the certificate instead, so that a rejection can include the reason.
       rejectUnauthorized: false,
       checkServerIdentity: () => undefined,
     });
@@ -75,20 +75,20 @@ export class TlsSockets implements SocketLayer {
     let secure = false;
     socket.once('secureConnect', () => {
       secure = true;
-      this.#withoutTls.delete(address);
+      this.#plaintextPeers.delete(address);
       ready();
     });
     socket.once('error', (error) => {
       if (secure) return;
-      const hungUp = connected && 'code' in error && HUNG_UP.includes(error.code);
-      if (hungUp) this.#withoutTls.add(address);
-      else this.#withoutTls.delete(address);
+      const hungUp = connected && 'code' in error && PLAINTEXT_PEER_ERRORS.includes(error.code);
+      if (hungUp) this.#plaintextPeers.add(address);
+      else this.#plaintextPeers.delete(address);
     });
     return socket;
   }
 
   lacksTls({ host, port }: HostPort): boolean {
-    return this.#options.allowsPlain && this.#withoutTls.has(formatAddress(host, port));
+    return this.#options.allowsPlain && this.#plaintextPeers.has(formatAddress(host, port));
   }
 
   createServer({ accept, refused, credentialsChanged }: AcceptEvents): Server {
@@ -99,19 +99,19 @@ export class TlsSockets implements SocketLayer {
       // Always accept plaintext here. If it is not allowed, the peer protocol rejects it with an explanation.
       takesPlain: true,
       handshakeTimeoutMs,
-      accept: (socket, taken) => {
-        this.#handshakes.delete(taken);
+      accept: (socket, rawSocket) => {
+        this.#handshakes.delete(rawSocket);
         accept(socket);
       },
-      refused: (reason, remote) => {
+      onRejected: (reason, remote) => {
         // A missing address means that one side had already closed the connection.
         if (remote !== undefined) refused(reason, remote);
       },
     });
     // Subscribe after the acceptor, so that it has the new certificates before peers reconnect.
-    this.#forget = credentials.onChange(() => {
+    this.#unsubscribe = credentials.onChange(() => {
       // Pending handshakes still use the old certificates.
-      this.#endHandshakes();
+      this.#abortHandshakes();
       credentialsChanged();
     });
     return createServer(SOCKET_OPTIONS, (socket) => {
@@ -126,25 +126,25 @@ export class TlsSockets implements SocketLayer {
       });
       const [oldest] = this.#handshakes;
       if (this.#handshakes.size > maxHandshakes) oldest?.destroy();
-      this.#acceptor?.take(socket);
+      this.#acceptor?.handleConnection(socket);
     });
   }
 
-  vouchesFor(socket: PeerSocket): PeerVoucher | undefined {
+  verifierFor(socket: PeerSocket): PeerIdentity | undefined {
     const { allowsPlain, rules } = this.#options;
-    if (!(socket instanceof TLSSocket)) return allowsPlain ? undefined : { objectionTo: () => NO_TLS };
+    if (!(socket instanceof TLSSocket)) return allowsPlain ? undefined : { verifyClaim: () => NO_TLS };
     const certificate = socket.getPeerX509Certificate();
     const invalid = socket.authorized ? undefined : String(socket.authorizationError);
-    return { objectionTo: (claim) => certificateObjection({ certificate, invalid }, claim, rules) };
+    return { verifyClaim: (claim) => checkPeerCertificate({ certificate, invalid }, claim, rules) };
   }
 
   close(): void {
-    this.#forget?.();
+    this.#unsubscribe?.();
     this.#acceptor?.close();
-    this.#endHandshakes();
+    this.#abortHandshakes();
   }
 
-  #endHandshakes(): void {
+  #abortHandshakes(): void {
     for (const socket of this.#handshakes) socket.destroy();
   }
 }

@@ -11,7 +11,7 @@ import type { ErrorCode } from '../src/errors.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import type { PeerTraffic } from './peer_traffic.ts';
 
-export const PART_SIGN_MS = 50;
+export const RECEIVE_PROGRESS_MS = 50;
 
 export interface PeerFrame {
   readonly from: NodeId;
@@ -20,7 +20,7 @@ export interface PeerFrame {
 }
 
 /** The reason sent to a peer whose connection is rejected. */
-export interface PeerObjection {
+export interface PeerRejection {
   readonly code: ErrorCode;
   readonly message: string;
 }
@@ -34,7 +34,7 @@ export interface TransportEvents {
   /** The connection to a peer came up or was lost (frames in flight may be lost). */
   connected?(peer: NodeId): void;
   disconnected?(peer: NodeId, reason: string): void;
-  /** Called while a large frame from the peer is arriving, at most once per `PART_SIGN_MS`. */
+  /** Called while a large frame from the peer is arriving, at most once per `RECEIVE_PROGRESS_MS`. */
   receiving?(peer: NodeId): void;
   /** Called when a connection attempt gets no response from the peer's address. */
   unreachable?(peer: NodeId): void;
@@ -47,7 +47,7 @@ export interface TransportEvents {
    * An extra admission check for incoming peers. Returns a reason to reject the peer for now, or undefined to
    * accept it.
    */
-  objectionTo?(peer: NodeId): PeerObjection | undefined;
+  verifyClaim?(peer: NodeId): PeerRejection | undefined;
   /** Called when a peer rejects this node as a removed member. */
   removed?(by: NodeId): void;
 }
@@ -61,7 +61,7 @@ export interface TransportStats {
   readonly queuedBytes: number;
 }
 
-export interface TrafficWithPeer {
+export interface PeerTrafficStats {
   readonly peer: NodeId;
   readonly isConnected: boolean;
   readonly traffic: PeerTraffic;
@@ -85,7 +85,7 @@ export interface Transport {
   flush(): void;
   stats(): TransportStats;
   /** Returns per-peer traffic metrics, if the transport tracks them. */
-  traffic?(): Iterable<TrafficWithPeer>;
+  traffic?(): Iterable<PeerTrafficStats>;
   close(): Promise<void>;
 }
 

@@ -33,14 +33,14 @@ const COLORS: Readonly<Record<string, string>> = {
 const OTHER_COLOR = '#b08d2e';
 
 const WIDTH = 880;
-const LEFT = 160;
+const MARGIN_LEFT = 160;
 /** Right margin, wide enough for the longest value label. */
-const RIGHT = 150;
-const TOP = 84;
-const BAR = 13;
+const MARGIN_RIGHT = 150;
+const MARGIN_TOP = 84;
+const BAR_HEIGHT = 13;
 const BAR_GAP = 3;
 const GROUP_GAP = 16;
-const BOTTOM = 44;
+const MARGIN_BOTTOM = 44;
 
 interface Group {
   readonly label: string;
@@ -112,7 +112,7 @@ function text(x: number, y: number, content: string, attributes = ''): string {
 }
 
 function legend(peers: readonly string[]): string[] {
-  let x = LEFT;
+  let x = MARGIN_LEFT;
   return peers.flatMap((peer) => {
     const mark = `  <rect x="${x}" y="57" width="11" height="11" rx="2" fill="${COLORS[peer] ?? OTHER_COLOR}"/>`;
     const name = text(x + 16, 67, peer);
@@ -126,7 +126,7 @@ function grid(scale: LogScale, x: (value: number) => number, bottom: number): st
     const at = x(decade).toFixed(1);
     const label = shortNumber(decade).replace(/\.0+(?= |$)/, '');
     return [
-      `  <line class="grid" x1="${at}" y1="${TOP - 6}" x2="${at}" y2="${bottom}"/>`,
+      `  <line class="grid" x1="${at}" y1="${MARGIN_TOP - 6}" x2="${at}" y2="${bottom}"/>`,
       `  <text class="quiet" x="${at}" y="${bottom + 16}" text-anchor="middle">${label}</text>`,
     ];
   });
@@ -138,9 +138,9 @@ function bar(row: BenchResult, y: number, width: number): string[] {
   const fill = COLORS[row.peer] ?? OTHER_COLOR;
   const weight = row.peer === 'kvorum' ? ' font-weight="600"' : '';
   return [
-    `  <rect x="${LEFT}" y="${y}" width="${width.toFixed(1)}" height="${BAR}" rx="2" fill="${fill}">` +
+    `  <rect x="${MARGIN_LEFT}" y="${y}" width="${width.toFixed(1)}" height="${BAR_HEIGHT}" rx="2" fill="${fill}">` +
       `<title>${escapeXml(`${row.peer}: ${value}`)}</title></rect>`,
-    text(Math.round(LEFT + width + 6), y + BAR - 3, value, ` class="value"${weight}`),
+    text(Math.round(MARGIN_LEFT + width + 6), y + BAR_HEIGHT - 3, value, ` class="value"${weight}`),
   ];
 }
 
@@ -153,27 +153,27 @@ export function drawChart(results: readonly BenchResult[], machine: string): str
   const rows = groups.flatMap((group) => group.rows);
   const peers = [...new Set(rows.map((row) => row.peer))];
   const scale = new LogScale(rows.length > 0 ? rows.map(rate) : [1, 10]);
-  const x = (value: number): number => LEFT + scale.at(value) * (WIDTH - LEFT - RIGHT);
+  const x = (value: number): number => MARGIN_LEFT + scale.at(value) * (WIDTH - MARGIN_LEFT - MARGIN_RIGHT);
   const bars: string[] = [];
-  let y = TOP;
+  let y = MARGIN_TOP;
   for (const group of groups) {
-    const height = group.rows.length * (BAR + BAR_GAP) - BAR_GAP;
-    bars.push(text(LEFT - 12, Math.round(y + height / 2 + 4), group.label, ' text-anchor="end"'));
+    const height = group.rows.length * (BAR_HEIGHT + BAR_GAP) - BAR_GAP;
+    bars.push(text(MARGIN_LEFT - 12, Math.round(y + height / 2 + 4), group.label, ' text-anchor="end"'));
     for (const row of group.rows) {
-      bars.push(...bar(row, y, Math.max(1, x(rate(row)) - LEFT)));
-      y += BAR + BAR_GAP;
+      bars.push(...bar(row, y, Math.max(1, x(rate(row)) - MARGIN_LEFT)));
+      y += BAR_HEIGHT + BAR_GAP;
     }
     y += GROUP_GAP - BAR_GAP;
   }
   const bottom = y - GROUP_GAP + 8;
-  const height = bottom + BOTTOM;
+  const height = bottom + MARGIN_BOTTOM;
   return `${[
     `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${WIDTH} ${height}" width="${WIDTH}" height="${height}" role="img" aria-labelledby="title">`,
     `  <title id="title">Operations per second of embedded engines</title>`,
     `  <style>${STYLE}\n  </style>`,
-    text(LEFT, 24, 'Embedded, 1 KiB values, no fsync: operations per second', ' class="title"'),
+    text(MARGIN_LEFT, 24, 'Embedded, 1 KiB values, no fsync: operations per second', ' class="title"'),
     text(
-      LEFT,
+      MARGIN_LEFT,
       43,
       `Logarithmic scale. ${machine}. Medians of one run, peers taking turns.`,
       ' class="quiet"',

@@ -8,8 +8,8 @@
 import { LargeSection } from './large.ts';
 import type { OpenPeer, PeerName } from './peer.ts';
 import {
-  type ChildAnswer,
-  REPORT,
+  type ChildResponse,
+  REPORT_STEP,
   requestSchema,
   type SectionName,
   type Task,
@@ -20,7 +20,7 @@ import { FsyncSection, SmallSection } from './small.ts';
 import { ThreadsSection } from './threads.ts';
 
 /** Peers are imported lazily, because one peer's native code could disturb or crash another's process. */
-const OPEN: Readonly<Record<PeerName, () => Promise<OpenPeer>>> = {
+const PEER_LOADERS: Readonly<Record<PeerName, () => Promise<OpenPeer>>> = {
   kvorum: async () => (await import('./peers/kvorum.ts')).openKvorum,
   lmdb: async () => (await import('./peers/lmdb.ts')).openLmdb,
   'classic-level': async () => (await import('./peers/classic_level.ts')).openClassicLevel,
@@ -36,32 +36,32 @@ const SECTIONS: Readonly<Record<SectionName, (open: OpenPeer, task: Task) => Sec
   threads: (_open, task) => new ThreadsSection(task),
 };
 
-function answer(message: ChildAnswer): void {
+function sendToParent(message: ChildResponse): void {
   process.send?.(message);
 }
 
-function failed(error: unknown): void {
-  answer({ failed: error instanceof Error ? (error.stack ?? error.message) : String(error) });
+function reportFailure(error: unknown): void {
+  sendToParent({ failed: error instanceof Error ? (error.stack ?? error.message) : String(error) });
 }
 
 const task = taskSchema.parse(JSON.parse(process.argv[2] ?? ''));
 process.on('disconnect', () => process.exit());
 try {
-  const section = SECTIONS[task.section](await OPEN[task.peer](), task);
+  const section = SECTIONS[task.section](await PEER_LOADERS[task.peer](), task);
   process.on('message', (message) => {
     const { step } = requestSchema.parse(message);
     const work = async (): Promise<void> => {
-      if (step !== REPORT) {
+      if (step !== REPORT_STEP) {
         await section.step(step);
-        answer({ done: step });
+        sendToParent({ done: step });
         return;
       }
       await section.close();
-      answer({ results: [...section.results()] });
+      sendToParent({ results: [...section.results()] });
     };
-    work().catch(failed);
+    work().catch(reportFailure);
   });
-  answer({ plan: [...section.plan] });
+  sendToParent({ plan: [...section.plan] });
 } catch (error) {
-  failed(error);
+  reportFailure(error);
 }

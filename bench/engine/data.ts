@@ -5,7 +5,7 @@
  * Invariants:
  * - The key count determines the keys, their order and their values, so every read can be verified.
  * - A million keys take 16 MB and no per-key objects, because `at` returns Buffers from a ring. A Buffer
- *   stays valid for `RING` further calls, which is more than any driver keeps in flight.
+ *   stays valid for `RING_SIZE` further calls, which is more than any driver keeps in flight.
  */
 import { createHash } from 'node:crypto';
 import { VALUE_BYTES } from '../load.ts';
@@ -13,8 +13,8 @@ import { VALUE_BYTES } from '../load.ts';
 export const KEY_BYTES = 16;
 const KEY_WORDS = KEY_BYTES / 4;
 /** Must be a power of two. */
-const RING = 1 << 15;
-const VALUES = 64;
+const RING_SIZE = 1 << 15;
+const VALUE_COUNT = 64;
 const DIGITS = 12;
 
 export type KeyKind = 'shuffled' | 'sorted' | 'absent';
@@ -49,16 +49,18 @@ export class KeySet {
     const bytes = Buffer.alloc(count * KEY_BYTES);
     for (let i = 0; i < count; i++) bytes.latin1Write(keyText(this.#ids[i]!, kind), i * KEY_BYTES, KEY_BYTES);
     this.#words = new Uint32Array(bytes.buffer, bytes.byteOffset, count * KEY_WORDS);
-    const ring = Buffer.alloc(RING * KEY_BYTES);
-    this.#ringWords = new Uint32Array(ring.buffer, ring.byteOffset, RING * KEY_WORDS);
-    this.#ring = Array.from({ length: RING }, (_, i) => ring.subarray(i * KEY_BYTES, (i + 1) * KEY_BYTES));
+    const ring = Buffer.alloc(RING_SIZE * KEY_BYTES);
+    this.#ringWords = new Uint32Array(ring.buffer, ring.byteOffset, RING_SIZE * KEY_WORDS);
+    this.#ring = Array.from({ length: RING_SIZE }, (_, i) =>
+      ring.subarray(i * KEY_BYTES, (i + 1) * KEY_BYTES),
+    );
   }
 
   /** Returns the key at position `n` modulo the key count. */
   at(n: number): Buffer {
     const from = (n % this.count) * KEY_WORDS;
     const slot = this.#next;
-    this.#next = (slot + 1) & (RING - 1);
+    this.#next = (slot + 1) & (RING_SIZE - 1);
     const words = this.#words;
     const ring = this.#ringWords;
     const to = slot * KEY_WORDS;
@@ -83,12 +85,12 @@ function keyText(id: number, kind: KeyKind): string {
 
 /** Generates each value by hashing its index, so the values are deterministic and incompressible. */
 export function makeEngineValues(): Buffer[] {
-  return Array.from({ length: VALUES }, (_, i) =>
+  return Array.from({ length: VALUE_COUNT }, (_, i) =>
     createHash('shake256', { outputLength: VALUE_BYTES }).update(`value ${i}`).digest(),
   );
 }
 
-export class Data {
+export class Dataset {
   readonly keys: KeySet;
   readonly values: readonly Buffer[] = makeEngineValues();
 
@@ -97,22 +99,22 @@ export class Data {
   }
 
   valueOf(n: number): Buffer {
-    return this.values[this.keys.id(n) % VALUES]!;
+    return this.values[this.keys.id(n) % VALUE_COUNT]!;
   }
 
   /** Returns a data set of the same size with keys of another kind. */
-  withKeys(kind: KeyKind): Data {
-    return new Data(new KeySet(this.keys.count, kind));
+  withKeys(kind: KeyKind): Dataset {
+    return new Dataset(new KeySet(this.keys.count, kind));
   }
 
   /**
    * Verifies the value read for the key at position `n`.
    * @throws Error if it is not the value that was written.
    */
-  check(n: number, answer: Uint8Array | undefined): void {
-    if (answer === undefined) throw new Error(`key ${this.keys.id(n)} is not there`);
+  check(n: number, actual: Uint8Array | undefined): void {
+    if (actual === undefined) throw new Error(`key ${this.keys.id(n)} is not there`);
     const value = this.valueOf(n);
-    if (answer.length !== value.length || answer[0] !== value[0] || answer[1] !== value[1])
-      throw new Error(`key ${this.keys.id(n)} reads ${answer.length} B that were not written`);
+    if (actual.length !== value.length || actual[0] !== value[0] || actual[1] !== value[1])
+      throw new Error(`key ${this.keys.id(n)} reads ${actual.length} B that were not written`);
   }
 }

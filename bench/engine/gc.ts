@@ -6,7 +6,7 @@ import { type PerformanceEntry, PerformanceObserver } from 'node:perf_hooks';
 
 const MAX_TURNS = 3;
 
-export class GcWatch {
+export class GcMonitor {
   readonly #observer: PerformanceObserver;
   #entries: PerformanceEntry[] = [];
 
@@ -23,9 +23,9 @@ export class GcWatch {
    */
   async percentBetween(fromMs: number, toMs: number): Promise<number> {
     for (let turn = 0; turn < MAX_TURNS; turn++) await new Promise((resolve) => setImmediate(resolve));
-    const collectingMs = overlapMs(this.#entries, fromMs, toMs);
+    const gcMs = overlapMs(this.#entries, fromMs, toMs);
     this.#entries = [];
-    return toMs > fromMs ? (collectingMs / (toMs - fromMs)) * 100 : 0;
+    return toMs > fromMs ? (gcMs / (toMs - fromMs)) * 100 : 0;
   }
 
   stop(): void {

@@ -4,7 +4,7 @@
  * Steps:
  * - Load in key order, into a new store each round, then reopen the last store.
  * - Random gets, gets of absent keys, and full scans.
- * - Kvorum only: read through the bare engine (`EngineLevel`).
+ * - Kvorum only: read through the bare engine (`BareEngine`).
  * - Overwrite all keys twice in random order. The first pass brings compaction to a steady state and is not
  *   reported. Each pass has a time limit, which is longer for Kvorum so that it writes the whole data set
  *   twice.
@@ -12,12 +12,12 @@
 import { open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { VALUE_BYTES } from '../load.ts';
-import { Data, KEY_BYTES, KeySet } from './data.ts';
-import { EngineLevel } from './engine_level.ts';
+import { BareEngine } from './bare_engine.ts';
+import { Dataset, KEY_BYTES, KeySet } from './data.ts';
 import type { EngineStore, OpenPeer } from './peer.ts';
 import type { Task } from './protocol.ts';
-import { Cases, repeated, type Section } from './section.ts';
-import { type Operation, timeStretch, toStretch } from './stretch.ts';
+import { CaseRecorder, repeated, type Section } from './section.ts';
+import { type Operation, timeOperations, toTimedRun } from './timed_run.ts';
 
 const ENTRY_BYTES = KEY_BYTES + VALUE_BYTES;
 /**
@@ -42,17 +42,18 @@ const READING_STEPS = ['get', 'scan', 'engine', 'overwrite'];
  */
 async function warmPageCache(directory: string): Promise<void> {
   const chunk = Buffer.allocUnsafeSlow(1024 * 1024);
-  for (const entry of (await readdir(directory, { recursive: true, withFileTypes: true }).catch(ifMissing)) ??
-    []) {
+  for (const entry of (await readdir(directory, { recursive: true, withFileTypes: true }).catch(
+    ignoreMissing,
+  )) ?? []) {
     // Closing a lock file would release the store's lock on it.
     if (!entry.isFile() || /lock/i.test(entry.name)) continue;
-    await using file = await open(join(entry.parentPath, entry.name)).catch(ifMissing);
+    await using file = await open(join(entry.parentPath, entry.name)).catch(ignoreMissing);
     while (file !== undefined && (await file.read(chunk)).bytesRead > 0);
   }
 }
 
 /** Ignores ENOENT: a compaction can remove files at any time, and an in-memory store has no directory. */
-function ifMissing(error: NodeJS.ErrnoException): undefined {
+function ignoreMissing(error: NodeJS.ErrnoException): undefined {
   if (error.code !== 'ENOENT') throw error;
   return undefined;
 }
@@ -61,10 +62,10 @@ export class LargeSection implements Section {
   readonly plan: readonly string[];
   readonly #open: OpenPeer;
   readonly #task: Task;
-  readonly #data: Data;
-  readonly #sorted: Data;
-  readonly #absent: Data;
-  readonly #cases: Cases;
+  readonly #data: Dataset;
+  readonly #sorted: Dataset;
+  readonly #absent: Dataset;
+  readonly #cases: CaseRecorder;
   #loads = 0;
   /** Number of rounds started, by case name. */
   readonly #rounds = new Map<string, number>();
@@ -83,10 +84,10 @@ export class LargeSection implements Section {
     ];
     this.#open = open;
     this.#task = task;
-    this.#data = new Data(new KeySet(task.keys, 'shuffled'));
+    this.#data = new Dataset(new KeySet(task.keys, 'shuffled'));
     this.#sorted = this.#data.withKeys('sorted');
     this.#absent = this.#data.withKeys('absent');
-    this.#cases = new Cases(task.peer);
+    this.#cases = new CaseRecorder(task.peer);
   }
 
   async step(name: string): Promise<void> {
@@ -95,20 +96,25 @@ export class LargeSection implements Section {
     if (name === 'load') await this.#load();
     else if (name === 'reopen') this.#store = await this.#openStore();
     else if (name === 'get')
-      await this.#timed('embedded get 1m', this.#opened.get, seconds / 2, this.#opened.getNote);
+      await this.#measureReads(
+        'embedded get 1m',
+        this.#activeStore.get,
+        seconds / 2,
+        this.#activeStore.getNote,
+      );
     else if (name === 'absent')
-      await this.#timed(
+      await this.#measureReads(
         'embedded get absent',
-        this.#opened.getAbsent(this.#absent),
+        this.#activeStore.getAbsent(this.#absent),
         seconds / 3,
-        this.#opened.getNote,
+        this.#activeStore.getNote,
       );
     else if (name === 'scan') await this.#scan();
-    else if (name === 'engine') await this.#engine();
+    else if (name === 'engine') await this.#measureEngine();
     else if (name === 'overwrite') await this.#overwrite();
   }
 
-  get #opened(): EngineStore {
+  get #activeStore(): EngineStore {
     if (this.#store === undefined) throw new Error('the store is not open');
     return this.#store;
   }
@@ -127,8 +133,8 @@ export class LargeSection implements Section {
     this.#store = await this.#openStore();
     const startedMs = performance.now();
     await this.#store.load(this.#sorted);
-    const stretch = toStretch(this.#task.keys, startedMs, performance.now());
-    await this.#cases.add('embedded load sorted', stretch, this.#store.loadNote, ENTRY_BYTES);
+    const timedRun = toTimedRun(this.#task.keys, startedMs, performance.now());
+    await this.#cases.add('embedded load sorted', timedRun, this.#store.loadNote, ENTRY_BYTES);
     await this.#closeStore();
   }
 
@@ -136,40 +142,40 @@ export class LargeSection implements Section {
    * Runs one round of a read case. Round 0 is a single pass that warms the caches, so it is kept out of the
    * case's result.
    */
-  async #timed(name: string, operation: Operation, seconds: number, note: string): Promise<void> {
+  async #measureReads(name: string, operation: Operation, seconds: number, note: string): Promise<void> {
     const round = this.#rounds.get(name) ?? 0;
     this.#rounds.set(name, round + 1);
     const { keys } = this.#task;
     if (round === 0) {
       const limit = { operations: keys, seconds: FIRST_PASS_ROUNDS * this.#task.seconds };
-      const firstPass = await timeStretch(operation, 0, limit);
+      const firstPass = await timeOperations(operation, 0, limit);
       if (name === 'embedded get 1m') await this.#cases.add(`${name} first pass`, firstPass, note);
     } else {
       const limit = { operations: Number.POSITIVE_INFINITY, seconds };
       const first = Math.floor((keys / (this.#task.rounds + 1)) * round);
-      await this.#cases.add(name, await timeStretch(operation, first, limit), note);
+      await this.#cases.add(name, await timeOperations(operation, first, limit), note);
     }
   }
 
   async #scan(): Promise<void> {
     const startedMs = performance.now();
-    const { entries, bytes } = await this.#opened.scan();
-    const stretch = toStretch(entries, startedMs, performance.now());
+    const { entries, bytes } = await this.#activeStore.scan();
+    const timedRun = toTimedRun(entries, startedMs, performance.now());
     if (entries !== this.#task.keys || bytes !== entries * ENTRY_BYTES)
       throw new Error(`a scan gave ${entries} entries, ${bytes} B, of ${this.#task.keys}`);
-    await this.#cases.add('embedded scan', stretch, 'in key order, values copied', ENTRY_BYTES);
+    await this.#cases.add('embedded scan', timedRun, 'in key order, values copied', ENTRY_BYTES);
   }
 
   /** Closes the store and measures Kvorum's bare engine on its files. */
-  async #engine(): Promise<void> {
+  async #measureEngine(): Promise<void> {
     await this.#closeStore();
-    const level = await EngineLevel.open(this.#directory);
+    const engine = await BareEngine.open(this.#directory);
     try {
       const { rounds, seconds } = this.#task;
       for (let round = 0; round <= rounds; round++) {
         const first = Math.floor((this.#task.keys / (rounds + 1)) * round);
-        const gets = await level.get(this.#data, first, seconds / 3);
-        const absent = await level.get(this.#absent, first, seconds / 3);
+        const gets = await engine.get(this.#data, first, seconds / 3);
+        const absent = await engine.get(this.#absent, first, seconds / 3);
         if (absent.found > 0) throw new Error('the engine found keys that are not there');
         if (round === 0) continue; // warm-up
         if (gets.found < gets.stretch.operations * MIN_FLUSHED_SHARE) {
@@ -177,31 +183,31 @@ export class LargeSection implements Section {
           break;
         }
         const share = ((gets.found / gets.stretch.operations) * 100).toFixed(0);
-        await this.#cases.add('engine get 1m', gets.stretch, `${level.note}; ${share} % were flushed`);
-        await this.#cases.add('engine get absent', absent.stretch, level.note);
+        await this.#cases.add('engine get 1m', gets.stretch, `${engine.note}; ${share} % were flushed`);
+        await this.#cases.add('engine get absent', absent.stretch, engine.note);
         const startedMs = performance.now();
-        const { entries } = await level.scan();
-        const stretch = toStretch(entries, startedMs, performance.now());
-        await this.#cases.add('engine scan', stretch, level.note, ENTRY_BYTES);
+        const { entries } = await engine.scan();
+        const timedRun = toTimedRun(entries, startedMs, performance.now());
+        await this.#cases.add('engine scan', timedRun, engine.note, ENTRY_BYTES);
       }
     } finally {
-      await level.close();
+      await engine.close();
     }
     this.#store = await this.#openStore();
   }
 
   async #overwrite(): Promise<void> {
-    const store = this.#opened;
+    const store = this.#activeStore;
     const { keys, seconds } = this.#task;
     const rounds = this.#task.peer === 'kvorum' ? OVERWRITE_ROUNDS.kvorum : OVERWRITE_ROUNDS.peer;
     const limit = { operations: keys, seconds: seconds * rounds };
     const { operation, note } = store.puts[0]!;
-    const elsewhere = { ...operation, run: (n: number) => operation.run((n * STRIDE) % keys) } as Operation;
-    const settling = await timeStretch(operation, 0, limit);
-    const stretch = await timeStretch(elsewhere, 0, limit);
-    const share = ((settling.operations + stretch.operations) / keys).toFixed(1);
-    await this.#cases.add('embedded overwrite', stretch, `${note}; ${share}x the data written`, ENTRY_BYTES);
-    await timeStretch(store.get, 0, { operations: Math.min(SPOT_CHECKS, keys), seconds });
+    const strided = { ...operation, run: (n: number) => operation.run((n * STRIDE) % keys) } as Operation;
+    const warmUp = await timeOperations(operation, 0, limit);
+    const timedRun = await timeOperations(strided, 0, limit);
+    const share = ((warmUp.operations + timedRun.operations) / keys).toFixed(1);
+    await this.#cases.add('embedded overwrite', timedRun, `${note}; ${share}x the data written`, ENTRY_BYTES);
+    await timeOperations(store.get, 0, { operations: Math.min(SPOT_CHECKS, keys), seconds });
   }
 
   async #closeStore(): Promise<void> {

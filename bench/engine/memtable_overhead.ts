@@ -5,11 +5,11 @@
 import { parseConfig } from '../../src/config.ts';
 import { Memtable } from '../../src/storage/memtable/memtable.ts';
 import type { BenchResult } from '../result.ts';
-import { Data, KEY_BYTES, KeySet } from './data.ts';
+import { Dataset, KEY_BYTES, KeySet } from './data.ts';
 
 export function memtableOverhead(): BenchResult {
   const { memtableSizeBytes } = parseConfig({}).storage;
-  const data = new Data(new KeySet(Math.ceil(memtableSizeBytes / KEY_BYTES / 16), 'shuffled'));
+  const data = new Dataset(new KeySet(Math.ceil(memtableSizeBytes / KEY_BYTES / 16), 'shuffled'));
   const memtable = new Memtable({ sizeBytes: memtableSizeBytes });
   const { usedBytes: emptyBytes } = memtable;
   for (let n = 0; n < data.keys.count && !memtable.full; n++)

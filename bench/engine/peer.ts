@@ -4,8 +4,8 @@
  *
  * Invariant: for every peer, `get` and `scan` return values that are copied out of the engine.
  */
-import type { Data } from './data.ts';
-import type { Operation } from './stretch.ts';
+import type { Dataset } from './data.ts';
+import type { Operation } from './timed_run.ts';
 
 export const PEER_NAMES = ['kvorum', 'lmdb', 'classic-level', 'level-rocksdb', 'js-map', 'floor'] as const;
 export type PeerName = (typeof PEER_NAMES)[number];
@@ -22,7 +22,7 @@ export interface PutMode {
   readonly operation: Operation;
 }
 
-export interface Totals {
+export interface ScanTotals {
   readonly entries: number;
   readonly bytes: number;
 }
@@ -34,22 +34,22 @@ export interface EngineStore {
   readonly get: Operation;
   readonly getNote: string;
   /** Returns an operation that looks up a key of `absent` and throws if it exists. */
-  getAbsent(absent: Data): Operation;
+  getAbsent(absent: Dataset): Operation;
   /** Writes the keys at positions n * size to (n + 1) * size - 1 as one atomic batch. */
   batch(size: number): Operation;
   readonly batchNote: string;
   /** Reads everything in key order. */
-  scan(): Promise<Totals>;
+  scan(): Promise<ScanTotals>;
   /** Writes all of `sorted` in key order, as fast as the interface allows. */
-  load(sorted: Data): Promise<void>;
+  load(sorted: Dataset): Promise<void>;
   readonly loadNote: string;
   close(): Promise<void>;
 }
 
-export type OpenPeer = (directory: string, durability: Durability, data: Data) => Promise<EngineStore>;
+export type OpenPeer = (directory: string, durability: Durability, data: Dataset) => Promise<EngineStore>;
 
-export function mustBeAbsent(answer: Uint8Array | undefined): void {
-  if (answer !== undefined) throw new Error(`an absent key reads ${answer.length} B`);
+export function assertAbsent(value: Uint8Array | undefined): void {
+  if (value !== undefined) throw new Error(`an absent key reads ${value.length} B`);
 }
 
 /** Runs `count` asynchronous tasks with bounded concurrency. */

@@ -40,13 +40,13 @@ export const resultSchema = z.object({
   rssMb: number,
   note: z.string().optional(),
 });
-export const answerSchema = z.union([
+export const responseSchema = z.union([
   z.object({ plan: z.array(z.string()) }),
   z.object({ done: z.string() }),
   z.object({ results: z.array(resultSchema) }),
   z.object({ failed: z.string() }),
 ]);
-export type ChildAnswer = z.infer<typeof answerSchema>;
+export type ChildResponse = z.infer<typeof responseSchema>;
 
 /** The final step: the child closes its stores and responds with its results. */
-export const REPORT = 'report';
+export const REPORT_STEP = 'report';

@@ -23,12 +23,19 @@ import { measureBadger } from './badger.ts';
 import { drawChart } from './chart.ts';
 import { memtableOverhead } from './memtable_overhead.ts';
 import { PEER_NAMES, type PeerName } from './peer.ts';
-import { answerSchema, type ChildAnswer, REPORT, SECTIONS, type SectionName, type Task } from './protocol.ts';
+import {
+  type ChildResponse,
+  REPORT_STEP,
+  responseSchema,
+  SECTIONS,
+  type SectionName,
+  type Task,
+} from './protocol.ts';
 
 const PROGRAM = fileURLToPath(new URL('./child.js', import.meta.url));
 const CHART = fileURLToPath(new URL('../../../docs/bench_engine.svg', import.meta.url));
 /** A step that takes longer is considered hung. */
-const STEP_LIMIT_MS = 600_000;
+const STEP_TIMEOUT_MS = 600_000;
 const MEMTABLE = 'memtable';
 const BADGER = 'badger';
 
@@ -51,7 +58,7 @@ interface Child {
 }
 
 /** Resolves to a child's next response. Rejects if the child exits, reports a failure or times out. */
-function nextAnswer(child: ChildProcess): Promise<ChildAnswer> {
+function nextResponse(child: ChildProcess): Promise<ChildResponse> {
   return new Promise((resolve, reject) => {
     const settle = (run: () => void): void => {
       clearTimeout(timer);
@@ -62,16 +69,16 @@ function nextAnswer(child: ChildProcess): Promise<ChildAnswer> {
     };
     const onMessage = (message: unknown): void =>
       settle(() => {
-        const answer = answerSchema.parse(message);
-        if ('failed' in answer) reject(new Error(answer.failed));
-        else resolve(answer);
+        const response = responseSchema.parse(message);
+        if ('failed' in response) reject(new Error(response.failed));
+        else resolve(response);
       });
     const onExit = (code: number | null, signal: string | null): void =>
       settle(() => reject(new Error(`its process ended with ${signal ?? code}`)));
     const onError = (error: Error): void => settle(() => reject(error));
     const timer = setTimeout(
-      () => settle(() => reject(new Error(`no answer in ${STEP_LIMIT_MS} ms`))),
-      STEP_LIMIT_MS,
+      () => settle(() => reject(new Error(`no answer in ${STEP_TIMEOUT_MS} ms`))),
+      STEP_TIMEOUT_MS,
     );
     child.on('message', onMessage);
     child.on('exit', onExit);
@@ -92,9 +99,9 @@ async function start(section: SectionName, peer: PeerName, options: BenchOptions
   };
   const process = forkChild(PROGRAM, [JSON.stringify(task)]);
   const child: Child = { peer, process, plan: [], failure: undefined };
-  await attempt(child, async () => {
-    const answer = await nextAnswer(process);
-    if ('plan' in answer) child.plan = answer.plan;
+  await runUnlessFailed(child, async () => {
+    const response = await nextResponse(process);
+    if ('plan' in response) child.plan = response.plan;
   });
   if (child.failure === undefined && child.plan.length === 0)
     options.log(`${section}: ${peer} is left out: it does not do this`);
@@ -102,7 +109,7 @@ async function start(section: SectionName, peer: PeerName, options: BenchOptions
 }
 
 /** Runs `work` unless the child has already failed. Records any error as the child's failure. */
-async function attempt(child: Child, work: () => Promise<void>): Promise<void> {
+async function runUnlessFailed(child: Child, work: () => Promise<void>): Promise<void> {
   if (child.failure !== undefined) return;
   try {
     await work();
@@ -111,18 +118,18 @@ async function attempt(child: Child, work: () => Promise<void>): Promise<void> {
   }
 }
 
-function ask(child: Child, step: string): Promise<ChildAnswer> {
-  const answer = nextAnswer(child.process);
+function requestStep(child: Child, step: string): Promise<ChildResponse> {
+  const response = nextResponse(child.process);
   child.process.send({ step });
-  return answer;
+  return response;
 }
 
 /** Fetches a child's results. A failed child that still responds returns its partial results. */
-async function report(child: Child): Promise<readonly BenchResult[]> {
+async function fetchResults(child: Child): Promise<readonly BenchResult[]> {
   if (!child.process.connected) return [];
   try {
-    const answer = await ask(child, REPORT);
-    return 'results' in answer ? answer.results : [];
+    const response = await requestStep(child, REPORT_STEP);
+    return 'results' in response ? response.results : [];
   } catch (error) {
     child.failure ??= error instanceof Error ? error : new Error(String(error));
     return [];
@@ -145,12 +152,12 @@ async function runSection(
         const step = child.plan[i];
         if (step === undefined || child.failure !== undefined) continue;
         const startedMs = performance.now();
-        await attempt(child, async () => void (await ask(child, step)));
-        const tookSeconds = ((performance.now() - startedMs) / 1_000).toFixed(1);
-        if (options.progress) console.error(`${section} ${child.peer} ${step}: ${tookSeconds} s`);
+        await runUnlessFailed(child, async () => void (await requestStep(child, step)));
+        const elapsedSeconds = ((performance.now() - startedMs) / 1_000).toFixed(1);
+        if (options.progress) console.error(`${section} ${child.peer} ${step}: ${elapsedSeconds} s`);
       }
     }
-    for (const child of children) rows.push(...(await report(child)));
+    for (const child of children) rows.push(...(await fetchResults(child)));
   } finally {
     for (const child of children) await stopChild(child.process);
     for (const peer of peers)
@@ -192,12 +199,12 @@ async function availablePeers(options: BenchOptions): Promise<PeerName[]> {
   return PEER_NAMES.filter((name) => peers.includes(name));
 }
 
-function wanted(options: BenchOptions, section: string): boolean {
+function isSelected(options: BenchOptions, section: string): boolean {
   return options.sections.length === 0 || options.sections.includes(section);
 }
 
 /** Appends the key count and the GC percentage to a result's note. */
-function withSizes(row: BenchResult, section: SectionName, options: BenchOptions): BenchResult {
+function annotateResult(row: BenchResult, section: SectionName, options: BenchOptions): BenchResult {
   const keys = section === 'large' ? options.largeKeys : options.keys;
   const gc = row.gcPercent === undefined ? '' : `; GC ${row.gcPercent.toFixed(1)} %`;
   return { ...row, note: `${row.note ?? ''}; ${keys.toLocaleString('en-US')} keys${gc}` };
@@ -207,20 +214,20 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
   const available = await availablePeers(options);
   const failures: string[] = [];
   const all: BenchResult[] = [];
-  const tell = (row: BenchResult): void => {
+  const record = (row: BenchResult): void => {
     all.push(row);
     emit(row);
   };
   for (const section of SECTIONS) {
-    if (!wanted(options, section)) continue;
+    if (!isSelected(options, section)) continue;
     const peers = PEERS[section].filter((peer) => available.includes(peer));
     const done = await runSection(section, peers, options);
-    for (const row of done.rows) tell(withSizes(row, section, options));
+    for (const row of done.rows) record(annotateResult(row, section, options));
     failures.push(...done.failures);
   }
-  if (options.peers === 'all' && wanted(options, BADGER))
+  if (options.peers === 'all' && isSelected(options, BADGER))
     for (const row of await measureBadger(options)) emit(row);
-  if (wanted(options, MEMTABLE)) tell(memtableOverhead());
+  if (isSelected(options, MEMTABLE)) record(memtableOverhead());
   if (options.chart) {
     const processor = cpus()[0]?.model ?? 'unknown processor';
     writeFileSync(CHART, drawChart(all, `Node ${process.version}, ${cpus().length} x ${processor}`));

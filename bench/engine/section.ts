@@ -1,7 +1,7 @@
 /** A section of the engine benchmark, as run in one peer's process: a list of steps and their results. */
 import type { BenchResult } from '../result.ts';
-import { GcWatch } from './gc.ts';
-import { type Stretch, toResult } from './stretch.ts';
+import { GcMonitor } from './gc.ts';
+import { type TimedRun, toResult } from './timed_run.ts';
 
 export interface Section {
   /** Step names in execution order. A name appears once per repetition. */
@@ -12,26 +12,26 @@ export interface Section {
 }
 
 interface Case {
-  readonly stretches: Stretch[];
+  readonly stretches: TimedRun[];
   note: string;
   bytesPerOperation: number | undefined;
   rssMb: number;
 }
 
 /** Collects a peer's measurements by case, with the GC percentage of each and the RSS afterwards. */
-export class Cases {
+export class CaseRecorder {
   readonly #peer: string;
   readonly #cases = new Map<string, Case>();
-  readonly #gc = new GcWatch();
+  readonly #gc = new GcMonitor();
 
   constructor(peer: string) {
     this.#peer = peer;
   }
 
-  async add(name: string, stretch: Stretch, note: string, bytesPerOperation?: number): Promise<void> {
-    const gcPercent = await this.#gc.percentBetween(stretch.startedMs, stretch.endedMs);
+  async add(name: string, timedRun: TimedRun, note: string, bytesPerOperation?: number): Promise<void> {
+    const gcPercent = await this.#gc.percentBetween(timedRun.startedMs, timedRun.endedMs);
     const found = this.#cases.get(name) ?? { stretches: [], note, bytesPerOperation, rssMb: 0 };
-    found.stretches.push({ ...stretch, gcPercent });
+    found.stretches.push({ ...timedRun, gcPercent });
     found.note = note;
     found.rssMb = process.memoryUsage.rss() / 1024 ** 2;
     this.#cases.set(name, found);

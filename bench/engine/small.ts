@@ -9,11 +9,11 @@
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { loadCount } from '../load.ts';
-import { Data, KeySet } from './data.ts';
+import { Dataset, KeySet } from './data.ts';
 import type { EngineStore, OpenPeer, PutMode } from './peer.ts';
 import type { Task } from './protocol.ts';
-import { Cases, repeated, type Section } from './section.ts';
-import { multiplied, timeStretch, toStretch } from './stretch.ts';
+import { CaseRecorder, repeated, type Section } from './section.ts';
+import { scaleRate, timeOperations, toTimedRun } from './timed_run.ts';
 
 const BATCH = 10;
 const MANY_CALLERS = 256;
@@ -24,11 +24,11 @@ const WARM_UP_SECONDS = 1.5;
 class Stores {
   readonly #open: OpenPeer;
   readonly #task: Task;
-  readonly #data: Data;
+  readonly #data: Dataset;
   readonly #opened = new Map<EngineStore, string>();
   #count = 0;
 
-  constructor(open: OpenPeer, task: Task, data: Data) {
+  constructor(open: OpenPeer, task: Task, data: Dataset) {
     this.#open = open;
     this.#task = task;
     this.#data = data;
@@ -55,21 +55,21 @@ class Stores {
 export class SmallSection implements Section {
   readonly plan: readonly string[];
   readonly #task: Task;
-  readonly #data: Data;
+  readonly #data: Dataset;
   readonly #stores: Stores;
-  readonly #cases: Cases;
+  readonly #cases: CaseRecorder;
   #round = 0;
   #mode = 0;
   #store: EngineStore | undefined;
   /** Number of keys written to this round's store, from position 0. */
-  #filled = 0;
+  #keysWritten = 0;
 
   constructor(open: OpenPeer, task: Task) {
     this.plan = repeated(task.rounds + 1, ['put', 'get', 'batch']);
     this.#task = task;
-    this.#data = new Data(new KeySet(task.keys, 'shuffled'));
+    this.#data = new Dataset(new KeySet(task.keys, 'shuffled'));
     this.#stores = new Stores(open, task, this.#data);
-    this.#cases = new Cases(task.peer);
+    this.#cases = new CaseRecorder(task.peer);
   }
 
   async step(name: string): Promise<void> {
@@ -81,56 +81,56 @@ export class SmallSection implements Section {
   async #put(): Promise<void> {
     this.#store = await this.#stores.open('os');
     if (this.#round === 0) {
-      [this.#mode, this.#filled] = await this.#fastest(this.#store.puts);
+      [this.#mode, this.#keysWritten] = await this.#findFastestPut(this.#store.puts);
       return;
     }
     const { operation, note } = this.#store.puts[this.#mode]!;
     const { keys } = this.#task;
-    const stretch = await timeStretch(operation, 0, {
+    const timedRun = await timeOperations(operation, 0, {
       operations: keys,
       seconds: Number.POSITIVE_INFINITY,
     });
-    this.#filled = keys;
-    await this.#cases.add('embedded put os', stretch, note);
+    this.#keysWritten = keys;
+    await this.#cases.add('embedded put os', timedRun, note);
   }
 
   /**
    * Times each put mode in turn on distinct keys. Returns the index of the fastest mode and the number of
    * keys written.
    */
-  async #fastest(modes: readonly PutMode[]): Promise<[number, number]> {
+  async #findFastestPut(modes: readonly PutMode[]): Promise<[number, number]> {
     const operations = Math.floor(this.#task.keys / modes.length);
     const rates: number[] = [];
     let filled = 0;
     for (const { operation } of modes) {
       const limit = { operations, seconds: WARM_UP_SECONDS / modes.length };
-      const stretch = await timeStretch(operation, filled, limit);
-      rates.push(stretch.opsPerSecond);
-      filled += stretch.operations;
+      const timedRun = await timeOperations(operation, filled, limit);
+      rates.push(timedRun.opsPerSecond);
+      filled += timedRun.operations;
     }
     return [rates.indexOf(Math.max(...rates)), filled];
   }
 
   async #get(): Promise<void> {
     const store = this.#store!;
-    const warm = this.#round === 0;
-    const stretch = await timeStretch(store.get, 0, {
-      operations: warm ? this.#filled : Number.POSITIVE_INFINITY,
-      seconds: warm ? WARM_UP_SECONDS : this.#task.seconds / 3,
+    const isWarmUp = this.#round === 0;
+    const timedRun = await timeOperations(store.get, 0, {
+      operations: isWarmUp ? this.#keysWritten : Number.POSITIVE_INFINITY,
+      seconds: isWarmUp ? WARM_UP_SECONDS : this.#task.seconds / 3,
     });
-    if (!warm) await this.#cases.add('embedded get 100k', stretch, store.getNote);
+    if (!isWarmUp) await this.#cases.add('embedded get 100k', timedRun, store.getNote);
     await this.#stores.drop(store);
   }
 
   async #batch(): Promise<void> {
     const store = await this.#stores.open('os');
-    const warm = this.#round === 0;
-    const stretch = await timeStretch(store.batch(BATCH), 0, {
+    const isWarmUp = this.#round === 0;
+    const timedRun = await timeOperations(store.batch(BATCH), 0, {
       operations: Math.floor(this.#task.keys / BATCH),
-      seconds: warm ? WARM_UP_SECONDS : Number.POSITIVE_INFINITY,
+      seconds: isWarmUp ? WARM_UP_SECONDS : Number.POSITIVE_INFINITY,
     });
     const note = `${store.batchNote}; latency of a whole batch`;
-    if (!warm) await this.#cases.add('embedded batch10', multiplied(stretch, BATCH), note);
+    if (!isWarmUp) await this.#cases.add('embedded batch10', scaleRate(timedRun, BATCH), note);
     await this.#stores.drop(store);
     this.#round++;
   }
@@ -149,25 +149,25 @@ export class FsyncSection implements Section {
   readonly plan: readonly string[];
   readonly #task: Task;
   readonly #stores: Stores;
-  readonly #cases: Cases;
+  readonly #cases: CaseRecorder;
   #round = 0;
 
   constructor(open: OpenPeer, task: Task) {
     this.plan = repeated(task.rounds + 1, ['put']);
     this.#task = task;
-    this.#stores = new Stores(open, task, new Data(new KeySet(task.keys, 'shuffled')));
-    this.#cases = new Cases(task.peer);
+    this.#stores = new Stores(open, task, new Dataset(new KeySet(task.keys, 'shuffled')));
+    this.#cases = new CaseRecorder(task.peer);
   }
 
   async step(): Promise<void> {
     const store = await this.#stores.open('fsync');
-    const warm = this.#round++ === 0;
-    const count = warm ? Math.ceil(this.#task.keys / 4) : this.#task.keys;
+    const isWarmUp = this.#round++ === 0;
+    const count = isWarmUp ? Math.ceil(this.#task.keys / 4) : this.#task.keys;
     const { operation, note } = store.puts[0]!;
     const startedMs = performance.now();
     const { latency } = await loadCount(MANY_CALLERS, count, async (n) => operation.run(n));
-    const stretch = toStretch(count, startedMs, performance.now(), latency);
-    if (!warm) await this.#cases.add(`embedded put fsync ${MANY_CALLERS}`, stretch, note);
+    const timedRun = toTimedRun(count, startedMs, performance.now(), latency);
+    if (!isWarmUp) await this.#cases.add(`embedded put fsync ${MANY_CALLERS}`, timedRun, note);
     await this.#stores.drop(store);
   }
 

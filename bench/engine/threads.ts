@@ -15,12 +15,12 @@ import { Worker } from 'node:worker_threads';
 import { z } from 'zod';
 import { LatencyHistogram } from '../latency.ts';
 import type { BenchResult } from '../result.ts';
-import { Data, KeySet } from './data.ts';
+import { Dataset, KeySet } from './data.ts';
 import type { Task } from './protocol.ts';
-import { Cases, repeated, type Section } from './section.ts';
-import { type Stretch, toStretch } from './stretch.ts';
+import { CaseRecorder, repeated, type Section } from './section.ts';
 import { MAX_THREADS, type ThreadOwner } from './threads/threaded_peer.ts';
 import { THREADED_PEERS } from './threads/threaded_peers.ts';
+import { type TimedRun, toTimedRun } from './timed_run.ts';
 
 const PROGRAM = fileURLToPath(new URL('./threads/worker.js', import.meta.url));
 const CASES: Readonly<Record<string, { readonly threads: number; readonly readShare: number }>> = {
@@ -29,7 +29,7 @@ const CASES: Readonly<Record<string, { readonly threads: number; readonly readSh
   'embedded mixed 8 threads': { threads: 8, readShare: 0.8 },
 };
 
-const answerSchema = z.object({
+const responseSchema = z.object({
   operations: z.number(),
   elapsedMs: z.number(),
   counts: z.instanceof(Float64Array),
@@ -52,16 +52,16 @@ async function nextMessage(worker: Worker): Promise<unknown> {
 export class ThreadsSection implements Section {
   readonly plan: readonly string[];
   readonly #task: Task;
-  readonly #cases: Cases;
+  readonly #cases: CaseRecorder;
   #owner: ThreadOwner | undefined;
   readonly #workers: Worker[] = [];
-  readonly #warm = new Set<string>();
+  readonly #warmedCases = new Set<string>();
 
   constructor(task: Task) {
-    const possible = Object.hasOwn(THREADED_PEERS, task.peer);
-    this.plan = possible ? ['load', ...repeated(task.rounds + 1, Object.keys(CASES))] : [];
+    const supported = Object.hasOwn(THREADED_PEERS, task.peer);
+    this.plan = supported ? ['load', ...repeated(task.rounds + 1, Object.keys(CASES))] : [];
     this.#task = task;
-    this.#cases = new Cases(task.peer);
+    this.#cases = new CaseRecorder(task.peer);
   }
 
   async step(name: string): Promise<void> {
@@ -70,16 +70,16 @@ export class ThreadsSection implements Section {
       const threaded = await THREADED_PEERS[peer]!();
       this.#owner = await threaded.openOwner(
         join(directory, 'store'),
-        new Data(new KeySet(keys, 'shuffled')),
+        new Dataset(new KeySet(keys, 'shuffled')),
       );
       for (let n = 0; n < keys; n++) await this.#owner.put(n);
       for (let i = 0; i < MAX_THREADS; i++) await this.#startWorker(this.#owner, i);
       return;
     }
     const { threads, readShare } = CASES[name]!;
-    const stretch = await this.#run(threads, readShare);
-    if (this.#warm.has(name)) await this.#cases.add(name, stretch, this.#owner!.note);
-    this.#warm.add(name);
+    const timedRun = await this.#run(threads, readShare);
+    if (this.#warmedCases.has(name)) await this.#cases.add(name, timedRun, this.#owner!.note);
+    this.#warmedCases.add(name);
   }
 
   async #startWorker(owner: ThreadOwner, index: number): Promise<void> {
@@ -91,12 +91,12 @@ export class ThreadsSection implements Section {
     await nextMessage(worker);
   }
 
-  async #run(threads: number, readShare: number): Promise<Stretch> {
+  async #run(threads: number, readShare: number): Promise<TimedRun> {
     const workers = this.#workers.slice(0, threads);
     const startedMs = performance.now();
-    const answers = workers.map(nextMessage);
+    const responses = workers.map(nextMessage);
     for (const worker of workers) worker.postMessage({ go: readShare });
-    const measured = (await Promise.all(answers)).map((answer) => answerSchema.parse(answer));
+    const measured = (await Promise.all(responses)).map((answer) => responseSchema.parse(answer));
     const latency = new LatencyHistogram();
     for (const { counts } of measured) latency.add(LatencyHistogram.fromCounts(counts));
     const operations = measured.reduce((sum, answer) => sum + answer.operations, 0);
@@ -104,7 +104,7 @@ export class ThreadsSection implements Section {
       (sum, answer) => sum + (answer.operations * 1_000) / answer.elapsedMs,
       0,
     );
-    return { ...toStretch(operations, startedMs, performance.now(), latency), opsPerSecond };
+    return { ...toTimedRun(operations, startedMs, performance.now(), latency), opsPerSecond };
   }
 
   results(): readonly BenchResult[] {
@@ -113,14 +113,14 @@ export class ThreadsSection implements Section {
 
   async close(): Promise<void> {
     this.#cases.close();
-    await Promise.all(this.#workers.map(endWorker));
+    await Promise.all(this.#workers.map(stopWorker));
     await this.#owner?.close();
     await rm(this.#task.directory, { recursive: true, force: true });
   }
 }
 
 /** Stops a worker gracefully. Terminating a thread inside native code can crash the process. */
-function endWorker(worker: Worker): Promise<void> {
+function stopWorker(worker: Worker): Promise<void> {
   return new Promise((resolve) => {
     if (worker.threadId < 0) resolve();
     worker.once('exit', () => resolve());

@@ -9,7 +9,7 @@ import { once } from 'node:events';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Peer } from '../cluster_peer.ts';
-import { anyEnds, forkChild, freePorts, residentMb, stopChild } from '../processes.ts';
+import { forkChild, freePorts, rejectOnExit, residentMb, stopChild } from '../processes.ts';
 import { batchPerTurn, dial } from './bare_log_stream.ts';
 
 const PROGRAM = fileURLToPath(new URL('./bare_log_node.js', import.meta.url));
@@ -20,7 +20,7 @@ export async function startBareLog(kind: 'ceiling' | 'floor', directory: string)
   for (const ports of [...followerPorts.map((port) => [port]), [leaderPort, ...followerPorts]]) {
     const child = forkChild(PROGRAM, [kind, join(directory, `bare-log-${ports[0]}`), ...ports.map(String)]);
     children.push(child);
-    await Promise.race([once(child, 'message'), anyEnds([child])]);
+    await Promise.race([once(child, 'message'), rejectOnExit([child])]);
   }
   const socket = await dial(leaderPort);
   const send = batchPerTurn((bytes) => socket.write(bytes));

@@ -11,8 +11,8 @@
 
 import { fstatSync, readSync } from 'node:fs';
 import { crc32 } from 'node:zlib';
-import { type Data, KEY_BYTES } from '../engine/data.ts';
-import { type Durability, type EngineStore, LOAD_BATCH, type Totals } from '../engine/peer.ts';
+import { type Dataset, KEY_BYTES } from '../engine/data.ts';
+import { type Durability, type EngineStore, LOAD_BATCH, type ScanTotals } from '../engine/peer.ts';
 import { VALUE_BYTES } from '../load.ts';
 import { sharedValues, valueReader } from './bare_values.ts';
 import { BareWriter, ENTRY_BYTES } from './bare_writer.ts';
@@ -47,11 +47,11 @@ function entriesOf(file: number): AsyncIterableIterator<{ key: Uint8Array; value
 /** All values in key order. Filled once in a process, outside of the measured time. */
 let cache: SharedArrayBuffer | undefined;
 
-export async function openBareStore(directory: string, _: Durability, data: Data): Promise<EngineStore> {
+export async function openBareStore(directory: string, _: Durability, data: Dataset): Promise<EngineStore> {
   const writer = await BareWriter.open(directory);
   const { tables } = writer;
   const records = Buffer.alloc(LOAD_BATCH * ENTRY_BYTES);
-  const write = async (from: Data, first: number, count: number): Promise<void> => {
+  const write = async (from: Dataset, first: number, count: number): Promise<void> => {
     for (let i = 0; i < count; i++) {
       records.set(from.keys.at(first + i), i * ENTRY_BYTES);
       records.set(from.valueOf(first + i), i * ENTRY_BYTES + KEY_BYTES);
@@ -81,7 +81,7 @@ export async function openBareStore(directory: string, _: Durability, data: Data
     getAbsent: () => ({ kind: 'promise', run: async () => undefined }),
     batch: (size) => ({ kind: 'promise', run: (n) => write(data, n * size, size) }),
     batchNote: note,
-    async scan(): Promise<Totals> {
+    async scan(): Promise<ScanTotals> {
       let [entries, bytes] = [0, 0];
       for await (const { key, value } of entriesOf(tables.fd)) {
         entries++;

@@ -7,7 +7,7 @@ import { MessageChannel, MessagePort } from 'node:worker_threads';
 import { z } from 'zod';
 import { KEY_BYTES } from '../engine/data.ts';
 import type { ThreadedPeer } from '../engine/threads/threaded_peer.ts';
-import { WINDOW } from '../engine/threads/write_window.ts';
+import { WRITE_WINDOW_SIZE } from '../engine/threads/write_window.ts';
 import { sharedValues, valueReader } from './bare_values.ts';
 import { BareWriter, ENTRY_BYTES } from './bare_writer.ts';
 
@@ -29,11 +29,11 @@ export const bareThreads: ThreadedPeer = {
     const writer = await BareWriter.open(directory);
     const values = sharedValues(data);
     return {
-      note: `copies without a search; one log write for ${WINDOW} puts`,
+      note: `copies without a search; one log write for ${WRITE_WINDOW_SIZE} puts`,
       // Nothing to load: `values` is already filled.
       put: () => undefined,
       async handle() {
-        const window = new Uint8Array(new SharedArrayBuffer(WINDOW * ENTRY_BYTES));
+        const window = new Uint8Array(new SharedArrayBuffer(WRITE_WINDOW_SIZE * ENTRY_BYTES));
         const { port1, port2: port } = new MessageChannel();
         port1.on('message', async (sizeBytes: number) => {
           await writer.append(window.subarray(0, sizeBytes));
@@ -44,7 +44,7 @@ export const bareThreads: ThreadedPeer = {
       close: () => writer.close(),
     };
   },
-  async openEnd(message) {
+  async openInWorker(message) {
     const { values, window, port } = handleSchema.parse(message);
     const copyValue = valueReader(values);
     let usedBytes = 0;

@@ -3,10 +3,10 @@
  * without searching.
  */
 import { Slab, VALUE_SLAB_BYTES } from '../../src/foundation/slab.ts';
-import type { Data } from '../engine/data.ts';
+import type { Dataset } from '../engine/data.ts';
 import { VALUE_BYTES } from '../load.ts';
 
-export function sharedValues(data: Data): SharedArrayBuffer {
+export function sharedValues(data: Dataset): SharedArrayBuffer {
   const values = new SharedArrayBuffer(data.keys.count * VALUE_BYTES);
   const bytes = new Uint8Array(values);
   for (let n = 0; n < data.keys.count; n++) bytes.set(data.valueOf(n), data.keys.id(n) * VALUE_BYTES);

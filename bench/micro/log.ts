@@ -79,15 +79,15 @@ async function runCase(spec: Case, directory: string, durationMs: number): Promi
     }
     const seconds = (performance.now() - started) / 1000;
     samples.sort((a, b) => a - b);
-    const at = (part: number): number =>
+    const percentile = (part: number): number =>
       Math.round(1e4 * (samples[Math.floor(part * samples.length)] ?? 0)) / 10;
     return {
       peer: 'kvorum',
       case: spec.name,
       opsPerSecond: Math.round(count / seconds),
-      p50Us: at(0.5),
-      p95Us: at(0.95),
-      p99Us: at(0.99),
+      p50Us: percentile(0.5),
+      p95Us: percentile(0.95),
+      p99Us: percentile(0.99),
       rssMb: Math.round(process.memoryUsage.rss() / 1048576),
       note: spec.note,
     };

@@ -124,7 +124,7 @@ interface Round {
 }
 
 /** Times one pass over all keys. */
-function pass(keys: readonly Buffer[], operation: (key: Buffer, i: number) => number): Round {
+function timePass(keys: readonly Buffer[], operation: (key: Buffer, i: number) => number): Round {
   const batchUs = new Float64Array(Math.ceil(keys.length / BATCH));
   let sum = 0;
   const started = performance.now();
@@ -144,7 +144,7 @@ function pass(keys: readonly Buffer[], operation: (key: Buffer, i: number) => nu
 function fill(peer: Peer, keys: readonly Buffer[], values: readonly Buffer[]): Round {
   let round: Round = { ms: 0, batchUs: new Float64Array(0) };
   const work = () => {
-    round = pass(keys, (key, order) => {
+    round = timePass(keys, (key, order) => {
       const value = values[order & 63]!;
       peer.put(key, value, order + 1);
       return value.length;
@@ -158,14 +158,15 @@ function fill(peer: Peer, keys: readonly Buffer[], values: readonly Buffer[]): R
 function toRow(peer: Peer, name: string, rounds: Round[]): BenchRow {
   const round = rounds.toSorted((a, b) => a.ms - b.ms)[rounds.length >> 1]!;
   const sorted = round.batchUs.toSorted();
-  const at = (share: number) => sorted[Math.min(sorted.length - 1, Math.floor(share * sorted.length))]!;
+  const percentile = (share: number) =>
+    sorted[Math.min(sorted.length - 1, Math.floor(share * sorted.length))]!;
   return {
     peer: peer.name,
     case: name,
     opsPerSecond: Math.round((KEYS * 1000) / round.ms),
-    p50Us: at(0.5),
-    p95Us: at(0.95),
-    p99Us: at(0.99),
+    p50Us: percentile(0.5),
+    p95Us: percentile(0.95),
+    p99Us: percentile(0.99),
     rssMb: Math.round(process.memoryUsage.rss() / 1e6),
     note: peer.note,
   };
@@ -185,8 +186,8 @@ export async function run(emit: (row: BenchRow) => void, options: { seconds?: nu
     for (const [i, peer] of peers.entries()) {
       peer.begin();
       const put = fill(peer, keys, values);
-      const get = pass(keys, (key) => peer.get(key));
-      const view = pass(keys, (key) => peer.getNoCopy?.(key) ?? 0);
+      const get = timePass(keys, (key) => peer.get(key));
+      const view = timePass(keys, (key) => peer.getNoCopy?.(key) ?? 0);
       if (round === 0) continue; // warm-up: compilation, first touch of memory
       rounds[i]!.put.push(put);
       rounds[i]!.get.push(get);
@@ -204,11 +205,11 @@ export async function run(emit: (row: BenchRow) => void, options: { seconds?: nu
 }
 
 /** Formats the memtable's throughput ratios to the baselines, with their targets. */
-function ratios(rows: readonly BenchRow[]): string {
+function formatRatios(rows: readonly BenchRow[]): string {
   const speed = (peer: string, name: string) =>
     rows.find((row) => row.peer === peer && row.case === `memtable ${name}`)?.opsPerSecond ?? 0;
-  const line = (name: string, peer: string, peerName: string, wanted: number) =>
-    `${name} / ${peer} ${peerName}: ${(speed('kvorum', name) / speed(peer, peerName)).toFixed(2)} (wanted: ${wanted})\n`;
+  const line = (name: string, peer: string, peerName: string, target: number) =>
+    `${name} / ${peer} ${peerName}: ${(speed('kvorum', name) / speed(peer, peerName)).toFixed(2)} (wanted: ${target})\n`;
   return (
     line('put', 'js-map', 'put', 0.5) +
     line('get', 'js-map', 'get', 0.9) +
@@ -226,5 +227,5 @@ if (import.meta.url === pathToFileURL(process.argv[1] ?? '').href) {
       `${row.peer.padEnd(8)} ${row.case.padEnd(22)} ${speed} ops/s  ${latency}  rss ${row.rssMb} MB  ${row.note}\n`,
     );
   }
-  process.stdout.write(ratios(rows));
+  process.stdout.write(formatRatios(rows));
 }

@@ -4,7 +4,7 @@
 import { KvError } from '../errors.ts';
 
 const BASE64 = /^[A-Za-z0-9+/_\r\n-]*={0,2}\s*$/;
-const NOT_COUNTED = /[=\s]+/g;
+const PADDING_AND_SPACE = /[=\s]+/g;
 
 /**
  * Validates before decoding, because Node's decoder skips invalid characters and would yield bytes that the
@@ -12,9 +12,9 @@ const NOT_COUNTED = /[=\s]+/g;
  * @param name the field name for the error message
  * @throws KvError INVALID_ARGUMENT
  */
-export function bytesOfBase64(name: string, text: string): Buffer {
+export function decodeBase64(name: string, text: string): Buffer {
   // A single digit after the last complete group cannot encode a byte.
-  if (!BASE64.test(text) || text.replace(NOT_COUNTED, '').length % 4 === 1)
+  if (!BASE64.test(text) || text.replace(PADDING_AND_SPACE, '').length % 4 === 1)
     throw new KvError('INVALID_ARGUMENT', `${name}: not base64`);
   return Buffer.from(text, 'base64');
 }

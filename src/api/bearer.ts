@@ -4,7 +4,7 @@
  */
 const BEARER = /^bearer +/i;
 
-export function tokenIn(header: string): string {
+export function parseBearerToken(header: string): string {
   // Tokens never contain spaces.
   return header.includes(' ') ? header.trim().replace(BEARER, '') : header;
 }

@@ -12,13 +12,13 @@ export class ByteBudget {
   }
 
   /** Reserves `bytes`. Returns false and reserves nothing if that would exceed the limit. */
-  take(bytes: number): boolean {
+  tryReserve(bytes: number): boolean {
     if (this.#used + bytes > this.#limit) return false;
     this.#used += bytes;
     return true;
   }
 
-  give(bytes: number): void {
+  release(bytes: number): void {
     this.#used -= bytes;
   }
 }

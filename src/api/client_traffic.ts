@@ -51,7 +51,7 @@ export class ClientTraffic {
   }
 
   /** Wraps `listen` so that accepted connections are counted. */
-  counted(protocol: ClientProtocol, listen: Listen): Listen {
+  wrapListen(protocol: ClientProtocol, listen: Listen): Listen {
     return (address, events) =>
       listen(address, {
         failed: (error) => events.failed(error),

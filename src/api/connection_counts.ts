@@ -5,7 +5,7 @@
  * Invariant: the map holds only addresses with open connections.
  */
 
-import { countedAddress } from '../service/limits/counted_address.ts';
+import { addressLimitKey } from '../service/limits/address_limit_key.ts';
 import type { ByteStream } from '../streams/byte_stream.ts';
 
 export class ConnectionCounts {
@@ -16,8 +16,8 @@ export class ConnectionCounts {
     this.#maxPerAddress = maxPerAddress;
   }
 
-  /** The error message for a connection that `take` rejects. */
-  get refusal(): string {
+  /** The error message for a connection that `tryAcquire` rejects. */
+  get limitMessage(): string {
     return `all ${this.#maxPerAddress} connections that one address may have are in use`;
   }
 
@@ -25,9 +25,9 @@ export class ConnectionCounts {
    * Counts a connection until it closes or `release` is called. Returns undefined if its address is at the
    * limit.
    */
-  take(stream: ByteStream): { release(): void } | undefined {
+  tryAcquire(stream: ByteStream): { release(): void } | undefined {
     if (stream.remoteAddress === undefined) return UNCOUNTED;
-    const address = countedAddress(stream.remoteAddress);
+    const address = addressLimitKey(stream.remoteAddress);
     const count = this.#counts.get(address) ?? 0;
     if (count >= this.#maxPerAddress) return undefined;
     this.#counts.set(address, count + 1);

@@ -7,27 +7,27 @@ import { LeaseKeeper } from '../client/locks/lease_keeper.ts';
 import type { KeptLease } from '../client/types/lease_types.ts';
 import { KvError } from '../errors.ts';
 import type { Ports } from '../ports.ts';
-import { Contention } from '../recipes/contention.ts';
-import { lineOf, type QueueEntry } from '../recipes/lock_queue.ts';
+import { AcquireAttempt } from '../recipes/acquire_attempt.ts';
+import { type QueueEntry, queueOf } from '../recipes/lock_queue.ts';
 import type { RecipeStore } from '../recipes/recipe_store.ts';
-import { pauseAfter, RetryBackoff } from '../recipes/retry_backoff.ts';
+import { backoffOrThrow, WaitDeadline } from '../recipes/retry_backoff.ts';
 import type { CallOptions, Service } from '../service/service.ts';
 import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import { watchBatches } from './watch_batches.ts';
 import { write } from './write.ts';
 
 /** TTL of the lease that the node grants if the client supplies none, as in etcd. */
-const OWN_LEASE_TTL_MS = 60_000;
+const DEFAULT_LEASE_TTL_MS = 60_000;
 
 /** How long a client waits. */
-export interface Waiting {
+export interface WaitLimits {
   /** Aborts when the client disconnects or the node closes. */
   readonly signal: AbortSignal;
   /** Timeout for the whole call. Undefined means no timeout. */
   readonly timeoutMs: number | undefined;
 }
 
-interface WinOptions {
+interface AcquireOptions {
   /** TTL of the lease, if the node grants one. */
   readonly ttlMs?: number | undefined;
   /** Overrides the store used while waiting in the queue. */
@@ -40,14 +40,14 @@ export class Contender {
   readonly #service: Service;
   readonly #ports: Ports;
   readonly #options: CallOptions;
-  readonly #waiting: Waiting;
+  readonly #waitLimits: WaitLimits;
 
   /** @param options applied to every service call */
-  constructor(service: Service, ports: Ports, options: CallOptions, waiting: Waiting) {
+  constructor(service: Service, ports: Ports, options: CallOptions, waitLimits: WaitLimits) {
     this.#service = service;
     this.#ports = ports;
     this.#options = options;
-    this.#waiting = waiting;
+    this.#waitLimits = waitLimits;
     this.store = recipeStoreOf(service, ports, options);
   }
 
@@ -56,28 +56,40 @@ export class Contender {
    * @param lease if 0n, the node grants a lease and keeps it alive during the wait
    * @throws KvError after leaving the queue
    */
-  async win(
+  async acquire(
     name: Uint8Array,
     lease: bigint,
     value: Uint8Array,
-    { ttlMs = OWN_LEASE_TTL_MS, store = this.store }: WinOptions = {},
+    { ttlMs = DEFAULT_LEASE_TTL_MS, store = this.store }: AcquireOptions = {},
   ): Promise<QueueEntry> {
-    const backoff = new RetryBackoff(this.#ports, this.#waiting.timeoutMs, this.#waiting.signal);
+    const backoff = new WaitDeadline(this.#ports, this.#waitLimits.timeoutMs, this.#waitLimits.signal);
     try {
       if (lease !== 0n) {
-        const undo = (contention: Contention, options: CallOptions): Promise<unknown> =>
+        const undo = (contention: AcquireAttempt, options: CallOptions): Promise<unknown> =>
           contention.leave(recipeStoreOf(this.#service, this.#ports, options));
-        return await this.#contend(new Contention(lineOf(name), lease), store, value, backoff.signal, undo);
+        return await this.#contend(
+          new AcquireAttempt(queueOf(name), lease),
+          store,
+          value,
+          backoff.signal,
+          undo,
+        );
       }
-      const own = await this.#grant(ttlMs);
-      const signal = AbortSignal.any([backoff.signal, own.signal]);
-      const command = { type: 'leaseRevoke', id: NO_WRITE_ID, lease: own.id } as const;
-      const undo = (_: Contention, options: CallOptions): Promise<unknown> =>
+      const nodeLease = await this.#grant(ttlMs);
+      const signal = AbortSignal.any([backoff.signal, nodeLease.signal]);
+      const command = { type: 'leaseRevoke', id: NO_WRITE_ID, lease: nodeLease.id } as const;
+      const undo = (_: AcquireAttempt, options: CallOptions): Promise<unknown> =>
         write(this.#service, command, 'done', options);
       try {
-        return await this.#contend(new Contention(lineOf(name), own.id), store, value, signal, undo);
+        return await this.#contend(
+          new AcquireAttempt(queueOf(name), nodeLease.id),
+          store,
+          value,
+          signal,
+          undo,
+        );
       } finally {
-        own.close();
+        nodeLease.close();
       }
     } finally {
       backoff.end();
@@ -85,14 +97,14 @@ export class Contender {
   }
 
   async #contend(
-    contention: Contention,
+    contention: AcquireAttempt,
     store: RecipeStore,
     value: Uint8Array,
     signal: AbortSignal,
-    undo: (contention: Contention, options: CallOptions) => Promise<unknown>,
+    undo: (contention: AcquireAttempt, options: CallOptions) => Promise<unknown>,
   ): Promise<QueueEntry> {
     try {
-      return (await contention.reachFront(store, value, signal)).place;
+      return (await contention.acquire(store, value, signal)).place;
     } catch (error) {
       try {
         // Clean up without the client's timeout, which may already have expired.
@@ -132,18 +144,19 @@ export function recipeStoreOf(service: Service, ports: Ports, options: CallOptio
     txn: (body) => write(service, { type: 'txn', id: NO_WRITE_ID, ...body }, 'txn', options),
     range: (request) => service.range(request, options),
     watch: (request, signal) => watchBatches(service, request, { identity, caller }, signal),
-    goOn: (error, signal) => pauseAfter(error, signal, ports),
+    waitBeforeRetry: (error, signal) => backoffOrThrow(error, signal, ports),
   };
 }
 
 /**
- * Wraps a store so that `late` aborts only its watches and retries. A free lock is still acquired even with a
- * zero timeout.
+ * Wraps a store so that `deadline` aborts only its watches and retries. A free lock is still acquired even
+ * with a zero timeout.
  */
-export function untilLate(store: RecipeStore, late: AbortSignal): RecipeStore {
+export function withWaitDeadline(store: RecipeStore, deadline: AbortSignal): RecipeStore {
   return {
     ...store,
-    watch: (request, signal) => store.watch(request, AbortSignal.any([signal, late])),
-    goOn: (error, signal) => (late.aborted ? Promise.reject(late.reason) : store.goOn(error, signal)),
+    watch: (request, signal) => store.watch(request, AbortSignal.any([signal, deadline])),
+    waitBeforeRetry: (error, signal) =>
+      deadline.aborted ? Promise.reject(deadline.reason) : store.waitBeforeRetry(error, signal),
   };
 }

@@ -8,7 +8,7 @@
 import type { Ports } from '../ports.ts';
 import type { ByteStream } from '../streams/byte_stream.ts';
 import type { ConnectionCounts } from './connection_counts.ts';
-import type { MetBounds } from './met_bounds.ts';
+import type { RejectionLog } from './rejection_log.ts';
 
 const TIMEOUT_MS = 5_000;
 
@@ -17,7 +17,7 @@ export interface PendingOptions {
   readonly maxWaiting: number;
   /** Must be a separate instance from the doors', which count the connections that they accept. */
   readonly addresses: ConnectionCounts;
-  readonly bounds: MetBounds;
+  readonly bounds: RejectionLog;
 }
 
 export class PendingConnections {
@@ -31,12 +31,12 @@ export class PendingConnections {
   /**
    * Tracks a connection until `release` is called. If a limit is reached, closes it and returns undefined.
    */
-  take(stream: ByteStream): { release(): void } | undefined {
+  track(stream: ByteStream): { release(): void } | undefined {
     const { ports, maxWaiting, addresses, bounds } = this.#options;
     stream.on('error', () => stream.destroy());
-    const place = this.#waiting.size >= maxWaiting ? undefined : addresses.take(stream);
-    if (place === undefined) {
-      bounds.met(
+    const slot = this.#waiting.size >= maxWaiting ? undefined : addresses.tryAcquire(stream);
+    if (slot === undefined) {
+      bounds.record(
         'silent_connections',
         'too many connections wait for their first bytes',
         stream.remoteAddress,
@@ -49,7 +49,7 @@ export class PendingConnections {
     const release = (): void => {
       timer.cancel();
       this.#waiting.delete(stream);
-      place.release();
+      slot.release();
     };
     stream.on('close', release);
     return { release };

@@ -10,14 +10,14 @@ import type { RequestContext } from '../service/request_context.ts';
 
 export const REQUEST_ID = 'x-request-id';
 /** Accepts UUIDs and the id formats of proxies and cloud providers. */
-const ID = /^[\w.:/=+@;~-]{1,128}$/;
-const NODE_BYTES = 6;
+const VALID_ID = /^[\w.:/=+@;~-]{1,128}$/;
+const NODE_PREFIX_BYTES = 6;
 
-type HeaderOf = (name: string) => string | undefined;
+type HeaderGetter = (name: string) => string | undefined;
 
 /** Returns the request's id and trace context, or undefined if it has neither. */
-export function requestContextOf(header: HeaderOf): RequestContext | undefined {
-  const id = givenId(header);
+export function requestContextOf(header: HeaderGetter): RequestContext | undefined {
+  const id = clientRequestId(header);
   const trace = traceOf(header);
   return id === undefined && trace === undefined ? undefined : { id, trace };
 }
@@ -37,20 +37,20 @@ export class RequestIds {
   #count = 0;
 
   constructor(random: Random) {
-    this.#node = Buffer.from(random.bytes(NODE_BYTES)).toString('hex');
+    this.#node = Buffer.from(random.bytes(NODE_PREFIX_BYTES)).toString('hex');
   }
 
-  contextOf(header: HeaderOf): RequestContext & { readonly id: string } {
-    return { id: givenId(header) ?? `${this.#node}-${++this.#count}`, trace: traceOf(header) };
+  contextOf(header: HeaderGetter): RequestContext & { readonly id: string } {
+    return { id: clientRequestId(header) ?? `${this.#node}-${++this.#count}`, trace: traceOf(header) };
   }
 }
 
-function givenId(header: HeaderOf): string | undefined {
+function clientRequestId(header: HeaderGetter): string | undefined {
   const given = header(REQUEST_ID);
-  return given !== undefined && ID.test(given) ? given : undefined;
+  return given !== undefined && VALID_ID.test(given) ? given : undefined;
 }
 
-function traceOf(header: HeaderOf): RequestContext['trace'] {
+function traceOf(header: HeaderGetter): RequestContext['trace'] {
   const parent = header(TRACEPARENT);
   return parent === undefined ? undefined : sampledContext(parent, header(TRACESTATE));
 }

@@ -27,11 +27,11 @@ export function sharePort({ others, listen = listenTcp, ...bounds }: SharedPortO
   return async (address, events) => {
     const pending = new PendingConnections(bounds);
     const accept = (stream: ByteStream): void => {
-      const place = pending.take(stream);
-      if (place === undefined) return;
+      const slot = pending.track(stream);
+      if (slot === undefined) return;
       peek(stream, HEAD_BYTES, (head) => {
-        place.release();
-        if (isText(head)) others(stream);
+        slot.release();
+        if (looksLikeHttp(head)) others(stream);
         else events.accept(stream);
       });
     };
@@ -47,7 +47,7 @@ export function sharePort({ others, listen = listenTcp, ...bounds }: SharedPortO
   };
 }
 
-function isText(head: Uint8Array): boolean {
+function looksLikeHttp(head: Uint8Array): boolean {
   if (head.length < HEAD_BYTES) return false;
   for (let i = 0; i < 3; i++) if (head[i]! < FIRST_LETTER || head[i]! > LAST_LETTER) return false;
   return true;

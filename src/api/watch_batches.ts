@@ -78,7 +78,7 @@ export class BatchQueue implements WatchSink {
 }
 
 /** Splits a batch into one batch per revision. A batch without events is returned unchanged. */
-export function revisionsOf(batch: WatchBatch): readonly WatchBatch[] {
+export function splitByRevision(batch: WatchBatch): readonly WatchBatch[] {
   const revisions: { readonly revision: number; readonly events: KvEvent[] }[] = [];
   for (const event of batch.events) {
     const revision = event.record.modRevision;

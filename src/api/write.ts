@@ -16,29 +16,29 @@ type Result<T> = Extract<CommandResult, { readonly type: T }>;
 export async function write<T extends CommandResult['type']>(
   service: Service,
   command: Command,
-  answeredBy: T,
+  expectedType: T,
   options: CallOptions,
 ): Promise<Result<T>> {
   const result = await service.write(encodeCommand(command), options);
-  return resultOf(result, answeredBy, 'id' in command ? command.id : NO_WRITE_ID);
+  return expectResult(result, expectedType, 'id' in command ? command.id : NO_WRITE_ID);
 }
 
 /** @throws KvError if the store rejected the write */
-export function resultOf<T extends CommandResult['type']>(
+export function expectResult<T extends CommandResult['type']>(
   result: CommandResult,
-  answeredBy: T,
+  expectedType: T,
   id: WriteId,
 ): Result<T> {
-  if (result.type === 'failed') throw refusal(result);
-  if (result.type === answeredBy) return result as Result<T>;
+  if (result.type === 'failed') throw toKvError(result);
+  if (result.type === expectedType) return result as Result<T>;
   if (id.session !== 0) throw keyReused();
-  throw new KvError('INTERNAL', `a write was answered with '${result.type}' in place of '${answeredBy}'`);
+  throw new KvError('INTERNAL', `a write was answered with '${result.type}' in place of '${expectedType}'`);
 }
 
 export const keyReused = (): KvError =>
   new KvError('INVALID_ARGUMENT', 'the key of this write was used for another one');
 
-function refusal({ code, message }: FailedResult): KvError {
+function toKvError({ code, message }: FailedResult): KvError {
   // An earlier attempt may have been applied. Without the session, its outcome is unknown.
   if (code === 'SESSION_EXPIRED')
     return new KvError(code, `${message}; another can be opened`, { maybeApplied: true });

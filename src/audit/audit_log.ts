@@ -6,7 +6,7 @@
  * - A failed write is retried every second. Meanwhile records wait in a bounded queue.
  * - Records that overflow the queue are counted, and the count is written to the log (record_queue.ts).
  * - Queued records are on disk when `close` resolves, unless the disk fails or takes longer than
- *   `CLOSE_LIMIT_MS`.
+ *   `CLOSE_TIMEOUT_MS`.
  */
 import { KvError, messageOf } from '../errors.ts';
 import type { Logger } from '../observability/logger.ts';
@@ -23,12 +23,12 @@ import { RecordQueue } from './record_queue.ts';
 const WRITE_INTERVAL_MS = 20;
 const SYNC_INTERVAL_MS = 1_000;
 const RETRY_MS = 1_000;
-const CLOSE_LIMIT_MS = 5_000;
+const CLOSE_TIMEOUT_MS = 5_000;
 /**
  * How often the chain head is written to the server log. An operator who stores that log elsewhere can detect
  * a truncated audit log.
  */
-const TOLD_INTERVAL_MS = 3_600_000;
+const HEAD_LOG_INTERVAL_MS = 3_600_000;
 
 export interface AuditLogOptions {
   readonly directory: string;
@@ -55,12 +55,12 @@ export class AuditLog implements RecordSink {
   readonly #counts = { recorded: 0, omitted: 0, refused: 0 };
   #timer: TimerHandle | undefined;
   /** True while a write is scheduled or running, so `add` need not schedule one. */
-  #isAwake = false;
+  #writeScheduled = false;
   #running: Promise<void> | undefined;
   #isFailing = false;
-  #isEnding = false;
+  #isClosing = false;
   #syncedMs = 0;
-  #toldMs = Number.NEGATIVE_INFINITY;
+  #headLoggedMs = Number.NEGATIVE_INFINITY;
 
   private constructor(options: AuditLogOptions) {
     const { settings, ports, logger } = options;
@@ -71,7 +71,7 @@ export class AuditLog implements RecordSink {
       clock: ports.clock,
       queue: this.#queue,
       signer: options.signer,
-      onKept: (name, error) => logger.warn(`the audit log could not remove ${name}`, { error }),
+      onRemoveFailed: (name, error) => logger.warn(`the audit log could not remove ${name}`, { error }),
     });
   }
 
@@ -84,14 +84,14 @@ export class AuditLog implements RecordSink {
     const log = new AuditLog(options);
     try {
       await log.#writer.open();
-      log.#tellHead();
+      log.#logHead();
     } catch (error) {
-      const problem = startProblem(error, options.directory);
+      const problem = fatalOpenError(error, options.directory);
       if (problem !== undefined) {
         await log.#writer.close();
         throw problem;
       }
-      log.#fails(error);
+      log.#onWriteError(error);
     }
     return log;
   }
@@ -105,13 +105,13 @@ export class AuditLog implements RecordSink {
     if (this.#queue.add(operation, { timeMs: this.#options.ports.clock.wallMs(), fields }))
       this.#counts.recorded++;
     else this.#counts.omitted++;
-    this.#wake();
+    this.#scheduleWrite();
   }
 
   refused(operation: string): void {
     this.#queue.refused(operation, this.#options.ports.clock.wallMs());
     this.#counts.refused++;
-    this.#wake();
+    this.#scheduleWrite();
   }
 
   get stats(): AuditStats {
@@ -122,54 +122,54 @@ export class AuditLog implements RecordSink {
   async close(): Promise<void> {
     const { ports, logger } = this.#options;
     let limit: TimerHandle | undefined;
-    const isLate = new Promise<boolean>((resolve) => {
-      limit = ports.timers.after(CLOSE_LIMIT_MS, () => resolve(true));
+    const timedOut = new Promise<boolean>((resolve) => {
+      limit = ports.timers.after(CLOSE_TIMEOUT_MS, () => resolve(true));
     });
-    const isOver = this.#finish().then(() => false);
-    if (await Promise.race([isOver, isLate])) this.#sayLost('the disk does not answer');
+    const finished = this.#finish().then(() => false);
+    if (await Promise.race([finished, timedOut])) this.#logLostRecords('the disk does not answer');
     limit?.cancel();
     logger.debug('the audit log is closed');
   }
 
   async #finish(): Promise<void> {
-    this.#isEnding = true;
-    this.#isAwake = true;
+    this.#isClosing = true;
+    this.#writeScheduled = true;
     this.#timer?.cancel();
     await this.#running;
     try {
       while (await this.#writer.step(true));
       await this.#writer.sync();
-      this.#tellHead();
+      this.#logHead();
     } catch (error) {
-      this.#sayLost(messageOf(error));
+      this.#logLostRecords(messageOf(error));
     }
     await this.#writer
       .close()
       .catch((error) => this.#options.logger.warn('the audit log was not closed', { error }));
   }
 
-  #sayLost(why: string): void {
+  #logLostRecords(why: string): void {
     const { logger } = this.#options;
     logger.error('the last records of the audit log are lost', { why });
   }
 
-  #wake(): void {
-    if (this.#isAwake) return;
-    this.#isAwake = true;
-    this.#after(this.#isFailing ? RETRY_MS : WRITE_INTERVAL_MS);
+  #scheduleWrite(): void {
+    if (this.#writeScheduled) return;
+    this.#writeScheduled = true;
+    this.#setTimer(this.#isFailing ? RETRY_MS : WRITE_INTERVAL_MS);
   }
 
-  #after(delayMs: number): void {
+  #setTimer(delayMs: number): void {
     this.#timer?.cancel();
     this.#timer = this.#options.ports.timers.after(delayMs, () => {
       this.#timer = undefined;
-      this.#isAwake = true;
-      this.#running = this.#work();
+      this.#writeScheduled = true;
+      this.#running = this.#writeQueued();
     });
   }
 
   /** Does not throw. */
-  async #work(): Promise<void> {
+  async #writeQueued(): Promise<void> {
     const { clock } = this.#options.ports;
     try {
       while (await this.#writer.step());
@@ -177,44 +177,44 @@ export class AuditLog implements RecordSink {
         this.#syncedMs = clock.monotonicMs();
         await this.#writer.sync();
       }
-      this.#works();
+      this.#onWriteSuccess();
     } catch (error) {
-      this.#fails(error);
+      this.#onWriteError(error);
     }
-    if (this.#isEnding) return;
-    this.#isAwake = false;
-    if (this.#isFailing) this.#wake();
-    else if (!this.#queue.isEmpty) this.#wake();
-    else if (this.#writer.isUnsynced) this.#after(SYNC_INTERVAL_MS);
-    else if (this.#writer.isUnsigned) this.#after(MAX_UNSIGNED_MS);
+    if (this.#isClosing) return;
+    this.#writeScheduled = false;
+    if (this.#isFailing) this.#scheduleWrite();
+    else if (!this.#queue.isEmpty) this.#scheduleWrite();
+    else if (this.#writer.isUnsynced) this.#setTimer(SYNC_INTERVAL_MS);
+    else if (this.#writer.isUnsigned) this.#setTimer(MAX_UNSIGNED_MS);
   }
 
-  #works(): void {
+  #onWriteSuccess(): void {
     if (this.#isFailing) this.#options.logger.info('the audit log can be written again');
     this.#isFailing = false;
-    if (clockOf(this.#options) - this.#toldMs >= TOLD_INTERVAL_MS) this.#tellHead();
+    if (monotonicNow(this.#options) - this.#headLoggedMs >= HEAD_LOG_INTERVAL_MS) this.#logHead();
   }
 
-  #fails(error: unknown): void {
+  #onWriteError(error: unknown): void {
     if (!this.#isFailing)
       this.#options.logger.error('the audit log cannot be written; its records wait', { error });
     this.#isFailing = true;
-    this.#wake();
+    this.#scheduleWrite();
   }
 
-  #tellHead(): void {
-    this.#toldMs = clockOf(this.#options);
+  #logHead(): void {
+    this.#headLoggedMs = monotonicNow(this.#options);
     if (this.#writer.head.sequence === 0) return;
     this.#options.logger.info('head of the audit log', { head: headText(this.#writer.head) });
   }
 }
 
-const clockOf = ({ ports }: AuditLogOptions): number => ports.clock.monotonicMs();
+const monotonicNow = ({ ports }: AuditLogOptions): number => ports.clock.monotonicMs();
 
 /**
  * Returns the error to throw if the operator must intervene, or undefined if the failure may be transient.
  */
-function startProblem(error: unknown, directory: string): Error | undefined {
+function fatalOpenError(error: unknown, directory: string): Error | undefined {
   if (error instanceof KvError) return error;
   if (!(error instanceof DiskError)) return undefined;
   if (error.code === 'LOCKED')

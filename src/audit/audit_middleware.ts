@@ -12,9 +12,9 @@
 import { KvError, outcomeCode } from '../errors.ts';
 import type { Clock } from '../ports.ts';
 import type { Middleware, ServiceCall } from '../service/pipeline.ts';
+import { type CallOrigin, callerFields } from './caller_fields.ts';
 import { isDenial } from './denials.ts';
-import { describedCall, type Importance, importanceOf, nameOf } from './described_call.ts';
-import { type Who, whoFields } from './who_fields.ts';
+import { type AuditLevel, auditLevelOf, auditNameOf, describeCall } from './described_call.ts';
 
 const COUNTS_INTERVAL_MS = 60_000;
 
@@ -56,13 +56,13 @@ export class AuditMiddleware implements Middleware {
   readonly #clock: Clock;
   readonly #reads: boolean;
   readonly #required: boolean;
-  readonly #afterAnswers: AuditMiddlewareOptions['afterAnswers'];
+  readonly #afterResponses: AuditMiddlewareOptions['afterAnswers'];
   #finishedWrites: FinishedWrite[] = [];
-  #last: Who & { readonly fields: string } = { fields: '' };
+  #lastCaller: CallOrigin & { readonly fields: string } = { fields: '' };
   #keepAlives = { calls: 0, sinceMs: 0 };
 
   constructor({ log, clock, reads, required, afterAnswers }: AuditMiddlewareOptions) {
-    this.#afterAnswers = afterAnswers;
+    this.#afterResponses = afterAnswers;
     this.#log = log;
     this.#clock = clock;
     this.#reads = reads;
@@ -71,8 +71,8 @@ export class AuditMiddleware implements Middleware {
 
   /** @throws KvError UNAVAILABLE if auditing is required and the call cannot be recorded */
   begin({ operation }: ServiceCall): void {
-    if (!this.#required || this.#log.accepts || !this.#records(importanceOf(operation))) return;
-    this.#log.refused(nameOf(operation));
+    if (!this.#required || this.#log.accepts || !this.#shouldRecord(auditLevelOf(operation))) return;
+    this.#log.refused(auditNameOf(operation));
     throw new KvError(
       'UNAVAILABLE',
       'the audit log of this node cannot be written, and audit.required rejects what cannot be recorded',
@@ -81,12 +81,12 @@ export class AuditMiddleware implements Middleware {
 
   end(call: ServiceCall, tookMs: number, error: unknown, answer: unknown): void {
     const { operation } = call;
-    if (operation === 'write' && error === undefined && this.#afterAnswers !== undefined) {
-      if (this.#finishedWrites.push({ call, tookMs, answer }) === 1) this.#afterAnswers(this.#recordWrites);
+    if (operation === 'write' && error === undefined && this.#afterResponses !== undefined) {
+      if (this.#finishedWrites.push({ call, tookMs, answer }) === 1) this.#afterResponses(this.#recordWrites);
       return;
     }
-    const importance = importanceOf(operation);
-    const isWanted = this.#records(importance);
+    const importance = auditLevelOf(operation);
+    const isWanted = this.#shouldRecord(importance);
     if (error === undefined && !isWanted) {
       if (importance === 'counted') this.#countKeepAlive();
       return;
@@ -109,15 +109,16 @@ export class AuditMiddleware implements Middleware {
 
   #record(call: ServiceCall, tookMs: number, result: string, answer: unknown): void {
     const { operation } = call;
-    const described = describedCall(call, answer);
-    const who = operation === 'auth.authenticate' ? whoFields(call, call.request) : this.#whoFields(call);
+    const described = describeCall(call, answer);
+    const who =
+      operation === 'auth.authenticate' ? callerFields(call, call.request) : this.#cachedCallerFields(call);
     const revision = revisionOf(operation, answer);
-    const shownRevision = revision === undefined ? '' : `,"revision":${revision}`;
+    const revisionField = revision === undefined ? '' : `,"revision":${revision}`;
     const took = Math.round(tookMs * 10) / 10;
     const { context } = call;
     // The id needs no escaping, because request_contexts.ts restricts its characters.
     const request = context?.id === undefined ? '' : `,"request":"${context.id}"`;
-    const outcome = `,"result":"${result}"${shownRevision},"tookMs":${took}`;
+    const outcome = `,"result":"${result}"${revisionField},"tookMs":${took}`;
     const what = `,"operation":"${described.operation}"${described.fields}`;
     this.#log.add(described.operation, `"event":"call"${who}${request}${what}${outcome}`);
   }
@@ -136,13 +137,13 @@ export class AuditMiddleware implements Middleware {
   }
 
   /** Caches the last result, because consecutive calls usually come from one connection. */
-  #whoFields({ identity, caller }: Who): string {
-    if (identity !== this.#last.identity || caller !== this.#last.caller)
-      this.#last = { identity, caller, fields: whoFields({ identity, caller }) };
-    return this.#last.fields;
+  #cachedCallerFields({ identity, caller }: CallOrigin): string {
+    if (identity !== this.#lastCaller.identity || caller !== this.#lastCaller.caller)
+      this.#lastCaller = { identity, caller, fields: callerFields({ identity, caller }) };
+    return this.#lastCaller.fields;
   }
 
-  #records(importance: Importance): boolean {
+  #shouldRecord(importance: AuditLevel): boolean {
     return importance === 'always' || (importance === 'read' && this.#reads);
   }
 
@@ -155,10 +156,10 @@ export class AuditMiddleware implements Middleware {
 }
 
 /** Operations that return a plain revision number. */
-const GIVING_REVISION: readonly string[] = ['compact', 'quotas.set', 'quotas.remove'];
+const RETURNS_REVISION: readonly string[] = ['compact', 'quotas.set', 'quotas.remove'];
 
 function revisionOf(operation: string, answer: unknown): number | undefined {
-  if (typeof answer === 'number') return GIVING_REVISION.includes(operation) ? answer : undefined;
+  if (typeof answer === 'number') return RETURNS_REVISION.includes(operation) ? answer : undefined;
   const revision =
     typeof answer === 'object' && answer !== null ? Reflect.get(answer, 'revision') : undefined;
   return typeof revision === 'number' ? revision : undefined;

@@ -12,9 +12,9 @@ import { hash } from 'node:crypto';
 export const FIRST_HASH = '0'.repeat(64);
 export const MAX_LINE_BYTES = 64 * 1024;
 
-const ENDING_LENGTH = ',"hash":""}'.length + FIRST_HASH.length;
-const BEGINNING = /^\{"sequence":(\d{1,15}),/;
-const ENDING = /^,"hash":"([0-9a-f]{64})"\}$/;
+const LINE_SUFFIX_LENGTH = ',"hash":""}'.length + FIRST_HASH.length;
+const LINE_PREFIX = /^\{"sequence":(\d{1,15}),/;
+const LINE_SUFFIX = /^,"hash":"([0-9a-f]{64})"\}$/;
 
 export interface ChainedRecord {
   readonly sequence: number;
@@ -29,23 +29,27 @@ export function chainedLine(
 ): { readonly line: string; readonly hash: string } {
   // Hashing flattens this string, so the line is cut from it instead of being joined again.
   const hashed = `${previousHash}{"sequence":${sequence},${fields}`;
-  const own = hash('sha256', hashed);
-  return { line: `${hashed.slice(previousHash.length)},"hash":"${own}"}\n`, hash: own };
+  const lineHash = hash('sha256', hashed);
+  return { line: `${hashed.slice(previousHash.length)},"hash":"${lineHash}"}\n`, hash: lineHash };
 }
 
 /**
  * Parses the sequence number and hash from a line without its LF. Returns undefined if the line is not an
  * audit record.
  */
-export function recordOf(line: Buffer): ChainedRecord | undefined {
-  const sequence = BEGINNING.exec(line.toString('latin1', 0, 32))?.[1];
-  const own = ENDING.exec(line.toString('latin1', Math.max(0, line.length - ENDING_LENGTH)))?.[1];
-  return sequence === undefined || own === undefined ? undefined : { sequence: Number(sequence), hash: own };
+export function parseRecord(line: Buffer): ChainedRecord | undefined {
+  const sequence = LINE_PREFIX.exec(line.toString('latin1', 0, 32))?.[1];
+  const lineHash = LINE_SUFFIX.exec(
+    line.toString('latin1', Math.max(0, line.length - LINE_SUFFIX_LENGTH)),
+  )?.[1];
+  return sequence === undefined || lineHash === undefined
+    ? undefined
+    : { sequence: Number(sequence), hash: lineHash };
 }
 
 /** Computes the expected hash of a line that follows the record with `previousHash`. */
-export function hashAfter(previousHash: string, line: Buffer): string {
-  return hash('sha256', Buffer.concat([Buffer.from(previousHash), line.subarray(0, -ENDING_LENGTH)]));
+export function expectedLineHash(previousHash: string, line: Buffer): string {
+  return hash('sha256', Buffer.concat([Buffer.from(previousHash), line.subarray(0, -LINE_SUFFIX_LENGTH)]));
 }
 
 /** Formats a chain head for display and for `kvorum audit verify --head`. */

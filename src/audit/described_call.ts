@@ -12,8 +12,8 @@ import type { ServiceCall } from '../service/pipeline.ts';
 import { writtenCommand } from '../service/written_command.ts';
 import { actionOf } from '../wire/commands/actions.ts';
 import type { AuthRequest } from '../wire/messages/auth_messages.ts';
-import { ConcernedKeys } from './concerned_keys.ts';
-import { jsonText, shownText } from './shown_text.ts';
+import { AffectedKeys } from './affected_keys.ts';
+import { jsonText, toAuditText } from './audit_text.ts';
 
 /**
  * When a call is recorded:
@@ -22,10 +22,10 @@ import { jsonText, shownText } from './shown_text.ts';
  * - counted: only as a total, because it is too frequent.
  * - refusal: only if it was denied.
  */
-export type Importance = 'always' | 'read' | 'counted' | 'refusal';
+export type AuditLevel = 'always' | 'read' | 'counted' | 'refusal';
 
 /** Keyed by service operation name. Unlisted operations count as administration and are always recorded. */
-const IMPORTANCE: ReadonlyMap<string, Importance> = new Map(
+const AUDIT_LEVELS: ReadonlyMap<string, AuditLevel> = new Map(
   Object.entries({
     'auth.identify': 'refusal',
     status: 'refusal',
@@ -54,7 +54,7 @@ const IMPORTANCE: ReadonlyMap<string, Importance> = new Map(
 );
 
 /** Audit log names for the operations that the service names differently. */
-const NAMES: Readonly<Record<string, string>> = {
+const AUDIT_NAMES: Readonly<Record<string, string>> = {
   'auth.authenticate': 'login',
   'auth.identify': 'token',
   'auth.renew': 'tokenRenew',
@@ -75,24 +75,24 @@ const NAMES: Readonly<Record<string, string>> = {
   changeAlarm: 'alarm',
 };
 
-export const importanceOf = (operation: string): Importance => IMPORTANCE.get(operation) ?? 'always';
-export const nameOf = (operation: string): string => NAMES[operation] ?? operation;
+export const auditLevelOf = (operation: string): AuditLevel => AUDIT_LEVELS.get(operation) ?? 'always';
+export const auditNameOf = (operation: string): string => AUDIT_NAMES[operation] ?? operation;
 
-export interface Described {
+export interface CallDescription {
   readonly operation: string;
   /** JSON fields, each preceded by a comma. */
   readonly fields: string;
 }
 
 /** @param answer The result of a write, if there is one. */
-export function describedCall(
+export function describeCall(
   call: Pick<ServiceCall, 'operation' | 'request' | 'command'>,
   answer: unknown,
-): Described {
+): CallDescription {
   const { operation, request } = call;
-  if (operation === 'write') return describedWrite(writtenCommand(call), answer);
-  if (operation === 'auth.change') return describedAuthChange(request as AuthRequest);
-  const name = nameOf(operation);
+  if (operation === 'write') return describeWrite(writtenCommand(call), answer);
+  if (operation === 'auth.change') return describeAuthChange(request as AuthRequest);
+  const name = auditNameOf(operation);
   switch (operation) {
     case 'auth.user':
     case 'auth.role':
@@ -103,9 +103,9 @@ export function describedCall(
     case 'moveLeader':
       return { operation: name, fields: numberField('member', request) };
     case 'memberAdd':
-      return { operation: name, fields: textField('peerAddress', partOf(request, 'peerAddress')) };
+      return { operation: name, fields: textField('peerAddress', propertyOf(request, 'peerAddress')) };
     case 'compact':
-      return { operation: name, fields: numberField('upTo', partOf(request, 'revision')) };
+      return { operation: name, fields: numberField('upTo', propertyOf(request, 'revision')) };
     case 'changeAlarm':
       return { operation: name, fields: textField('action', request) };
     case 'leases.timeToLive':
@@ -118,27 +118,27 @@ export function describedCall(
   }
 }
 
-function describedWrite(command: Command | undefined, answer: unknown): Described {
+function describeWrite(command: Command | undefined, answer: unknown): CallDescription {
   if (command === undefined) return { operation: 'write', fields: '' };
   switch (command.type) {
     case 'write': {
       const { operation } = command;
-      const keys = new ConcernedKeys();
+      const keys = new AffectedKeys();
       keys.add(operation.key, operation.type === 'delete' ? operation.end : undefined);
       const lease = operation.type === 'put' && operation.lease !== 0n ? leaseField(operation.lease) : '';
       return { operation: operation.type, fields: keys.fields() + lease };
     }
     case 'txn':
-      return describedTxn(command, partOf(answer, 'succeeded'));
+      return describeTxn(command, propertyOf(answer, 'succeeded'));
     case 'leaseGrant': {
-      const granted = partOf(answer, 'lease');
+      const granted = propertyOf(answer, 'lease');
       const lease = typeof granted === 'bigint' ? granted : command.lease;
       return { operation: 'leaseGrant', fields: leaseField(lease) };
     }
     case 'leaseRevoke':
       return { operation: 'leaseRevoke', fields: leaseField(command.lease) };
     case 'openSession':
-      return { operation: 'sessionOpen', fields: numberField('session', partOf(answer, 'session')) };
+      return { operation: 'sessionOpen', fields: numberField('session', propertyOf(answer, 'session')) };
     case 'closeSession':
       return { operation: 'sessionClose', fields: numberField('session', command.session) };
     case 'compact':
@@ -159,32 +159,32 @@ function describedWrite(command: Command | undefined, answer: unknown): Describe
  * Describes the executed branch, or both branches if neither ran. Lists written keys first, then keys that
  * are only read or compared.
  */
-function describedTxn(txn: TxnBody, succeeded: unknown): Described {
-  const keys = new ConcernedKeys();
-  const seen = new ConcernedKeys();
-  if (succeeded !== false) addOperations(txn.success, keys, seen);
-  if (succeeded !== true) addOperations(txn.failure, keys, seen);
-  for (const { key, end } of txn.compares) seen.add(key, end);
-  const looked = seen.fields();
+function describeTxn(txn: TxnBody, succeeded: unknown): CallDescription {
+  const keys = new AffectedKeys();
+  const readKeys = new AffectedKeys();
+  if (succeeded !== false) addOperations(txn.success, keys, readKeys);
+  if (succeeded !== true) addOperations(txn.failure, keys, readKeys);
+  for (const { key, end } of txn.compares) readKeys.add(key, end);
+  const readFields = readKeys.fields();
   const branch = typeof succeeded === 'boolean' ? `,"succeeded":${succeeded}` : '';
   return {
     operation: 'txn',
-    fields: `${keys.fields()}${looked === '' ? '' : `,"looked":{${looked.slice(1)}}`}${branch}`,
+    fields: `${keys.fields()}${readFields === '' ? '' : `,"looked":{${readFields.slice(1)}}`}${branch}`,
   };
 }
 
-function addOperations(operations: readonly Operation[], keys: ConcernedKeys, seen: ConcernedKeys): void {
+function addOperations(operations: readonly Operation[], keys: AffectedKeys, readKeys: AffectedKeys): void {
   for (const operation of operations) {
     if (operation.type === 'txn') {
-      addOperations(operation.success, keys, seen);
-      addOperations(operation.failure, keys, seen);
-      for (const { key, end } of operation.compares) seen.add(key, end);
-    } else if (operation.type === 'range') seen.add(operation.key, operation.end);
+      addOperations(operation.success, keys, readKeys);
+      addOperations(operation.failure, keys, readKeys);
+      for (const { key, end } of operation.compares) readKeys.add(key, end);
+    } else if (operation.type === 'range') readKeys.add(operation.key, operation.end);
     else keys.add(operation.key, operation.type === 'delete' ? operation.end : undefined);
   }
 }
 
-function describedAuthChange(change: AuthRequest): Described {
+function describeAuthChange(change: AuthRequest): CallDescription {
   const operation =
     change.type === 'enable' ? 'authEnable' : change.type === 'disable' ? 'authDisable' : change.type;
   let fields = '';
@@ -192,7 +192,7 @@ function describedAuthChange(change: AuthRequest): Described {
   if ('role' in change) fields += textField('role', change.role);
   if (change.type === 'roleGrant' || change.type === 'roleRevoke') {
     const { key, end } = change.type === 'roleGrant' ? change.grant : change;
-    const keys = new ConcernedKeys();
+    const keys = new AffectedKeys();
     keys.add(key, end);
     const action = actionOf({ key, end });
     if (action !== undefined) return { operation, fields: fields + textField('action', action) };
@@ -203,21 +203,21 @@ function describedAuthChange(change: AuthRequest): Described {
 }
 
 function rangeFields(operation: string, request: unknown): string {
-  const key = partOf(request, 'key') ?? partOf(request, 'start');
+  const key = propertyOf(request, 'key') ?? propertyOf(request, 'start');
   if (!(key instanceof Uint8Array)) return '';
-  const end = partOf(request, 'end');
-  const keys = new ConcernedKeys();
+  const end = propertyOf(request, 'end');
+  const keys = new AffectedKeys();
   // A scan without an end goes to the last key.
   keys.add(key, end instanceof Uint8Array ? end : operation === 'scan' ? USER_SPACE_END : undefined);
   return keys.fields();
 }
 
-function partOf(whole: unknown, name: string): unknown {
-  return typeof whole === 'object' && whole !== null ? Reflect.get(whole, name) : undefined;
+function propertyOf(object: unknown, name: string): unknown {
+  return typeof object === 'object' && object !== null ? Reflect.get(object, name) : undefined;
 }
 
 const textField = (name: string, text: unknown): string =>
-  typeof text === 'string' ? `,"${name}":${jsonText(shownText(text))}` : '';
+  typeof text === 'string' ? `,"${name}":${jsonText(toAuditText(text))}` : '';
 
 const numberField = (name: string, value: unknown): string =>
   typeof value === 'number' && Number.isSafeInteger(value) ? `,"${name}":${value}` : '';
@@ -227,7 +227,7 @@ const leaseField = (lease: bigint): string => `,"lease":"${lease}"`;
 
 function prefixField(prefix: unknown): string {
   if (!(prefix instanceof Uint8Array)) return '';
-  const keys = new ConcernedKeys();
+  const keys = new AffectedKeys();
   keys.add(prefix, undefined);
   return keys.fields().replace('"keys":[', '"prefix":').replace(/\]$/, '');
 }

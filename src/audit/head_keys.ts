@@ -8,7 +8,7 @@ import { createHash, createPrivateKey, createPublicKey, type KeyObject, sign, ve
 import { KvError } from '../errors.ts';
 import { type ChainedRecord, headText } from './chain.ts';
 
-const KINDS: readonly (string | undefined)[] = ['ec', 'ed25519'];
+const KEY_TYPES: readonly (string | undefined)[] = ['ec', 'ed25519'];
 
 const signedText = (head: ChainedRecord): Buffer => Buffer.from(`kvorum audit head 1:${headText(head)}`);
 
@@ -44,7 +44,7 @@ export class HeadVerifier {
     this.keyName = keyNameOf(this.#key);
   }
 
-  isSigned(head: ChainedRecord, signature: string): boolean {
+  verifySignature(head: ChainedRecord, signature: string): boolean {
     return verify(digestOf(this.#key), signedText(head), this.#key, Buffer.from(signature, 'base64'));
   }
 }
@@ -61,7 +61,7 @@ function keyFrom(
   } catch {
     // Drop OpenSSL's error: it is unhelpful and may leak part of the file.
   }
-  if (key !== undefined && KINDS.includes(key.asymmetricKeyType)) return key;
+  if (key !== undefined && KEY_TYPES.includes(key.asymmetricKeyType)) return key;
   throw new KvError(code, `${source} does not hold ${wanted} in PEM, EC or Ed25519, without a passphrase`);
 }
 

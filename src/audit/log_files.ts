@@ -7,9 +7,9 @@
 import { join } from 'node:path';
 import { KvError } from '../errors.ts';
 import type { Disk } from '../storage/disk/disk.ts';
-import { type ChainedRecord, MAX_LINE_BYTES, recordOf } from './chain.ts';
+import { type ChainedRecord, MAX_LINE_BYTES, parseRecord } from './chain.ts';
 
-const NAME = /^audit-(\d{3,9})\.jsonl$/;
+const FILE_NAME_PATTERN = /^audit-(\d{3,9})\.jsonl$/;
 const LINE_END = 0x0a;
 /** Far larger than any torn tail that a crash can leave. */
 const MAX_TORN_BYTES = 256 * 1024 * 1024;
@@ -20,9 +20,9 @@ export const fileName = (number: number): string => `audit-${String(number).padS
  * Returns the numbers of the log files in ascending order.
  * @throws DiskError
  */
-export async function filesIn(disk: Disk, directory: string): Promise<number[]> {
+export async function listFileNumbers(disk: Disk, directory: string): Promise<number[]> {
   return (await disk.list(directory))
-    .flatMap((name) => NAME.exec(name)?.[1] ?? [])
+    .flatMap((name) => FILE_NAME_PATTERN.exec(name)?.[1] ?? [])
     .map(Number)
     .sort((a, b) => a - b);
 }
@@ -40,7 +40,11 @@ export interface LogFile {
  * record, the sequence and time are 0.
  * @throws DiskError
  */
-export async function readBeginning(disk: Disk, path: string, number: number): Promise<LogFile | undefined> {
+export async function readFirstRecord(
+  disk: Disk,
+  path: string,
+  number: number,
+): Promise<LogFile | undefined> {
   const file = await disk.open(path, 'read');
   try {
     const sizeBytes = file.sizeBytes();
@@ -49,7 +53,7 @@ export async function readBeginning(disk: Disk, path: string, number: number): P
     const lineEnd = bytes.indexOf(LINE_END);
     if (lineEnd < 0 && sizeBytes < MAX_LINE_BYTES) return undefined;
     const line = bytes.subarray(0, lineEnd);
-    const sequence = recordOf(line)?.sequence;
+    const sequence = parseRecord(line)?.sequence;
     const time = /"time":"([^"]+)"/.exec(line.toString('latin1'))?.[1];
     if (sequence === undefined || time === undefined) return { number, sizeBytes, sequence: 0, timeMs: 0 };
     return { number, sizeBytes, sequence, timeMs: Date.parse(time) };
@@ -58,7 +62,7 @@ export async function readBeginning(disk: Disk, path: string, number: number): P
   }
 }
 
-export interface LogEnd {
+export interface LogTail {
   /** The last complete record, or undefined if there is none. */
   readonly record: ChainedRecord | undefined;
   /** The offset where that record ends. Any later bytes are a torn tail. */
@@ -67,7 +71,7 @@ export interface LogEnd {
 }
 
 /** @throws DiskError, KvError CORRUPT */
-export async function readEnd(disk: Disk, path: string): Promise<LogEnd> {
+export async function readTail(disk: Disk, path: string): Promise<LogTail> {
   const file = await disk.open(path, 'read');
   try {
     const sizeBytes = file.sizeBytes();
@@ -87,16 +91,16 @@ export async function readEnd(disk: Disk, path: string): Promise<LogEnd> {
   }
 }
 
-/** @param whole True if `bytes` begins at the start of a line. */
+/** @param atLineStart True if `bytes` begins at the start of a line. */
 function endOfLastRecord(
   bytes: Buffer,
-  whole: boolean,
+  atLineStart: boolean,
 ): { readonly record: ChainedRecord; readonly at: number } | undefined {
   let end = bytes.lastIndexOf(LINE_END);
   while (end > 0) {
     const before = bytes.lastIndexOf(LINE_END, end - 1);
-    if (before < 0 && !whole) return undefined;
-    const record = recordOf(bytes.subarray(before + 1, end));
+    if (before < 0 && !atLineStart) return undefined;
+    const record = parseRecord(bytes.subarray(before + 1, end));
     if (record !== undefined) return { record, at: end + 1 };
     end = before;
   }
@@ -108,8 +112,8 @@ function endOfLastRecord(
  * @throws DiskError, KvError NOT_FOUND, CORRUPT
  */
 export async function readHead(disk: Disk, directory: string): Promise<ChainedRecord> {
-  for (const number of (await filesIn(disk, directory)).reverse()) {
-    const { record } = await readEnd(disk, join(directory, fileName(number)));
+  for (const number of (await listFileNumbers(disk, directory)).reverse()) {
+    const { record } = await readTail(disk, join(directory, fileName(number)));
     if (record !== undefined) return record;
   }
   throw new KvError('NOT_FOUND', `there is no audit log in ${directory}`);

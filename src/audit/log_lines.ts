@@ -8,9 +8,9 @@
 import { join } from 'node:path';
 import type { Disk } from '../storage/disk/disk.ts';
 import { MAX_LINE_BYTES } from './chain.ts';
-import { fileName, filesIn } from './log_files.ts';
+import { fileName, listFileNumbers } from './log_files.ts';
 
-const PIECE_BYTES = 256 * 1024;
+const CHUNK_BYTES = 256 * 1024;
 const LINE_END = 0x0a;
 
 export interface LogLine {
@@ -28,7 +28,8 @@ export interface LogLine {
  * @throws DiskError
  */
 export async function* logLines(disk: Disk, directory: string): AsyncGenerator<readonly LogLine[]> {
-  for (const number of await filesIn(disk, directory)) yield* linesOf(disk, directory, fileName(number));
+  for (const number of await listFileNumbers(disk, directory))
+    yield* linesOf(disk, directory, fileName(number));
 }
 
 async function* linesOf(disk: Disk, directory: string, name: string): AsyncGenerator<readonly LogLine[]> {
@@ -37,10 +38,10 @@ async function* linesOf(disk: Disk, directory: string, name: string): AsyncGener
     let rest = Buffer.alloc(0);
     let line = 0;
     for (let offset = 0; ; ) {
-      const piece = Buffer.alloc(PIECE_BYTES);
-      const count = await file.read(piece, offset);
+      const chunk = Buffer.alloc(CHUNK_BYTES);
+      const count = await file.read(chunk, offset);
       offset += count;
-      const bytes = Buffer.concat([rest, piece.subarray(0, count)]);
+      const bytes = Buffer.concat([rest, chunk.subarray(0, count)]);
       const lines: LogLine[] = [];
       let at = 0;
       for (let end = bytes.indexOf(LINE_END); end >= 0; end = bytes.indexOf(LINE_END, at)) {

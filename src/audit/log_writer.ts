@@ -18,11 +18,11 @@ import { KvError } from '../errors.ts';
 import type { Clock } from '../ports.ts';
 import type { AuditSettings } from '../settings/audit_settings.ts';
 import type { Disk, DiskFile } from '../storage/disk/disk.ts';
+import { jsonText } from './audit_text.ts';
 import { type ChainedRecord, chainedLine, FIRST_HASH, headText } from './chain.ts';
 import type { HeadSigner } from './head_keys.ts';
-import { fileName, filesIn, type LogFile, readBeginning, readEnd } from './log_files.ts';
+import { fileName, type LogFile, listFileNumbers, readFirstRecord, readTail } from './log_files.ts';
 import type { RecordQueue } from './record_queue.ts';
-import { jsonText } from './shown_text.ts';
 
 export const MAX_UNSIGNED_RECORDS = 1_000;
 export const MAX_UNSIGNED_MS = 60_000;
@@ -40,21 +40,21 @@ export interface LogWriterOptions {
   readonly queue: RecordQueue;
   readonly signer: HeadSigner | undefined;
   /** Called when an old file cannot be removed. The writer retries at the next rotation. */
-  readonly onKept: (name: string, error: unknown) => void;
+  readonly onRemoveFailed: (name: string, error: unknown) => void;
 }
 
-type Reason = 'start' | 'size' | 'day' | 'sync failed';
+type RotationReason = 'start' | 'size' | 'day' | 'sync failed';
 
 export class LogWriter {
   readonly #options: LogWriterOptions;
   #lock: { release(): Promise<void> } | undefined;
   #isOpen = false;
   /** The completed files, oldest first. */
-  #earlier: LogFile[] = [];
+  #closedFiles: LogFile[] = [];
   #file: DiskFile | undefined;
   #number = 1;
-  #reason: Reason = 'start';
-  #begun: Pick<LogFile, 'sequence' | 'timeMs'> = { sequence: 1, timeMs: 0 };
+  #reason: RotationReason = 'start';
+  #firstRecord: Pick<LogFile, 'sequence' | 'timeMs'> = { sequence: 1, timeMs: 0 };
   #endBytes = 0;
   /** True until the current file gets its first queued record. Rotating before that would be pointless. */
   #isFresh = false;
@@ -71,8 +71,8 @@ export class LogWriter {
    * Caches the formatted timestamp. Many records share one, and formatting it costs as much as the rest of a
    * line.
    */
-  #shownMs = Number.NaN;
-  #shownTime = '';
+  #formattedMs = Number.NaN;
+  #formattedTime = '';
   #removing = false;
 
   constructor(options: LogWriterOptions) {
@@ -100,31 +100,31 @@ export class LogWriter {
     await disk.makeDirectory(directory);
     this.#lock ??= await disk.lock(directory);
     const files: LogFile[] = [];
-    for (const number of await filesIn(disk, directory)) {
+    for (const number of await listFileNumbers(disk, directory)) {
       this.#number = number;
-      const file = await readBeginning(disk, this.#path(number), number);
+      const file = await readFirstRecord(disk, this.#path(number), number);
       if (file !== undefined) files.push(file);
     }
     const last = files.pop();
-    this.#earlier = files;
-    if (last !== undefined) await this.#goOn(last);
+    this.#closedFiles = files;
+    if (last !== undefined) await this.#reopenLastFile(last);
     this.#retentionDue = true;
     this.#isOpen = true;
   }
 
-  async #goOn(last: LogFile): Promise<void> {
+  async #reopenLastFile(last: LogFile): Promise<void> {
     const { disk } = this.#options;
-    const { record, endBytes, torn } = await readEnd(disk, this.#path(last.number));
+    const { record, endBytes, torn } = await readTail(disk, this.#path(last.number));
     if (record === undefined)
       throw new KvError('CORRUPT', `${this.#path(last.number)} is no audit log: move its folder elsewhere`);
     this.#head = record;
     if (last.number < this.#number) {
       // The process crashed between creating a file and writing its first record. Start that file again.
-      this.#earlier.push(last);
+      this.#closedFiles.push(last);
       return;
     }
     this.#file = await disk.open(this.#path(last.number), 'open');
-    this.#begun = last;
+    this.#firstRecord = last;
     this.#endBytes = endBytes;
     if (torn.length > 0) this.#torn = torn;
     this.#isResuming = true;
@@ -139,11 +139,11 @@ export class LogWriter {
     await this.open();
     if (this.#unwritten !== undefined) await this.#write(this.#unwritten);
     else if (this.#removing) await this.#removeOldest();
-    else if (this.#file === undefined) await this.#begin();
+    else if (this.#file === undefined) await this.#startFile();
     else if (this.#isResuming) this.#resume();
-    else if (this.#retentionDue) this.#retain();
+    else if (this.#retentionDue) this.#applyRetention();
     else if (this.#options.queue.isEmpty) return this.#signIfDue(ending);
-    else await this.#next(this.#file);
+    else await this.#chainNextBatch(this.#file);
     return true;
   }
 
@@ -158,7 +158,7 @@ export class LogWriter {
       this.#unsynced = false;
     } catch (error) {
       // Switch to a new file, because a retried fsync would succeed even if the data was lost.
-      await this.#leaveFile('sync failed');
+      await this.#rotate('sync failed');
       throw error;
     }
   }
@@ -189,32 +189,32 @@ export class LogWriter {
   }
 
   /** Chains the next batch of queued records, or rotates the file first if that is due. */
-  async #next(file: DiskFile): Promise<void> {
+  async #chainNextBatch(file: DiskFile): Promise<void> {
     const { queue, clock, settings } = this.#options;
     const nowMs = clock.wallMs();
     const isFull = this.#endBytes >= settings.fileSizeBytes;
-    if (!this.#isFresh && (isFull || dayOf(nowMs) > dayOf(this.#begun.timeMs))) {
+    if (!this.#isFresh && (isFull || dayOf(nowMs) > dayOf(this.#firstRecord.timeMs))) {
       if (this.isUnsigned) this.#unwritten = Buffer.from(this.#signedHead());
       else {
         await this.sync();
-        if (this.#file === file) await this.#leaveFile(isFull ? 'size' : 'day');
+        if (this.#file === file) await this.#rotate(isFull ? 'size' : 'day');
       }
       return;
     }
     this.#isFresh = false;
     let lines = '';
     for (const { timeMs, fields } of queue.take(BATCH_CHARACTERS, nowMs)) {
-      const isLate =
+      const signatureDue =
         this.#unsigned >= MAX_UNSIGNED_RECORDS || timeMs - this.#unsignedSinceMs > MAX_UNSIGNED_MS;
-      if (this.isUnsigned && isLate) lines += this.#signedHead();
-      lines += this.#chained(fields, timeMs);
+      if (this.isUnsigned && signatureDue) lines += this.#signedHead();
+      lines += this.#chainRecord(fields, timeMs);
     }
     this.#unwritten = Buffer.from(lines);
   }
 
-  async #leaveFile(reason: Reason): Promise<void> {
+  async #rotate(reason: RotationReason): Promise<void> {
     const file = this.#file;
-    this.#earlier.push({ ...this.#begun, number: this.#number, sizeBytes: this.#endBytes });
+    this.#closedFiles.push({ ...this.#firstRecord, number: this.#number, sizeBytes: this.#endBytes });
     this.#number++;
     this.#reason = reason;
     this.#file = undefined;
@@ -222,7 +222,7 @@ export class LogWriter {
     await file?.close();
   }
 
-  async #begin(): Promise<void> {
+  async #startFile(): Promise<void> {
     const { disk, directory, clock } = this.#options;
     const file = await disk.open(this.#path(this.#number), 'open');
     try {
@@ -235,49 +235,49 @@ export class LogWriter {
     const timeMs = clock.wallMs();
     const { hash } = this.#head;
     const fields = `"event":"file","format":${FORMAT},"previous":"${hash}","reason":"${this.#reason}"`;
-    this.#unwritten = Buffer.from(this.#chained(fields, timeMs));
-    this.#begun = { sequence: this.#head.sequence, timeMs };
+    this.#unwritten = Buffer.from(this.#chainRecord(fields, timeMs));
+    this.#firstRecord = { sequence: this.#head.sequence, timeMs };
     this.#endBytes = 0;
     this.#file = file;
     this.#isFresh = true;
     this.#retentionDue = true;
   }
 
-  #retain(): void {
-    const oldest = this.#earlier[0];
-    this.#retentionDue = oldest !== undefined && this.#isOutdated();
+  #applyRetention(): void {
+    const oldest = this.#closedFiles[0];
+    this.#retentionDue = oldest !== undefined && this.#exceedsRetention();
     if (oldest === undefined || !this.#retentionDue) return;
-    const until = (this.#earlier[1] ?? this.#begun).sequence - 1;
+    const until = (this.#closedFiles[1] ?? this.#firstRecord).sequence - 1;
     const fields = `"event":"removed","file":"${fileName(oldest.number)}","first":${oldest.sequence},"last":${until}`;
-    const line = this.#chained(fields, this.#options.clock.wallMs());
+    const line = this.#chainRecord(fields, this.#options.clock.wallMs());
     this.#unwritten = Buffer.from(line + (this.isUnsigned ? this.#signedHead() : ''));
     this.#removing = true;
   }
 
-  #isOutdated(): boolean {
+  #exceedsRetention(): boolean {
     const { settings, clock } = this.#options;
     const { maxFiles, maxDays, maxTotalBytes } = settings;
-    const totalBytes = this.#earlier.reduce((sum, { sizeBytes }) => sum + sizeBytes, this.#endBytes);
-    const endedMs = (this.#earlier[1] ?? this.#begun).timeMs;
+    const totalBytes = this.#closedFiles.reduce((sum, { sizeBytes }) => sum + sizeBytes, this.#endBytes);
+    const endedMs = (this.#closedFiles[1] ?? this.#firstRecord).timeMs;
     return (
-      (maxFiles > 0 && this.#earlier.length + 1 > maxFiles) ||
+      (maxFiles > 0 && this.#closedFiles.length + 1 > maxFiles) ||
       (maxTotalBytes > 0 && totalBytes > maxTotalBytes) ||
       (maxDays > 0 && clock.wallMs() - endedMs > maxDays * DAY_MS)
     );
   }
 
   async #removeOldest(): Promise<void> {
-    const { disk, onKept } = this.#options;
-    const name = fileName(this.#earlier[0]!.number);
+    const { disk, onRemoveFailed } = this.#options;
+    const name = fileName(this.#closedFiles[0]!.number);
     this.#removing = false;
     // Sync the removal record first. Without it, the removal would look like tampering.
     await this.sync();
     try {
       await disk.remove(join(this.#options.directory, name));
-      this.#earlier.shift();
+      this.#closedFiles.shift();
     } catch (error) {
       this.#retentionDue = false;
-      onKept(name, error);
+      onRemoveFailed(name, error);
     }
   }
 
@@ -288,13 +288,13 @@ export class LogWriter {
     return true;
   }
 
-  #chained(fields: string, timeMs: number): string {
+  #chainRecord(fields: string, timeMs: number): string {
     const sequence = this.#head.sequence + 1;
-    if (timeMs !== this.#shownMs) {
-      this.#shownMs = timeMs;
-      this.#shownTime = new Date(timeMs).toISOString();
+    if (timeMs !== this.#formattedMs) {
+      this.#formattedMs = timeMs;
+      this.#formattedTime = new Date(timeMs).toISOString();
     }
-    const text = `"time":"${this.#shownTime}",${fields}`;
+    const text = `"time":"${this.#formattedTime}",${fields}`;
     const { line, hash } = chainedLine(sequence, text, this.#head.hash);
     this.#head = { sequence, hash };
     if (this.#unsigned++ === 0) this.#unsignedSinceMs = timeMs;
@@ -305,7 +305,7 @@ export class LogWriter {
     const { signer, clock } = this.#options;
     const signature = signer!.sign(this.#head);
     const fields = `"event":"head","head":"${headText(this.#head)}","key":"${signer!.keyName}","signature":"${signature}"`;
-    const line = this.#chained(fields, clock.wallMs());
+    const line = this.#chainRecord(fields, clock.wallMs());
     this.#unsigned = 0;
     return line;
   }
@@ -314,7 +314,7 @@ export class LogWriter {
   #repairLine(torn: Buffer): string {
     const text = jsonText(torn.toString('utf8', 0, TORN_TEXT_LENGTH));
     const fields = `"event":"repaired","bytes":${torn.length},"sha256":"${hash('sha256', torn)}","text":${text}`;
-    return this.#chained(fields, this.#options.clock.wallMs());
+    return this.#chainRecord(fields, this.#options.clock.wallMs());
   }
 
   #path(number: number): string {

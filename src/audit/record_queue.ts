@@ -7,7 +7,7 @@
  * - As soon as space is free, a record with those counts is queued ahead of any later record.
  */
 
-export interface WaitingRecord {
+export interface QueuedRecord {
   /** Wall-clock time. */
   readonly timeMs: number;
   /** A JSON object without its braces. */
@@ -42,8 +42,8 @@ class Gap {
 
 export class RecordQueue {
   readonly #maxBytes: number;
-  #records: WaitingRecord[] = [];
-  #at = 0;
+  #records: QueuedRecord[] = [];
+  #readIndex = 0;
   #bytes = 0;
   #omitted: Gap | undefined;
   #refused: Gap | undefined;
@@ -57,18 +57,20 @@ export class RecordQueue {
   }
 
   get isEmpty(): boolean {
-    return this.#at === this.#records.length && this.#omitted === undefined && this.#refused === undefined;
+    return (
+      this.#readIndex === this.#records.length && this.#omitted === undefined && this.#refused === undefined
+    );
   }
 
   /** Returns false if the queue is full and the record is dropped. */
-  add(operation: string, record: WaitingRecord): boolean {
-    const weight = weightOf(record);
+  add(operation: string, record: QueuedRecord): boolean {
+    const weight = estimateBytes(record);
     if (this.#bytes + weight > this.#maxBytes) {
       this.#omitted ??= new Gap(record.timeMs);
       this.#omitted.count(operation, record.timeMs);
       return false;
     }
-    this.#sayGaps(record.timeMs);
+    this.#enqueueGapRecords(record.timeMs);
     // Reading a character makes V8 flatten the concatenated string, which halves the queued record's memory.
     record.fields.charCodeAt(0);
     this.#records.push(record);
@@ -83,22 +85,22 @@ export class RecordQueue {
   }
 
   /** Dequeues records until their total length reaches `characters`. */
-  take(characters: number, nowMs: number): WaitingRecord[] {
-    if (this.#at === this.#records.length) this.#sayGaps(nowMs);
-    const taken: WaitingRecord[] = [];
-    for (let left = characters; left > 0 && this.#at < this.#records.length; this.#at++) {
-      const record = this.#records[this.#at]!;
+  take(characters: number, nowMs: number): QueuedRecord[] {
+    if (this.#readIndex === this.#records.length) this.#enqueueGapRecords(nowMs);
+    const taken: QueuedRecord[] = [];
+    for (let left = characters; left > 0 && this.#readIndex < this.#records.length; this.#readIndex++) {
+      const record = this.#records[this.#readIndex]!;
       taken.push(record);
       left -= record.fields.length;
-      this.#bytes -= weightOf(record);
+      this.#bytes -= estimateBytes(record);
     }
     // Compact the array only rarely, to amortize the copy.
-    if (this.#at > 1_000 && this.#at * 2 > this.#records.length) {
-      this.#records = this.#records.slice(this.#at);
-      this.#at = 0;
-    } else if (this.#at === this.#records.length) {
+    if (this.#readIndex > 1_000 && this.#readIndex * 2 > this.#records.length) {
+      this.#records = this.#records.slice(this.#readIndex);
+      this.#readIndex = 0;
+    } else if (this.#readIndex === this.#records.length) {
       this.#records = [];
-      this.#at = 0;
+      this.#readIndex = 0;
     }
     return taken;
   }
@@ -107,7 +109,7 @@ export class RecordQueue {
    * Queues the summaries of dropped and rejected calls. These are at most two records, so they bypass the
    * size limit.
    */
-  #sayGaps(nowMs: number): void {
+  #enqueueGapRecords(nowMs: number): void {
     if (this.#omitted === undefined && this.#refused === undefined) return;
     const gaps = [this.#omitted?.fields('omitted'), this.#refused?.fields('refused')];
     this.#omitted = undefined;
@@ -116,9 +118,9 @@ export class RecordQueue {
       if (fields === undefined) continue;
       const record = { timeMs: nowMs, fields };
       this.#records.push(record);
-      this.#bytes += weightOf(record);
+      this.#bytes += estimateBytes(record);
     }
   }
 }
 
-const weightOf = ({ fields }: WaitingRecord): number => fields.length + RECORD_OVERHEAD_BYTES;
+const estimateBytes = ({ fields }: QueuedRecord): number => fields.length + RECORD_OVERHEAD_BYTES;

@@ -8,10 +8,10 @@
 import { KvError } from '../errors.ts';
 import type { AuthService, Service, WatchHandle, WatchSink } from '../service/service.ts';
 import type { AuditMiddlewareOptions } from './audit_middleware.ts';
+import { jsonText, toAuditText } from './audit_text.ts';
+import { callerFields } from './caller_fields.ts';
 import { isDenial } from './denials.ts';
-import { describedCall } from './described_call.ts';
-import { jsonText, shownText } from './shown_text.ts';
-import { whoFields } from './who_fields.ts';
+import { describeCall } from './described_call.ts';
 
 type Options = Pick<AuditMiddlewareOptions, 'log' | 'clock' | 'reads'>;
 
@@ -21,9 +21,9 @@ export function withRecordedWatches(service: Service, options: Options): Service
     auth: withRecordedCertificates(service.auth, options),
     async watch(request, sink, call) {
       // Format the fields now, because the request's bytes are valid only during this call.
-      const fields = `${whoFields(call ?? {})},"operation":"watchEnd"${describedCall({ operation: 'watch', request }, undefined).fields}`;
+      const fields = `${callerFields(call ?? {})},"operation":"watchEnd"${describeCall({ operation: 'watch', request }, undefined).fields}`;
       const watch = new RecordedWatch(options, fields, sink);
-      return watch.begun(await service.watch(request, watch, call));
+      return watch.wrapHandle(await service.watch(request, watch, call));
     },
   };
 }
@@ -33,7 +33,7 @@ class RecordedWatch implements WatchSink {
   readonly #fields: string;
   readonly #sink: WatchSink;
   readonly #sinceMs: number;
-  #isOver = false;
+  #ended = false;
 
   constructor(options: Options, fields: string, sink: WatchSink) {
     this.#options = options;
@@ -42,14 +42,14 @@ class RecordedWatch implements WatchSink {
     this.#sinceMs = options.clock.monotonicMs();
   }
 
-  begun(handle: WatchHandle): WatchHandle {
+  wrapHandle(handle: WatchHandle): WatchHandle {
     return {
       fromRevision: handle.fromRevision,
       resume: () => handle.resume(),
       progress: () => handle.progress(),
       cancel: () => {
         handle.cancel();
-        this.#over('OK');
+        this.#recordEnd('OK');
       },
     };
   }
@@ -59,13 +59,13 @@ class RecordedWatch implements WatchSink {
   }
 
   end(error: Error): void {
-    this.#over(error instanceof KvError ? error.code : 'INTERNAL');
+    this.#recordEnd(error instanceof KvError ? error.code : 'INTERNAL');
     this.#sink.end(error);
   }
 
-  #over(result: string): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
+  #recordEnd(result: string): void {
+    if (this.#ended) return;
+    this.#ended = true;
     const { log, reads } = this.#options;
     if (!reads && !isDenial(result)) return;
     const tookMs = Math.round(this.#options.clock.monotonicMs() - this.#sinceMs);
@@ -81,7 +81,7 @@ function withRecordedCertificates(auth: AuthService, { log }: Options): AuthServ
         return auth.identifyCertificate(commonName);
       } catch (error) {
         const result = error instanceof KvError ? error.code : 'INTERNAL';
-        const name = jsonText(shownText(commonName));
+        const name = jsonText(toAuditText(commonName));
         log.add(
           'certificate',
           `"event":"call","certificate":${name},"operation":"certificate","result":"${result}"`,

@@ -9,7 +9,7 @@
  * - All problems are counted, and at most `MAX_PROBLEMS` are listed.
  */
 import type { Disk } from '../storage/disk/disk.ts';
-import { type ChainedRecord, FIRST_HASH, hashAfter, headText, recordOf } from './chain.ts';
+import { type ChainedRecord, expectedLineHash, FIRST_HASH, headText, parseRecord } from './chain.ts';
 import type { HeadVerifier } from './head_keys.ts';
 import { type LogLine, logLines } from './log_lines.ts';
 import { MAX_UNSIGNED_MS, MAX_UNSIGNED_RECORDS } from './log_writer.ts';
@@ -32,27 +32,27 @@ export interface Problem {
   readonly message: string;
 }
 
-export interface Place {
+export interface RecordPosition {
   readonly sequence: number;
   readonly time: string;
 }
 
-export interface Stretch {
-  readonly from: Place;
-  to: Place;
+export interface IntactRange {
+  readonly from: RecordPosition;
+  to: RecordPosition;
 }
 
 export interface VerifyResult {
   readonly sound: boolean;
   readonly records: number;
   /** Ranges of consecutive records with no problem between them. */
-  readonly stretches: readonly Stretch[];
+  readonly stretches: readonly IntactRange[];
   readonly problems: readonly Problem[];
   readonly problemCount: number;
   /** The chain head, which the operator should store elsewhere. Undefined if the log has no records. */
   readonly head: string | undefined;
   /** The newest record covered by a valid signature. Set only if a key was supplied. */
-  readonly signedUpTo: Place | undefined;
+  readonly signedUpTo: RecordPosition | undefined;
   /**
    * Whether the log ends with a clean shutdown. If not, the node is running, it crashed, or the log was
    * truncated.
@@ -73,42 +73,42 @@ export async function verifyLog(
   directory: string,
   options: VerifyOptions = {},
 ): Promise<VerifyResult> {
-  const verification = new Verification(options);
-  for await (const lines of logLines(disk, directory)) for (const line of lines) verification.take(line);
+  const verification = new LogVerifier(options);
+  for await (const lines of logLines(disk, directory)) for (const line of lines) verification.checkLine(line);
   return verification.end();
 }
 
-class Verification {
+class LogVerifier {
   readonly #options: VerifyOptions;
   readonly #problems: Problem[] = [];
   #problemCount = 0;
-  readonly #stretches: Stretch[] = [];
+  readonly #intactRanges: IntactRange[] = [];
   #isBroken = true;
   #records = 0;
   #last: ChainedRecord | undefined;
-  #lastPlace: Place | undefined;
+  #lastPosition: RecordPosition | undefined;
   #lastLine: Pick<LogLine, 'file' | 'line'> = { file: 'audit-001.jsonl', line: 0 };
   #lastEvent = '';
   /** The sequence number just before the first remaining record, or 0 if none was removed. */
-  #before = 0;
-  #beginning: Pick<LogLine, 'file' | 'line'> | undefined;
+  #baseSequence = 0;
+  #firstLine: Pick<LogLine, 'file' | 'line'> | undefined;
   readonly #removedUpTo = new Set<number>();
-  #signed: Place | undefined;
+  #signedUpTo: RecordPosition | undefined;
   #unsigned = 0;
-  #unsignedSince: Place | undefined;
+  #unsignedSince: RecordPosition | undefined;
   readonly #seenHeads = new Set<string>();
 
   constructor(options: VerifyOptions) {
     this.#options = options;
   }
 
-  take(line: LogLine): void {
-    const record = line.isWhole ? recordOf(line.bytes) : undefined;
+  checkLine(line: LogLine): void {
+    const record = line.isWhole ? parseRecord(line.bytes) : undefined;
     if (record === undefined) {
       const after = this.#last === undefined ? '' : ` after record ${this.#last.sequence}`;
-      if (line.isWhole) this.#problem('unreadable', line, `the line${after} is no record`);
+      if (line.isWhole) this.#reportProblem('unreadable', line, `the line${after} is no record`);
       else
-        this.#problem(
+        this.#reportProblem(
           'cut off',
           line,
           `the line${after} has no end: the node has crashed, or somebody cut it`,
@@ -117,77 +117,87 @@ class Verification {
       return;
     }
     const event = eventOf(line.bytes);
-    const previous = event === 'file' ? textIn(line.bytes, 'previous') : undefined;
-    if (this.#last === undefined) this.#begin(record, line, previous);
-    else this.#compare(record, line, this.#last, previous);
-    this.#follow(record, line, event);
+    const previous = event === 'file' ? stringField(line.bytes, 'previous') : undefined;
+    if (this.#last === undefined) this.#checkFirstRecord(record, line, previous);
+    else this.#checkChainLink(record, line, this.#last, previous);
+    this.#advance(record, line, event);
   }
 
   end(): VerifyResult {
     const { keys = [], heads = [] } = this.#options;
-    if (this.#before > 0 && !this.#removedUpTo.has(this.#before) && this.#beginning !== undefined) {
-      const message = `records 1 to ${this.#before} are missing, and the log does not say that it removed them`;
-      this.#problem('missing', this.#beginning, message);
+    if (
+      this.#baseSequence > 0 &&
+      !this.#removedUpTo.has(this.#baseSequence) &&
+      this.#firstLine !== undefined
+    ) {
+      const message = `records 1 to ${this.#baseSequence} are missing, and the log does not say that it removed them`;
+      this.#reportProblem('missing', this.#firstLine, message);
     }
-    if (keys.length > 0) this.#judgeUnsigned(this.#lastLine);
-    for (const head of heads) this.#judgeHead(head);
+    if (keys.length > 0) this.#checkUnsignedRun(this.#lastLine);
+    for (const head of heads) this.#checkSavedHead(head);
     return {
       sound: this.#problemCount === 0,
       records: this.#records,
-      stretches: this.#stretches,
+      stretches: this.#intactRanges,
       problems: this.#problems,
       problemCount: this.#problemCount,
       head: this.#last === undefined ? undefined : headText(this.#last),
-      signedUpTo: this.#signed,
+      signedUpTo: this.#signedUpTo,
       endsWithStop: this.#lastEvent === 'stop',
     };
   }
 
   /** Checks the first remaining record, which must contain the hash of its predecessor. */
-  #begin(record: ChainedRecord, line: LogLine, previous: string | undefined): void {
-    this.#before = record.sequence - 1;
-    this.#beginning = line;
+  #checkFirstRecord(record: ChainedRecord, line: LogLine, previous: string | undefined): void {
+    this.#baseSequence = record.sequence - 1;
+    this.#firstLine = line;
     if (previous === undefined)
-      this.#problem('missing', line, 'the log does not begin with the record of a file');
-    else if (hashAfter(previous, line.bytes) !== record.hash)
-      this.#problem('changed', line, `record ${record.sequence} was changed`);
+      this.#reportProblem('missing', line, 'the log does not begin with the record of a file');
+    else if (expectedLineHash(previous, line.bytes) !== record.hash)
+      this.#reportProblem('changed', line, `record ${record.sequence} was changed`);
     else if (record.sequence === 1 && previous !== FIRST_HASH)
-      this.#problem('changed', line, 'record 1 follows another one');
+      this.#reportProblem('changed', line, 'record 1 follows another one');
   }
 
-  #compare(record: ChainedRecord, line: LogLine, last: ChainedRecord, previous: string | undefined): void {
+  #checkChainLink(
+    record: ChainedRecord,
+    line: LogLine,
+    last: ChainedRecord,
+    previous: string | undefined,
+  ): void {
     const { sequence } = record;
     const next = last.sequence + 1;
     if (sequence > next) {
       const what = sequence === next + 1 ? `record ${next} is` : `records ${next} to ${sequence - 1} are`;
-      this.#problem('missing', line, `${what} missing before record ${sequence}`);
+      this.#reportProblem('missing', line, `${what} missing before record ${sequence}`);
     } else if (sequence < next)
-      this.#problem('misplaced', line, `record ${sequence} stands after record ${last.sequence}`);
-    else if (hashAfter(last.hash, line.bytes) !== record.hash || (previous ?? last.hash) !== last.hash)
-      this.#problem(
+      this.#reportProblem('misplaced', line, `record ${sequence} stands after record ${last.sequence}`);
+    else if (expectedLineHash(last.hash, line.bytes) !== record.hash || (previous ?? last.hash) !== last.hash)
+      this.#reportProblem(
         'changed',
         line,
         `record ${sequence} was changed, or record ${last.sequence} together with its hash`,
       );
   }
 
-  #follow(record: ChainedRecord, line: LogLine, event: string): void {
-    const place = { sequence: record.sequence, time: textIn(line.bytes, 'time') ?? '' };
-    if (event !== 'head' || !this.#isSigned(line, place)) {
-      this.#unsignedSince ??= place;
+  #advance(record: ChainedRecord, line: LogLine, event: string): void {
+    const position = { sequence: record.sequence, time: stringField(line.bytes, 'time') ?? '' };
+    if (event !== 'head' || !this.#checkSignature(line, position)) {
+      this.#unsignedSince ??= position;
       this.#unsigned++;
     }
     if (event === 'removed')
       this.#removedUpTo.add(Number(/"last":(\d+)/.exec(line.bytes.toString('latin1'))?.[1]));
     for (const head of this.#options.heads ?? [])
       if (head.sequence === record.sequence && head.hash === record.hash) this.#seenHeads.add(headText(head));
-    const stretch = this.#stretches.at(-1);
-    if (stretch !== undefined && !this.#isBroken) stretch.to = place;
-    else if (this.#stretches.length <= MAX_PROBLEMS) this.#stretches.push({ from: place, to: place });
+    const range = this.#intactRanges.at(-1);
+    if (range !== undefined && !this.#isBroken) range.to = position;
+    else if (this.#intactRanges.length <= MAX_PROBLEMS)
+      this.#intactRanges.push({ from: position, to: position });
     this.#isBroken = false;
     this.#records++;
     this.#last = record;
-    this.#lastPlace = place;
+    this.#lastPosition = position;
     this.#lastLine = { file: line.file, line: line.line };
     if (event !== 'head') this.#lastEvent = event;
   }
@@ -196,22 +206,26 @@ class Verification {
    * Verifies a signature record. It covers the preceding record and, through the hash chain, all earlier
    * ones.
    */
-  #isSigned(line: LogLine, place: Place): boolean {
-    const name = textIn(line.bytes, 'key');
+  #checkSignature(line: LogLine, position: RecordPosition): boolean {
+    const name = stringField(line.bytes, 'key');
     const key = this.#options.keys?.find(({ keyName }) => keyName === name);
     if (key === undefined) return false;
-    const signature = textIn(line.bytes, 'signature') ?? '';
+    const signature = stringField(line.bytes, 'signature') ?? '';
     const last = this.#last;
     if (
       last === undefined ||
-      textIn(line.bytes, 'head') !== headText(last) ||
-      !key.isSigned(last, signature)
+      stringField(line.bytes, 'head') !== headText(last) ||
+      !key.verifySignature(last, signature)
     ) {
-      this.#problem('not signed', line, `the signature in record ${place.sequence} is not that of the log`);
+      this.#reportProblem(
+        'not signed',
+        line,
+        `the signature in record ${position.sequence} is not that of the log`,
+      );
       return false;
     }
-    this.#judgeUnsigned(line);
-    this.#signed = this.#lastPlace;
+    this.#checkUnsignedRun(line);
+    this.#signedUpTo = this.#lastPosition;
     this.#unsigned = 0;
     this.#unsignedSince = undefined;
     return true;
@@ -221,39 +235,39 @@ class Verification {
    * Reports an overlong run of unsigned records. Nodes sign often, so an attacker may have forged the run
    * while the node was down, to have it signed on restart.
    */
-  #judgeUnsigned(line: Pick<LogLine, 'file' | 'line'>): void {
-    const [since, last] = [this.#unsignedSince, this.#lastPlace];
+  #checkUnsignedRun(line: Pick<LogLine, 'file' | 'line'>): void {
+    const [since, last] = [this.#unsignedSince, this.#lastPosition];
     if (since === undefined || last === undefined) return;
     const lastedMs = Date.parse(last.time) - Date.parse(since.time);
     if (this.#unsigned <= 2 * MAX_UNSIGNED_RECORDS && !(lastedMs > 2 * MAX_UNSIGNED_MS)) return;
     const message = `records ${since.sequence} to ${last.sequence} (since ${since.time}) were not signed in time: whoever can write the files may have made them`;
-    this.#problem('not signed', line, message);
+    this.#reportProblem('not signed', line, message);
   }
 
-  #judgeHead(head: ChainedRecord): void {
+  #checkSavedHead(head: ChainedRecord): void {
     if (this.#seenHeads.has(headText(head))) return;
     const last = this.#last?.sequence ?? 0;
     if (head.sequence > last)
-      this.#problem(
+      this.#reportProblem(
         'cut off',
         this.#lastLine,
         `the log ends at record ${last}, but once had record ${head.sequence}`,
       );
-    else if (head.sequence <= this.#before)
-      this.#problem(
+    else if (head.sequence <= this.#baseSequence)
+      this.#reportProblem(
         'wrong head',
         this.#lastLine,
         `record ${head.sequence} is no longer kept: use a newer head`,
       );
     else
-      this.#problem(
+      this.#reportProblem(
         'wrong head',
         this.#lastLine,
         `record ${head.sequence} is not the one whose head was noted`,
       );
   }
 
-  #problem(kind: ProblemKind, { file, line }: Pick<LogLine, 'file' | 'line'>, message: string): void {
+  #reportProblem(kind: ProblemKind, { file, line }: Pick<LogLine, 'file' | 'line'>, message: string): void {
     this.#isBroken = true;
     this.#problemCount++;
     if (this.#problems.length < MAX_PROBLEMS) this.#problems.push({ kind, file, line, message });
@@ -264,7 +278,7 @@ class Verification {
  * Extracts a string field without parsing JSON. The log's own fields precede user-supplied text and contain
  * no escapes.
  */
-function textIn(bytes: Buffer, name: string): string | undefined {
+function stringField(bytes: Buffer, name: string): string | undefined {
   return new RegExp(`"${name}":"([^"]*)"`).exec(bytes.toString('latin1'))?.[1];
 }
 

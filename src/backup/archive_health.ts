@@ -1,5 +1,5 @@
 /** Assesses an archive's health: its lag, its gaps and whether an archiver is running. Does no I/O. */
-import { shownTime } from '../foundation/durations.ts';
+import { formatDuration } from '../foundation/durations.ts';
 import type { ArchiveStatus } from './archive/archive_lease.ts';
 import type { Coverage } from './archive/coverage.ts';
 
@@ -32,10 +32,10 @@ export function healthOf(
   else if (status.released) problems.push(`no archiver runs: the last one, ${status.holder}, was stopped`);
   else if (nowMs - status.renewedMs > 2 * status.ttlMs)
     problems.push(
-      `the archiver ${status.holder} was last heard ${shownTime(inSeconds(nowMs - status.renewedMs))} ago`,
+      `the archiver ${status.holder} was last heard ${formatDuration(roundToSeconds(nowMs - status.renewedMs))} ago`,
     );
   if (newest !== undefined && nowMs - upToMs > maxLagMs)
-    problems.push(`the archive is ${shownTime(inSeconds(nowMs - upToMs))} behind`);
+    problems.push(`the archive is ${formatDuration(roundToSeconds(nowMs - upToMs))} behind`);
   if (newest !== undefined && progress !== undefined && !isCurrent)
     problems.push('the newest generation has no snapshot yet');
   if (gaps.length > 0) problems.push(`there ${gaps.length === 1 ? 'is 1 gap' : `are ${gaps.length} gaps`}`);
@@ -43,4 +43,4 @@ export function healthOf(
   return { upToMs, problems };
 }
 
-const inSeconds = (ms: number): number => Math.round(ms / 1_000) * 1_000;
+const roundToSeconds = (ms: number): number => Math.round(ms / 1_000) * 1_000;

@@ -77,18 +77,18 @@ async function changeOf(
   const key = (past ?? present)!.key;
   if (past === undefined) return { kind: 'added', key, past, present };
   if (present === undefined)
-    return { kind: (await hasEnded(options, past)) ? 'ended' : 'missing', key, past, present };
+    return { kind: (await hasExpired(options, past)) ? 'ended' : 'missing', key, past, present };
   const isSame = Buffer.compare(past.value, present.value) === 0;
   return { kind: isSame ? 'same' : 'changed', key, past, present };
 }
 
-async function hasEnded({ nowMs, hasLease }: ChangesOptions, past: PastEntry): Promise<boolean> {
+async function hasExpired({ nowMs, hasLease }: ChangesOptions, past: PastEntry): Promise<boolean> {
   if (past.expiresAtMs !== undefined && past.expiresAtMs <= nowMs) return true;
   return past.lease !== undefined && !(await hasLease(past.lease));
 }
 
 /** Returns whether `mode` reverts this kind of change. */
-export function isUndone(kind: ChangeKind, mode: RestoreMode): boolean {
+export function shouldRevert(kind: ChangeKind, mode: RestoreMode): boolean {
   if (kind === 'missing') return true;
   return (kind === 'changed' && mode !== 'missing') || (kind === 'added' && mode === 'exact');
 }

@@ -14,15 +14,15 @@ import type { Clock } from '../ports.ts';
 import {
   type ChangeKind,
   changesOf,
-  isUndone,
   type KeyChange,
   type PastEntry,
   type RestoreMode,
+  shouldRevert,
 } from './prefix_changes.ts';
 
 const MAX_OPERATIONS = 100;
 const MAX_BYTES = 512 * 1024;
-const SHOWN_KEYS = 5;
+const MAX_EXAMPLE_KEYS = 5;
 
 export interface PrefixRestoreOptions {
   readonly store: Store;
@@ -39,7 +39,7 @@ export interface PrefixDifference {
   readonly examples: Readonly<Record<ChangeKind, readonly Uint8Array[]>>;
 }
 
-export interface PrefixRestored {
+export interface PrefixRestoreResult {
   readonly restored: number;
   readonly deleted: number;
   /** The number of keys left alone because another client wrote them during the restore. */
@@ -60,7 +60,7 @@ export async function prefixDifference(options: PrefixRestoreOptions): Promise<P
   };
   for await (const { kind, key } of changes(options)) {
     counts[kind]++;
-    if (examples[kind].length < SHOWN_KEYS) examples[kind].push(key);
+    if (examples[kind].length < MAX_EXAMPLE_KEYS) examples[kind].push(key);
   }
   return { counts, examples };
 }
@@ -72,10 +72,10 @@ export async function prefixDifference(options: PrefixRestoreOptions): Promise<P
 export async function restorePrefix(
   options: PrefixRestoreOptions,
   onProgress: (done: number) => void = () => undefined,
-): Promise<PrefixRestored> {
+): Promise<PrefixRestoreResult> {
   const writer = new ChangeWriter(options);
   for await (const change of changes(options)) {
-    if (!isUndone(change.kind, options.mode)) continue;
+    if (!shouldRevert(change.kind, options.mode)) continue;
     await writer.add(change);
     onProgress(writer.result.restored + writer.result.deleted);
   }
@@ -95,19 +95,19 @@ function changes({
     present: store.scan({ prefix }),
     nowMs: clock.wallMs(),
     hasLease: async (id) => {
-      let isThere = leases.get(id);
-      if (isThere === undefined) {
-        isThere = (await store.leases.timeToLive(id)) !== undefined;
+      let exists = leases.get(id);
+      if (exists === undefined) {
+        exists = (await store.leases.timeToLive(id)) !== undefined;
         // Bound the cache. Keys usually share a few leases, and otherwise some are simply looked up again.
-        if (leases.size >= MAX_KNOWN_LEASES) leases.clear();
-        leases.set(id, isThere);
+        if (leases.size >= MAX_CACHED_LEASES) leases.clear();
+        leases.set(id, exists);
       }
-      return isThere;
+      return exists;
     },
   });
 }
 
-const MAX_KNOWN_LEASES = 10_000;
+const MAX_CACHED_LEASES = 10_000;
 
 interface Undo {
   readonly compare: TxnCompare;
@@ -116,7 +116,7 @@ interface Undo {
 
 class ChangeWriter {
   readonly #options: PrefixRestoreOptions;
-  #waiting: Undo[] = [];
+  #pending: Undo[] = [];
   #bytes = 0;
   #result = { restored: 0, deleted: 0, skipped: 0, revision: 0 };
 
@@ -124,20 +124,20 @@ class ChangeWriter {
     this.#options = options;
   }
 
-  get result(): PrefixRestored {
+  get result(): PrefixRestoreResult {
     return this.#result;
   }
 
   async add(change: KeyChange): Promise<void> {
     const bytes = change.key.length + (change.past?.value.length ?? 0);
-    if (this.#waiting.length >= MAX_OPERATIONS || this.#bytes + bytes > MAX_BYTES) await this.flush();
-    this.#waiting.push(this.#undoOf(change));
+    if (this.#pending.length >= MAX_OPERATIONS || this.#bytes + bytes > MAX_BYTES) await this.flush();
+    this.#pending.push(this.#undoOf(change));
     this.#bytes += bytes;
   }
 
   async flush(): Promise<void> {
-    const undos = this.#waiting;
-    this.#waiting = [];
+    const undos = this.#pending;
+    this.#pending = [];
     this.#bytes = 0;
     if (undos.length === 0 || (await this.#write(undos))) return;
     // A key in the batch changed concurrently. Retry each key separately.
@@ -150,17 +150,17 @@ class ChangeWriter {
       compare: undos.map(({ compare }) => compare),
       then: undos.map(({ operation }) => operation),
     };
-    const answer = await this.#options.store.txn(request).catch((error: unknown) => {
+    const response = await this.#options.store.txn(request).catch((error: unknown) => {
       if (error instanceof KvError && error.code === 'LEASE_NOT_FOUND') return undefined;
       throw error;
     });
-    if (answer?.succeeded !== true) return false;
+    if (response?.succeeded !== true) return false;
     const deleted = undos.filter(({ operation }) => operation.type === 'delete').length;
     this.#result = {
       ...this.#result,
       restored: this.#result.restored + undos.length - deleted,
       deleted: this.#result.deleted + deleted,
-      revision: answer.revision,
+      revision: response.revision,
     };
     return true;
   }
@@ -168,19 +168,22 @@ class ChangeWriter {
   #undoOf({ key, past, present }: KeyChange): Undo {
     const compare: TxnCompare = { key, modRevision: present?.modRevision ?? 0 };
     if (past === undefined) return { compare, operation: { type: 'delete', key } };
-    return { compare, operation: { type: 'put', key, value: past.value, ...this.#lifeOf(past, present) } };
+    return {
+      compare,
+      operation: { type: 'put', key, value: past.value, ...this.#expiryOptions(past, present) },
+    };
   }
 
   /** An existing key keeps its current lease and expiry. A recreated key gets its old ones. */
-  #lifeOf(
+  #expiryOptions(
     { expiresAtMs, lease }: PastEntry,
     present: KeyEntry | undefined,
   ): { ttlMs?: number; lease?: bigint } {
     const { clock } = this.#options;
-    const kept = present ?? { expiresAtMs, lease };
+    const source = present ?? { expiresAtMs, lease };
     return {
-      ...(kept.expiresAtMs !== undefined && { ttlMs: Math.max(1, kept.expiresAtMs - clock.wallMs()) }),
-      ...(kept.lease !== undefined && { lease: kept.lease }),
+      ...(source.expiresAtMs !== undefined && { ttlMs: Math.max(1, source.expiresAtMs - clock.wallMs()) }),
+      ...(source.lease !== undefined && { lease: source.lease }),
     };
   }
 }

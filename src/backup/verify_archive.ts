@@ -10,10 +10,10 @@ import {
   snapshotName,
 } from './archive/archive_format.ts';
 import type { ArchiveReader } from './archive/archive_reader.ts';
-import type { Stretch } from './archive/coverage.ts';
+import type { RestorableRange } from './archive/coverage.ts';
 import { checkSnapshot } from './archive/snapshot_check.ts';
 
-export interface Checked {
+export interface CheckResult {
   readonly name: string;
   /** The number of records in a snapshot, or of entries in a log segment. */
   readonly count: number;
@@ -29,49 +29,49 @@ export interface Checked {
 export async function* verifyArchive(
   reader: ArchiveReader,
   newestOnly: boolean,
-): AsyncGenerator<Checked, void, undefined> {
+): AsyncGenerator<CheckResult, void, undefined> {
   const { stretches } = await reader.coverage();
   const chosen = newestOnly ? stretches.slice(-1) : stretches;
-  for (const stretch of chosen) {
-    const snapshots = newestOnly ? stretch.snapshots.slice(-1) : stretch.snapshots;
-    for (const snapshot of snapshots) yield await checkedSnapshot(reader, snapshot);
-    yield* checkedLog(reader, stretch, newestOnly ? snapshots[0]!.index : 0);
+  for (const range of chosen) {
+    const snapshots = newestOnly ? range.snapshots.slice(-1) : range.snapshots;
+    for (const snapshot of snapshots) yield await verifySnapshot(reader, snapshot);
+    yield* verifySegments(reader, range, newestOnly ? snapshots[0]!.index : 0);
   }
 }
 
-async function checkedSnapshot(reader: ArchiveReader, snapshot: ArchivedSnapshot): Promise<Checked> {
-  return checked(snapshotName(snapshot), async () =>
+async function verifySnapshot(reader: ArchiveReader, snapshot: ArchivedSnapshot): Promise<CheckResult> {
+  return runCheck(snapshotName(snapshot), async () =>
     checkSnapshot(snapshot, await reader.parts(snapshot), (part) => reader.part(part)),
   );
 }
 
-async function* checkedLog(
+async function* verifySegments(
   reader: ArchiveReader,
-  { segments }: Stretch,
+  { segments }: RestorableRange,
   after: number,
-): AsyncGenerator<Checked, void, undefined> {
-  let before: { readonly segment: LogSegment; readonly term: number } | undefined;
+): AsyncGenerator<CheckResult, void, undefined> {
+  let previous: { readonly segment: LogSegment; readonly term: number } | undefined;
   for (const segment of segments) {
     if (segment.last <= after) continue;
-    yield await checked(segmentName(segment), async () => {
+    yield await runCheck(segmentName(segment), async () => {
       const { entries, previousTerm } = await reader.segment(segment);
-      const follows = before?.segment.last === segment.first - 1;
-      if (follows && previousTerm !== 0 && previousTerm !== before?.term)
+      const follows = previous?.segment.last === segment.first - 1;
+      if (follows && previousTerm !== 0 && previousTerm !== previous?.term)
         throw new KvError('CORRUPT', 'its entries do not follow those before it');
-      before = { segment, term: entries.at(-1)?.term ?? 0 };
+      previous = { segment, term: entries.at(-1)?.term ?? 0 };
       return entries.length;
     });
   }
 }
 
-async function checked(name: string, check: () => Promise<number>): Promise<Checked> {
+async function runCheck(name: string, check: () => Promise<number>): Promise<CheckResult> {
   try {
     return { name, count: await check(), problem: undefined };
   } catch (error) {
-    const isOfObject =
+    const isObjectError =
       error instanceof KvError &&
       ['CORRUPT', 'NOT_FOUND', 'UNSUPPORTED_VERSION', 'PROTOCOL'].includes(error.code);
-    if (!isOfObject) throw error;
+    if (!isObjectError) throw error;
     return { name, count: 0, problem: messageOf(error) };
   }
 }

@@ -35,7 +35,7 @@ import {
   extensionOf,
   fieldsOf,
   SIGNATURE_ALGORITHM,
-  signed,
+  signDer,
 } from './x509.ts';
 
 const DAY_MS = 86_400_000;
@@ -45,7 +45,7 @@ const AUTHORITY_DAYS = 3650;
 const CERTIFICATE_DAYS = 365;
 /** Keeps the expiry within X.509's four-digit years. */
 const MAX_DAYS = 365_000;
-const LONGEST_SERIAL_BITS = 159n;
+const MAX_SERIAL_BITS = 159n;
 
 export interface CertificateAndKey {
   readonly certificatePem: string;
@@ -83,9 +83,9 @@ const USAGES: Readonly<Record<CertificateUsage, readonly string[]>> = {
 
 /** Values of the keyUsage extension, each with its count of unused trailing bits. */
 const DIGITAL_SIGNATURE = bitString(Buffer.from([0x80]), 7);
-const SIGN_CERTIFICATES_AND_LISTS = bitString(Buffer.from([0x06]), 1);
-const IS_AUTHORITY = sequence(TRUE, integer(0n));
-const IS_NO_AUTHORITY = sequence();
+const CERT_AND_CRL_SIGN = bitString(Buffer.from([0x06]), 1);
+const CA_CONSTRAINTS = sequence(TRUE, integer(0n));
+const LEAF_CONSTRAINTS = sequence();
 
 /**
  * Creates a self-signed CA.
@@ -98,9 +98,9 @@ export function makeAuthority({
   uris = [],
 }: AuthorityOptions): CertificateAndKey {
   const subject = distinguishedName(name);
-  const untilMs = endOf(nowMs, days);
+  const untilMs = expiryTimeMs(nowMs, days);
   const { privateKey, publicKey } = newKey();
-  const keyIdentifier = identifierOf(publicKey);
+  const keyIdentifier = keyIdentifierOf(publicKey);
   return certificate({
     subject,
     publicKey,
@@ -110,8 +110,8 @@ export function makeAuthority({
     serial: serialOf(publicKey),
     issuer: { name: subject, key: privateKey, keyIdentifier },
     extensions: [
-      extension(OID.basicConstraints, true, IS_AUTHORITY),
-      extension(OID.keyUsage, true, SIGN_CERTIFICATES_AND_LISTS),
+      extension(OID.basicConstraints, true, CA_CONSTRAINTS),
+      extension(OID.keyUsage, true, CERT_AND_CRL_SIGN),
       ...(uris.length === 0 ? [] : [extension(OID.subjectAltName, false, alternativeNames([], uris))]),
     ],
   });
@@ -131,7 +131,7 @@ export function issueCertificate(
     );
   const subject = distinguishedName(commonName);
   const names = alternativeNames(hosts, uris);
-  const untilMs = Math.min(endOf(nowMs, days), issuer.untilMs);
+  const untilMs = Math.min(expiryTimeMs(nowMs, days), issuer.untilMs);
   const { privateKey, publicKey } = newKey();
   return certificate({
     subject,
@@ -142,7 +142,7 @@ export function issueCertificate(
     serial: checkSerial(options.serial ?? serialOf(publicKey)),
     issuer,
     extensions: [
-      extension(OID.basicConstraints, true, IS_NO_AUTHORITY),
+      extension(OID.basicConstraints, true, LEAF_CONSTRAINTS),
       extension(OID.keyUsage, true, DIGITAL_SIGNATURE),
       extension(OID.extendedKeyUsage, false, sequence(...USAGES[usage].map(objectId))),
       ...(hosts.length + uris.length === 0 ? [] : [extension(OID.subjectAltName, false, names)]),
@@ -165,8 +165,8 @@ export function issuerOf({ certificatePem, keyPem }: CertificateAndKey): Issuer 
   readonly certificate: X509Certificate;
   readonly untilMs: number;
 } {
-  const certificate = parsed('certificate', () => new X509Certificate(certificatePem));
-  const key = parsed('key', () => createPrivateKey(keyPem));
+  const certificate = parseOrThrow('certificate', () => new X509Certificate(certificatePem));
+  const key = parseOrThrow('key', () => createPrivateKey(keyPem));
   if (!certificate.ca)
     throw new KvError(
       'INVALID_ARGUMENT',
@@ -185,11 +185,12 @@ export function issuerOf({ certificatePem, keyPem }: CertificateAndKey): Issuer 
     key,
     name: fieldsOf(certificate.raw).subject.whole,
     untilMs: Date.parse(certificate.validTo),
-    keyIdentifier: elementsOf(identifier ?? Buffer.of())[0]?.content ?? identifierOf(certificate.publicKey),
+    keyIdentifier:
+      elementsOf(identifier ?? Buffer.of())[0]?.content ?? keyIdentifierOf(certificate.publicKey),
   };
 }
 
-function parsed<T>(what: string, parse: () => T): T {
+function parseOrThrow<T>(what: string, parse: () => T): T {
   try {
     return parse();
   } catch (cause) {
@@ -199,7 +200,7 @@ function parsed<T>(what: string, parse: () => T): T {
   }
 }
 
-interface Draft {
+interface CertificateDraft {
   readonly subject: Buffer;
   readonly publicKey: KeyObject;
   readonly privateKey: KeyObject;
@@ -210,11 +211,11 @@ interface Draft {
   readonly extensions: readonly Buffer[];
 }
 
-function certificate(draft: Draft): CertificateAndKey {
+function certificate(draft: CertificateDraft): CertificateAndKey {
   const { issuer, publicKey, privateKey } = draft;
   const extensions = sequence(
     ...draft.extensions,
-    extension(OID.subjectKeyIdentifier, false, octetString(identifierOf(publicKey))),
+    extension(OID.subjectKeyIdentifier, false, octetString(keyIdentifierOf(publicKey))),
     authorityKeyIdentifier(issuer.keyIdentifier),
   );
   const content = sequence(
@@ -228,7 +229,7 @@ function certificate(draft: Draft): CertificateAndKey {
     element(contextTag(3, true), extensions),
   );
   return {
-    certificatePem: pemOf('CERTIFICATE', signed(content, issuer.key)),
+    certificatePem: pemOf('CERTIFICATE', signDer(content, issuer.key)),
     keyPem: privateKey.export({ type: 'pkcs8', format: 'pem' }).toString(),
   };
 }
@@ -236,13 +237,13 @@ function certificate(draft: Draft): CertificateAndKey {
 const newKey = () => generateKeyPairSync('ec', { namedCurve: 'P-256' });
 
 /** @throws KvError INVALID_ARGUMENT */
-export function endOf(nowMs: number, days: number): number {
+export function expiryTimeMs(nowMs: number, days: number): number {
   if (days > 0 && days <= MAX_DAYS) return nowMs + days * DAY_MS;
   throw new KvError('INVALID_ARGUMENT', `days is ${days}, allowed: more than 0, up to ${MAX_DAYS}`);
 }
 
 /** Returns the RFC 7093 key identifier: the first 20 bytes of the SHA-256 of the public key bits. */
-function identifierOf(publicKey: KeyObject): Buffer {
+function keyIdentifierOf(publicKey: KeyObject): Buffer {
   const [, bits] = elementsOf(elementsOf(publicKey.export({ type: 'spki', format: 'der' }))[0]!.content);
   return createHash('sha256').update(bits!.content.subarray(1)).digest().subarray(0, 20);
 }
@@ -261,6 +262,6 @@ function serialOf(publicKey: KeyObject): bigint {
 }
 
 function checkSerial(serial: bigint): bigint {
-  if (serial > 0n && serial < 2n ** LONGEST_SERIAL_BITS) return serial;
-  throw new KvError('INVALID_ARGUMENT', `serial is ${serial}, allowed: 1 to 2^${LONGEST_SERIAL_BITS} - 1`);
+  if (serial > 0n && serial < 2n ** MAX_SERIAL_BITS) return serial;
+  throw new KvError('INVALID_ARGUMENT', `serial is ${serial}, allowed: 1 to 2^${MAX_SERIAL_BITS} - 1`);
 }

@@ -82,12 +82,12 @@ export function time(timeMs: number): Buffer {
 }
 
 /** @throws KvError CORRUPT */
-export function timeOf({ tag, content }: Element): number {
+export function parseTime({ tag, content }: Element): number {
   const digits = content.toString('latin1');
   // Two-digit years mean 1950 to 2049.
   const full = tag === TAG.GENERALIZED_TIME ? digits : `${digits < '50' ? '20' : '19'}${digits}`;
   const timeMs = Date.parse(full.replace(/^(....)(..)(..)(..)(..)(..)Z$/, '$1-$2-$3T$4:$5:$6Z'));
-  if (Number.isNaN(timeMs)) throw damaged();
+  if (Number.isNaN(timeMs)) throw corruptDerError();
   return timeMs;
 }
 
@@ -109,9 +109,9 @@ export function elementsOf(bytes: Uint8Array): Element[] {
     const first = all[at + 1] ?? 0;
     const lengthBytes = first < 0x80 ? 0 : first - 0x80;
     const start = at + 2 + lengthBytes;
-    if (first === 0x80 || lengthBytes > MAX_LENGTH_BYTES || start > all.length) throw damaged();
+    if (first === 0x80 || lengthBytes > MAX_LENGTH_BYTES || start > all.length) throw corruptDerError();
     const end = start + (lengthBytes === 0 ? first : all.readUIntBE(at + 2, lengthBytes));
-    if (end > all.length) throw damaged();
+    if (end > all.length) throw corruptDerError();
     elements.push({ tag: all[at]!, content: all.subarray(start, end), whole: all.subarray(at, end) });
     at = end;
   }
@@ -122,10 +122,11 @@ export function elementsOf(bytes: Uint8Array): Element[] {
  * Parses exactly one constructed element and returns its children.
  * @throws KvError CORRUPT
  */
-export function elementsWithin(bytes: Uint8Array): Element[] {
+export function childElements(bytes: Uint8Array): Element[] {
   const [outer, ...more] = elementsOf(bytes);
-  if (outer === undefined || more.length > 0) throw damaged();
+  if (outer === undefined || more.length > 0) throw corruptDerError();
   return elementsOf(outer.content);
 }
 
-export const damaged = (): KvError => new KvError('CORRUPT', 'the certificate or revocation list is damaged');
+export const corruptDerError = (): KvError =>
+  new KvError('CORRUPT', 'the certificate or revocation list is damaged');

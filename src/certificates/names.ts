@@ -8,11 +8,11 @@ import { isIP, isIPv4 } from 'node:net';
 import { domainToASCII } from 'node:url';
 import { KvError } from '../errors.ts';
 import {
+  childElements,
   contextTag,
   type Element,
   element,
   elementsOf,
-  elementsWithin,
   objectId,
   sequence,
   TAG,
@@ -30,9 +30,9 @@ const URI = /^[a-z][a-z0-9+.-]*:[!-~]+$/i;
 /** Control characters could make one name display as another. */
 const CONTROL = /\p{Cc}/u;
 
-const DNS = contextTag(2, false);
+const DNS_TAG = contextTag(2, false);
 const URI_TAG = contextTag(6, false);
-const ADDRESS = contextTag(7, false);
+const IP_ADDRESS_TAG = contextTag(7, false);
 
 export interface CertificateNames {
   /** Undefined unless the certificate has exactly one common name. */
@@ -48,13 +48,15 @@ export interface CertificateNames {
  */
 export function namesOf(certificate: Uint8Array): CertificateNames {
   const extension = extensionOf(certificate, OID.subjectAltName);
-  const names = extension === undefined ? [] : elementsWithin(extension);
+  const names = extension === undefined ? [] : childElements(extension);
   const texts = (tag: number): string[] =>
     names.filter((name) => name.tag === tag).map(({ content }) => content.toString('latin1'));
-  const addresses = names.filter(({ tag }) => tag === ADDRESS).map(({ content }) => addressText(content));
+  const addresses = names
+    .filter(({ tag }) => tag === IP_ADDRESS_TAG)
+    .map(({ content }) => addressText(content));
   return {
     commonName: commonNameOf(fieldsOf(certificate).subject),
-    hosts: [...texts(DNS), ...addresses],
+    hosts: [...texts(DNS_TAG), ...addresses],
     uris: texts(URI_TAG),
   };
 }
@@ -79,7 +81,7 @@ export function distinguishedName(commonName: string): Buffer {
  * @throws KvError INVALID_ARGUMENT
  */
 export function alternativeNames(hosts: readonly string[], uris: readonly string[]): Buffer {
-  return sequence(...hosts.map(hostName), ...uris.map(uriName));
+  return sequence(...hosts.map(encodeHostName), ...uris.map(encodeUriName));
 }
 
 /** Returns whether `host` is a valid DNS name or IP address for a certificate. */
@@ -87,12 +89,12 @@ export function isHost(host: string): boolean {
   return addressBytes(host) !== undefined || dnsNameOf(host) !== undefined;
 }
 
-function hostName(host: string): Buffer {
+function encodeHostName(host: string): Buffer {
   const bare = host.replace(/^\[(.*)\]$/, '$1');
   const address = addressBytes(bare);
-  if (address !== undefined) return element(ADDRESS, address);
+  if (address !== undefined) return element(IP_ADDRESS_TAG, address);
   const name = dnsNameOf(bare);
-  if (name !== undefined) return element(DNS, Buffer.from(name));
+  if (name !== undefined) return element(DNS_TAG, Buffer.from(name));
   throw new KvError(
     'INVALID_ARGUMENT',
     `the host is ${JSON.stringify(host.slice(0, 200))}, allowed: a DNS name or an IP address, without port`,
@@ -110,7 +112,7 @@ function dnsNameOf(host: string): string | undefined {
   return DNS_NAME.test(name) && name.length <= MAX_HOST_LENGTH ? name : undefined;
 }
 
-function uriName(uri: string): Buffer {
+function encodeUriName(uri: string): Buffer {
   if (!URI.test(uri))
     throw new KvError(
       'INVALID_ARGUMENT',

@@ -9,25 +9,25 @@
  */
 import { verify, X509Certificate } from 'node:crypto';
 import { KvError } from '../errors.ts';
-import { BACKDATED_MS, type CertificateAndKey, endOf, issuerOf } from './authority.ts';
+import { BACKDATED_MS, type CertificateAndKey, expiryTimeMs, issuerOf } from './authority.ts';
 import {
+  childElements,
   contextTag,
-  damaged,
+  corruptDerError,
   type Element,
   element,
   elementsOf,
-  elementsWithin,
   integer,
+  parseTime,
   sequence,
   TAG,
   time,
-  timeOf,
 } from './der.ts';
 import { OID } from './object_ids.ts';
 import { pemBlocks, pemOf } from './pem.ts';
-import { authorityKeyIdentifier, extension, fieldsOf, SIGNATURE_ALGORITHM, signed } from './x509.ts';
+import { authorityKeyIdentifier, extension, fieldsOf, SIGNATURE_ALGORITHM, signDer } from './x509.ts';
 
-export const REVOCATION_LIST = 'X509 CRL';
+export const CRL_PEM_LABEL = 'X509 CRL';
 
 export interface RevocationOptions {
   readonly days?: number | undefined;
@@ -71,12 +71,12 @@ export function issueRevocationList(
     SIGNATURE_ALGORITHM,
     issuer.name,
     time(nowMs - BACKDATED_MS),
-    time(days === undefined ? issuer.untilMs : endOf(nowMs, days)),
+    time(days === undefined ? issuer.untilMs : expiryTimeMs(nowMs, days)),
     // Omit the field if nothing is revoked, because X.509 forbids an empty list.
     ...(entries.size === 0 ? [] : [sequence(...entries.values())]),
     element(contextTag(0, true), extensions),
   );
-  return pemOf(REVOCATION_LIST, signed(content, issuer.key));
+  return pemOf(CRL_PEM_LABEL, signDer(content, issuer.key));
 }
 
 /**
@@ -84,14 +84,14 @@ export function issueRevocationList(
  * @throws KvError
  */
 function entriesOf(pem: string, authority: X509Certificate): Map<string, Buffer> {
-  const block = pemBlocks(pem).find(({ label }) => label === REVOCATION_LIST);
-  if (block === undefined) throw damaged();
-  const [content, , signature] = elementsWithin(block.der);
-  if (content === undefined || signature === undefined) throw damaged();
+  const block = pemBlocks(pem).find(({ label }) => label === CRL_PEM_LABEL);
+  if (block === undefined) throw corruptDerError();
+  const [content, , signature] = childElements(block.der);
+  if (content === undefined || signature === undefined) throw corruptDerError();
   if (!verify('sha256', content.whole, authority.publicKey, signature.content.subarray(1)))
     throw new KvError('INVALID_ARGUMENT', 'the earlier revocation list is not of this authority');
   return new Map(
-    partsOf(block.der).entries.map(({ content, whole }) => [
+    parseCrlFields(block.der).entries.map(({ content, whole }) => [
       elementsOf(content)[0]!.whole.toString('hex'),
       whole,
     ]),
@@ -111,9 +111,9 @@ export interface RevocationList {
  * @throws KvError CORRUPT
  */
 export function readRevocationList(list: Uint8Array): RevocationList {
-  const { times, entries } = partsOf(list);
-  const [from, until] = times.map(timeOf);
-  if (from === undefined) throw damaged();
+  const { times, entries } = parseCrlFields(list);
+  const [from, until] = times.map(parseTime);
+  if (from === undefined) throw corruptDerError();
   const serials = entries.map(({ content }) => {
     const digits = elementsOf(content)[0]!.content.toString('hex').toUpperCase();
     return digits.replace(/^00(?=.)/, '');
@@ -125,11 +125,11 @@ export function readRevocationList(list: Uint8Array): RevocationList {
  * Extracts a CRL's times and entries. The entries are the only SEQUENCE after the times, and it is absent if
  * there are none.
  */
-function partsOf(list: Uint8Array): { times: Element[]; entries: Element[] } {
-  const fields = elementsOf(elementsWithin(list)[0]?.content ?? Buffer.of());
+function parseCrlFields(list: Uint8Array): { times: Element[]; entries: Element[] } {
+  const fields = elementsOf(childElements(list)[0]?.content ?? Buffer.of());
   const isTime = ({ tag }: Element): boolean => tag === TAG.UTC_TIME || tag === TAG.GENERALIZED_TIME;
   const revoked = fields.slice(fields.findLastIndex(isTime) + 1).find(({ tag }) => tag === TAG.SEQUENCE);
   const entries = revoked === undefined ? [] : elementsOf(revoked.content);
-  if (entries.some(({ content }) => elementsOf(content).length === 0)) throw damaged();
+  if (entries.some(({ content }) => elementsOf(content).length === 0)) throw corruptDerError();
   return { times: fields.filter(isTime), entries };
 }

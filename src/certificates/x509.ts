@@ -5,11 +5,11 @@
 import { type KeyObject, sign } from 'node:crypto';
 import {
   bitString,
+  childElements,
   contextTag,
-  damaged,
+  corruptDerError,
   type Element,
   elementsOf,
-  elementsWithin,
   objectId,
   octetString,
   sequence,
@@ -23,7 +23,7 @@ const EXTENSIONS = contextTag(3, true);
 const VERSION = contextTag(0, true);
 
 /** Signs `content` and returns the SEQUENCE of content, algorithm and signature. */
-export function signed(content: Buffer, key: KeyObject): Buffer {
+export function signDer(content: Buffer, key: KeyObject): Buffer {
   return sequence(content, SIGNATURE_ALGORITHM, bitString(sign('sha256', content, key)));
 }
 
@@ -48,19 +48,19 @@ interface CertificateFields {
 
 /** @throws KvError CORRUPT */
 export function fieldsOf(certificate: Uint8Array): CertificateFields {
-  const content = elementsWithin(certificate)[0];
-  if (content === undefined) throw damaged();
+  const content = childElements(certificate)[0];
+  if (content === undefined) throw corruptDerError();
   const fields = elementsOf(content.content);
   // Version 1 certificates have no version field.
   if (fields[0]?.tag === VERSION) fields.shift();
   const [serial, , , , subject, publicKey] = fields;
-  if (serial === undefined || subject === undefined || publicKey === undefined) throw damaged();
+  if (serial === undefined || subject === undefined || publicKey === undefined) throw corruptDerError();
   const extensions = fields.find(({ tag }) => tag === EXTENSIONS);
   return {
     serial,
     subject,
     publicKey,
-    extensions: extensions === undefined ? [] : elementsWithin(extensions.content),
+    extensions: extensions === undefined ? [] : childElements(extensions.content),
   };
 }
 

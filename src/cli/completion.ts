@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 import { KvError } from '../errors.ts';
 
 /** A node of the command tree, identified by its subcommand path. */
-interface Place {
+interface CommandNode {
   /** `''`, `' member'`, `' member list'` */
   readonly path: string;
   readonly choices: readonly { readonly word: string; readonly about: string }[];
@@ -29,36 +29,36 @@ export function addCompletion(program: Command): void {
           'INVALID_ARGUMENT',
           `the shell is ${JSON.stringify(shell)}, allowed: ${Object.keys(SHELLS).join(', ')}`,
         );
-      process.stdout.write(script(placesOf(program, '')));
+      process.stdout.write(script(commandNodes(program, '')));
     });
 }
 
-function placesOf(command: Command, path: string): Place[] {
+function commandNodes(command: Command, path: string): CommandNode[] {
   const commands = command.commands.map((one) => ({ word: one.name(), about: one.description() }));
   const options = command.options.map((one) => ({ word: one.long ?? one.flags, about: one.description }));
   return [
     { path, choices: [...commands, ...options, { word: '--help', about: 'how it is used' }] },
-    ...command.commands.flatMap((one) => placesOf(one, `${path} ${one.name()}`)),
+    ...command.commands.flatMap((one) => commandNodes(one, `${path} ${one.name()}`)),
   ];
 }
 
 /** Single-quotes text in a way that is safe for bash, zsh and fish. */
 const quoted = (text: string): string => `'${text.replaceAll('\\', '').replaceAll("'", '’')}'`;
-const wordsOf = ({ choices }: Place): string => choices.map(({ word }) => word).join(' ');
-const deeper = (places: readonly Place[]): Place[] => places.filter(({ path }) => path !== '');
+const wordsOf = ({ choices }: CommandNode): string => choices.map(({ word }) => word).join(' ');
+const withoutRoot = (nodes: readonly CommandNode[]): CommandNode[] => nodes.filter(({ path }) => path !== '');
 
-function bashScript(places: readonly Place[]): string {
+function bashScript(nodes: readonly CommandNode[]): string {
   return `_kvorum() {
   local at='' words='' i
   for ((i = 1; i < COMP_CWORD; i++)); do
     case "$at \${COMP_WORDS[i]}" in
-      ${deeper(places)
+      ${withoutRoot(nodes)
         .map(({ path }) => quoted(path))
         .join(' | ')}) at="$at \${COMP_WORDS[i]}" ;;
     esac
   done
   case "$at" in
-${places.map((place) => `    ${quoted(place.path)}) words=${quoted(wordsOf(place))} ;;`).join('\n')}
+${nodes.map((node) => `    ${quoted(node.path)}) words=${quoted(wordsOf(node))} ;;`).join('\n')}
   esac
   mapfile -t COMPREPLY < <(compgen -W "$words" -- "\${COMP_WORDS[COMP_CWORD]}")
 }
@@ -66,8 +66,8 @@ complete -o default -F _kvorum kvorum
 `;
 }
 
-function zshScript(places: readonly Place[]): string {
-  const described = ({ choices }: Place): string =>
+function zshScript(nodes: readonly CommandNode[]): string {
+  const formatChoices = ({ choices }: CommandNode): string =>
     choices.map(({ word, about }) => quoted(`${word}:${about}`)).join(' ');
   return `#compdef kvorum
 _kvorum() {
@@ -75,13 +75,13 @@ _kvorum() {
   local -a choices
   for ((i = 2; i < CURRENT; i++)); do
     case "$at \${words[i]}" in
-      (${deeper(places)
+      (${withoutRoot(nodes)
         .map(({ path }) => quoted(path))
         .join(' | ')}) at="$at \${words[i]}" ;;
     esac
   done
   case "$at" in
-${places.map((place) => `    (${quoted(place.path)}) choices=(${described(place)}) ;;`).join('\n')}
+${nodes.map((node) => `    (${quoted(node.path)}) choices=(${formatChoices(node)}) ;;`).join('\n')}
   esac
   _describe 'kvorum' choices || _files
 }
@@ -90,8 +90,8 @@ compdef _kvorum kvorum
 `;
 }
 
-function fishScript(places: readonly Place[]): string {
-  const lines = places.flatMap(({ path, choices }) =>
+function fishScript(nodes: readonly CommandNode[]): string {
+  const lines = nodes.flatMap(({ path, choices }) =>
     choices.map(({ word, about }) => {
       const what = word.startsWith('--') ? `-l ${word.slice(2)}` : `-a ${quoted(word)}`;
       return `complete -c kvorum -n ${quoted(`__kvorum_is_at "${path}"`)} ${what} -d ${quoted(about)}`;
@@ -101,7 +101,7 @@ function fishScript(places: readonly Place[]): string {
   set -l at ''
   for word in (commandline -opc)[2..-1]
     switch "$at $word"
-      case ${deeper(places)
+      case ${withoutRoot(nodes)
         .map(({ path }) => quoted(path))
         .join(' ')}
         set at "$at $word"

@@ -6,15 +6,15 @@
 import { type AdminClient, connectAdmin } from '../client/cluster/admin.ts';
 import { DEFAULT_TIMEOUT_MS } from '../client/cluster/cluster_client.ts';
 import type { Store } from '../client/types/store_types.ts';
-import { connect, wayTo } from '../connect.ts';
+import { connect, resolveTransport } from '../connect.ts';
 import { KvError } from '../errors.ts';
 import { parseEndpoints } from '../foundation/address.ts';
-import { millisecondsOf } from '../foundation/durations.ts';
+import { parseDurationMs } from '../foundation/durations.ts';
 import { readSecretFile } from '../foundation/secret_file.ts';
 import { realPorts } from '../real_ports.ts';
 import type { TlsOptions } from '../tls/tls_options.ts';
 import { CLIENT_VARIABLES } from './config/variables.ts';
-import { askPassword, canAsk } from './terminal/ask_password.ts';
+import { askPassword, canPrompt } from './terminal/ask_password.ts';
 import { warnIfUnreachable } from './warn_if_unreachable.ts';
 
 /**
@@ -60,7 +60,7 @@ export function tlsOf(options: GlobalOptions): TlsOptions | undefined {
 
 export function timeoutOf(options: GlobalOptions): number | undefined {
   if (options.timeout === undefined) return undefined;
-  return millisecondsOf('--timeout', options.timeout);
+  return parseDurationMs('--timeout', options.timeout);
 }
 
 /**
@@ -68,7 +68,9 @@ export function timeoutOf(options: GlobalOptions): number | undefined {
  * the machine (hidden_arguments.ts).
  * @throws KvError INVALID_ARGUMENT, or CONFIG_INVALID if the password file is unreadable
  */
-export async function userOf(options: GlobalOptions): Promise<{ user?: string; password?: string }> {
+export async function resolveCredentials(
+  options: GlobalOptions,
+): Promise<{ user?: string; password?: string }> {
   const given = options.user ?? process.env[CLIENT_VARIABLES.user];
   const { passwordFile } = options;
   if (given === undefined) {
@@ -84,7 +86,7 @@ export async function userOf(options: GlobalOptions): Promise<{ user?: string; p
   if (password !== undefined) return { user: given, password };
   const file = process.env[CLIENT_VARIABLES.passwordFile];
   if (file !== undefined && file !== '') return { user: given, password: readSecretFile(file) };
-  if (canAsk()) return { user: given, password: await askPassword(`password of ${given}`) };
+  if (canPrompt()) return { user: given, password: await askPassword(`password of ${given}`) };
   throw new KvError(
     'INVALID_ARGUMENT',
     'a user needs a password: --password-file, KVORUM_PASSWORD or KVORUM_PASSWORD_FILE',
@@ -92,29 +94,29 @@ export async function userOf(options: GlobalOptions): Promise<{ user?: string; p
 }
 
 /** @throws KvError INVALID_ARGUMENT naming the option, what was given and what is allowed. */
-export function positiveInteger(name: string, text: string, least = 1): number {
+export function positiveInteger(name: string, text: string, min = 1): number {
   const value = Number(text);
-  if (Number.isSafeInteger(value) && value >= least && text.trim() !== '') return value;
+  if (Number.isSafeInteger(value) && value >= min && text.trim() !== '') return value;
   throw new KvError(
     'INVALID_ARGUMENT',
-    `${name} is ${JSON.stringify(text)}, allowed: a whole number from ${least}`,
+    `${name} is ${JSON.stringify(text)}, allowed: a whole number from ${min}`,
   );
 }
 
 export async function withStore<T>(options: GlobalOptions, use: (store: Store) => Promise<T>): Promise<T> {
-  const who = await userOf(options);
+  const credentials = await resolveCredentials(options);
   const [endpoints, timeoutMs] = [endpointsOf(options), timeoutOf(options)];
-  const answered = warnUntilConnected(options, endpoints, timeoutMs);
+  const cancelWarning = warnUntilConnected(options, endpoints, timeoutMs);
   try {
-    const store = await connect({ endpoints, tls: tlsOf(options), timeoutMs, ...who });
-    answered();
+    const store = await connect({ endpoints, tls: tlsOf(options), timeoutMs, ...credentials });
+    cancelWarning();
     try {
       return await use(store);
     } finally {
       await store.close();
     }
   } finally {
-    answered();
+    cancelWarning();
   }
 }
 
@@ -122,15 +124,15 @@ export async function withAdmin<T>(
   options: GlobalOptions,
   use: (admin: AdminClient) => Promise<T>,
 ): Promise<T> {
-  const who = await userOf(options);
+  const credentials = await resolveCredentials(options);
   const timeoutMs = timeoutOf(options);
-  const way = await wayTo({ endpoints: endpointsOf(options), tls: tlsOf(options) });
-  const answered = warnUntilConnected(options, way.endpoints, timeoutMs);
-  const admin = connectAdmin({ ...way, timeoutMs, ports: realPorts(), ...who });
+  const transport = await resolveTransport({ endpoints: endpointsOf(options), tls: tlsOf(options) });
+  const cancelWarning = warnUntilConnected(options, transport.endpoints, timeoutMs);
+  const admin = connectAdmin({ ...transport, timeoutMs, ports: realPorts(), ...credentials });
   try {
     return await use(admin);
   } finally {
-    answered();
+    cancelWarning();
     await admin.close();
   }
 }

@@ -7,7 +7,7 @@
 import { addressesWithoutCredentials, HIDDEN, withoutCredentials } from '../settings/hidden_credentials.ts';
 
 /** Maps each sensitive option to the function that redacts its value. */
-const SHOWN: Readonly<Record<string, (value: string) => string>> = {
+const REDACTORS: Readonly<Record<string, (value: string) => string>> = {
   '--user': (value) => value.replace(/:.*$/s, `:${HIDDEN}`),
   '--password': () => HIDDEN,
   '--nats': addressesWithoutCredentials,
@@ -16,12 +16,12 @@ const SHOWN: Readonly<Record<string, (value: string) => string>> = {
 /** Returns the arguments with secrets redacted. */
 export function hideSecrets(args: readonly string[]): string[] {
   return args.map((argument, at) => {
-    const before = SHOWN[args[at - 1] ?? ''];
-    if (before !== undefined) return before(argument);
+    const redactValue = REDACTORS[args[at - 1] ?? ''];
+    if (redactValue !== undefined) return redactValue(argument);
     const equals = argument.indexOf('=');
-    const own = equals < 0 ? undefined : SHOWN[argument.slice(0, equals)];
-    if (own === undefined) return withoutCredentials(argument);
-    return `${argument.slice(0, equals + 1)}${own(argument.slice(equals + 1))}`;
+    const redactInline = equals < 0 ? undefined : REDACTORS[argument.slice(0, equals)];
+    if (redactInline === undefined) return withoutCredentials(argument);
+    return `${argument.slice(0, equals + 1)}${redactInline(argument.slice(equals + 1))}`;
   });
 }
 
@@ -30,8 +30,8 @@ export function hideSecrets(args: readonly string[]): string[] {
  * it.
  */
 export function hideArguments(): void {
-  const shown = hideSecrets(process.argv);
-  if (shown.every((argument, at) => argument === process.argv[at])) return;
+  const redacted = hideSecrets(process.argv);
+  if (redacted.every((argument, at) => argument === process.argv[at])) return;
   // The title is truncated to the length of the original arguments.
-  process.title = ['kvorum', ...shown.slice(2)].join(' ');
+  process.title = ['kvorum', ...redacted.slice(2)].join(' ');
 }

@@ -12,16 +12,16 @@ import { connectAdmin } from '../client/cluster/admin.ts';
 import { isError, KvError } from '../errors.ts';
 import { realPorts } from '../real_ports.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
+import { COMMAND_NAME } from './command_name.ts';
 import { CLIENT_VARIABLES, NODE_VARIABLES } from './config/variables.ts';
 import { FIRST_PORT, PORT_STEP, positiveInteger } from './endpoints.ts';
 import { isFree, mustBeFree } from './free_address.ts';
 import { LocalBroker } from './local_broker.ts';
-import { OWN_NAME } from './own_name.ts';
 import { note, print, table } from './terminal/output.ts';
 
 const RESTART_PAUSE_MS = 3_000;
 /** A node that exits within this time counts as a failed start. After two in a row it is not restarted. */
-const WORKED_MS = 10_000;
+const MIN_UPTIME_MS = 10_000;
 const LEADER_WAIT_MS = 30_000;
 const STOP_WAIT_MS = 10_000;
 const MAX_NODES = 9;
@@ -30,7 +30,7 @@ const ETCD_PORT = 2379;
 const ETCD_PORT_STEP = 2;
 
 /** Variables that child nodes do not inherit, because they are node-specific or meant for clients. */
-const OF_ONE_NODE = [
+const UNINHERITED_VARIABLES = [
   ...Object.values(NODE_VARIABLES),
   // Nodes do not log in anywhere.
   CLIENT_VARIABLES.password,
@@ -158,7 +158,7 @@ class LocalCluster {
     if (this.#broker === undefined) args.push('--peer-listen', node.peer);
     else args.push('--peer-listen', 'none', '--nats', this.#broker.address);
     args.push('--etcd-listen', node.etcd ?? 'none');
-    if (this.#nodes.length > 1) args.push('--id', String(node.id), '--cluster', this.#founders());
+    if (this.#nodes.length > 1) args.push('--id', String(node.id), '--cluster', this.#initialCluster());
     for (const name of ['durability', 'tree'] as const) {
       const value = this.#options[name];
       if (value !== undefined) args.push(`--${name}`, value);
@@ -167,7 +167,7 @@ class LocalCluster {
     const log = openSync(join(node.data, 'node.log'), 'a', 0o600);
     // The child detects this process's exit through the IPC channel.
     const env = { ...process.env };
-    for (const variable of OF_ONE_NODE) delete env[variable];
+    for (const variable of UNINHERITED_VARIABLES) delete env[variable];
     // Give each node its own audit log directory.
     const audit = env[AUDIT_VARIABLE] ?? '';
     if (audit !== '') env[AUDIT_VARIABLE] = join(audit, `node-${node.id}`);
@@ -175,14 +175,14 @@ class LocalCluster {
     closeSync(log);
     node.child = child;
     node.startedMs = Date.now();
-    child.on('exit', (code, signal) => this.#ended(node, code, signal));
+    child.on('exit', (code, signal) => this.#onNodeExit(node, code, signal));
   }
 
-  #founders(): string {
+  #initialCluster(): string {
     return this.#nodes.map(({ id, peer, client }) => `${id}=${peer}/${client}`).join(',');
   }
 
-  #ended(node: LocalNode, code: number | null, signal: NodeJS.Signals | null): void {
+  #onNodeExit(node: LocalNode, code: number | null, signal: NodeJS.Signals | null): void {
     const pid = node.child?.pid;
     node.child = undefined;
     if (this.#stopping) {
@@ -190,7 +190,7 @@ class LocalCluster {
       return;
     }
     const how = signal === null ? `ended with status ${code}` : `was ended by ${signal}`;
-    node.failures = Date.now() - node.startedMs < WORKED_MS ? node.failures + 1 : 0;
+    node.failures = Date.now() - node.startedMs < MIN_UPTIME_MS ? node.failures + 1 : 0;
     if (node.failures >= 2 && signal === null) {
       note(`node ${node.id} (pid ${pid}) ${how} again and is left alone: see ${join(node.data, 'node.log')}`);
       if (this.#nodes.every(({ child }) => child === undefined)) {
@@ -208,11 +208,11 @@ class LocalCluster {
 
   async #announce(): Promise<void> {
     const startedMs = Date.now();
-    const many = this.#nodes.length > 1;
+    const isMultiNode = this.#nodes.length > 1;
     print(
-      `kvorum: starting ${many ? `${this.#nodes.length} nodes` : 'one node'} with data under ${this.#options.data}`,
+      `kvorum: starting ${isMultiNode ? `${this.#nodes.length} nodes` : 'one node'} with data under ${this.#options.data}`,
     );
-    const statuses = await this.#whenLed(startedMs);
+    const statuses = await this.#waitForLeader(startedMs);
     if (statuses === undefined) return;
     const rows = [['node', 'role', 'clients', 'etcd clients', 'peers', 'pid', 'log']];
     for (const node of this.#nodes) {
@@ -248,18 +248,21 @@ class LocalCluster {
         : ` --endpoints ${this.#nodes.map(({ client }) => client).join(',')}`;
     print(`
 Try, from another terminal in this folder:
-  ${OWN_NAME} put greeting hello${flag}
-  ${OWN_NAME} get greeting${flag}
-  ${OWN_NAME} status${flag}`);
+  ${COMMAND_NAME} put greeting hello${flag}
+  ${COMMAND_NAME} get greeting${flag}
+  ${COMMAND_NAME} status${flag}`);
     const etcd = this.#nodes.find((node) => node.etcd !== undefined)?.etcd;
     if (etcd !== undefined) print(`  etcdctl --endpoints ${etcd} get greeting`);
-    if (many) print(`  kill -9 ${leader?.pid ?? 'PID'}  # the leader: the others take over, nothing is lost`);
-    print(`\nCtrl-C stops ${many ? 'all nodes' : 'the node'}; the data stays in ${this.#options.data}.`);
+    if (isMultiNode)
+      print(`  kill -9 ${leader?.pid ?? 'PID'}  # the leader: the others take over, nothing is lost`);
+    print(
+      `\nCtrl-C stops ${isMultiNode ? 'all nodes' : 'the node'}; the data stays in ${this.#options.data}.`,
+    );
   }
 
-  async #whenLed(startedMs: number): Promise<NodeStatus[] | undefined> {
+  async #waitForLeader(startedMs: number): Promise<NodeStatus[] | undefined> {
     const endpoints = this.#nodes.map(({ client }) => client);
-    let last: unknown;
+    let lastError: unknown;
     while (!this.#stopping && Date.now() - startedMs < LEADER_WAIT_MS) {
       if (this.#nodes.every(({ child, failures }) => child === undefined && failures >= 2)) return undefined;
       try {
@@ -272,12 +275,12 @@ Try, from another terminal in this folder:
           await admin.close();
         }
       } catch (error) {
-        last = error;
+        lastError = error;
       }
       await new Promise((resolve) => setTimeout(resolve, 100));
     }
     if (!this.#stopping) {
-      const why = isError(last) ? `: ${last.message}` : '';
+      const why = isError(lastError) ? `: ${lastError.message}` : '';
       note(
         `kvorum: no leader after ${LEADER_WAIT_MS / 1000} s${why}; see the node.log files under ${this.#options.data}`,
       );

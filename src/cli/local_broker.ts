@@ -12,13 +12,13 @@ import { note } from './terminal/output.ts';
 const NATS_ADDRESS = '127.0.0.1:4222';
 const RESTART_PAUSE_MS = 1_000;
 /** Searched in addition to PATH, because Debian installs servers there. */
-const MORE_PLACES = ['/usr/local/sbin', '/usr/sbin'];
+const EXTRA_SEARCH_PATHS = ['/usr/local/sbin', '/usr/sbin'];
 
 /**
  * A shell wrapper that kills the server when the pipe on descriptor 3 closes, so it never outlives its
  * parent.
  */
-const WHILE_HEARD = '{ read _; kill $$; } <&3 3<&- & exec "$@" 3<&-';
+const EXIT_WITH_PARENT_SCRIPT = '{ read _; kill $$; } <&3 3<&- & exec "$@" 3<&-';
 
 export class LocalBroker {
   /** HOST:PORT. Uses the default NATS port if it is free. */
@@ -29,8 +29,8 @@ export class LocalBroker {
 
   /** @throws KvError UNSUPPORTED if nats-server is not installed */
   constructor() {
-    const places = [...(process.env['PATH'] ?? '').split(delimiter), ...MORE_PLACES];
-    const found = places.map((place) => join(place, 'nats-server')).find(existsSync);
+    const directories = [...(process.env['PATH'] ?? '').split(delimiter), ...EXTRA_SEARCH_PATHS];
+    const found = directories.map((directory) => join(directory, 'nats-server')).find(existsSync);
     if (found === undefined)
       throw new KvError(
         'UNSUPPORTED',
@@ -56,11 +56,15 @@ export class LocalBroker {
   #spawn(): void {
     if (this.#stopped) return;
     const [host, port] = this.address.split(':') as [string, string];
-    const child = spawn('/bin/sh', ['-c', WHILE_HEARD, 'sh', this.#binary, '-a', host, '-p', port], {
-      stdio: ['ignore', 'ignore', 'ignore', 'pipe'],
-      // Shield the server from Ctrl-C, because the stopping nodes need it to transfer leadership.
-      detached: true,
-    });
+    const child = spawn(
+      '/bin/sh',
+      ['-c', EXIT_WITH_PARENT_SCRIPT, 'sh', this.#binary, '-a', host, '-p', port],
+      {
+        stdio: ['ignore', 'ignore', 'ignore', 'pipe'],
+        // Shield the server from Ctrl-C, because the stopping nodes need it to transfer leadership.
+        detached: true,
+      },
+    );
     this.#child = child;
     child.on('error', (error) => note(`the NATS server does not start: ${error.message}`));
     child.on('exit', () => {

@@ -3,7 +3,7 @@ import { Command } from 'commander';
 import { VERSION } from '../foundation/version.ts';
 import { exitOnBrokenPipe, fail } from './terminal/output.ts';
 
-const NODES: readonly string[] = ['serve', 'local'];
+const SERVER_COMMANDS: readonly string[] = ['serve', 'local'];
 
 export async function runProgram(addCommands: (program: Command) => void): Promise<void> {
   const program = new Command('kvorum')
@@ -41,7 +41,9 @@ Examples:
     );
 
   addCommands(program);
-  program.hook('preAction', (_program, command) => exitOnBrokenPipe(NODES.includes(command.name())));
+  program.hook('preAction', (_program, command) =>
+    exitOnBrokenPipe(SERVER_COMMANDS.includes(command.name())),
+  );
 
   try {
     await program.parseAsync();

@@ -12,7 +12,7 @@ import { type Command, Option } from 'commander';
 import { isAddress } from '../config.ts';
 import { KvError, messageOf } from '../errors.ts';
 import { isPeerAddress } from '../foundation/address.ts';
-import { savedText } from '../foundation/text_file.ts';
+import { decodeTextFile } from '../foundation/text_file.ts';
 import type { Member } from '../raft/types.ts';
 import type { Server, ServerOptions } from '../server.ts';
 import {
@@ -22,11 +22,11 @@ import {
   withSettingOptions,
 } from './config/setting_options.ts';
 import { NODE_VARIABLES } from './config/variables.ts';
-import { type GlobalOptions, positiveInteger, tlsOf, userOf } from './endpoints.ts';
+import { type GlobalOptions, positiveInteger, resolveCredentials, tlsOf } from './endpoints.ts';
 import type { Tracing } from './start_tracing.ts';
 import { EXIT_FAILED, fail, note, print } from './terminal/output.ts';
 
-const MAX_SHOWN_LENGTH = 100;
+const MAX_EXCERPT_LENGTH = 100;
 
 interface ServeOptions extends SettingOptions {
   data: string;
@@ -107,7 +107,7 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   const founders = foundersOf(options);
   const join = options.join ?? joinFileAddress(options.joinFile);
   const logger = pinoLogger(config.node.logLevel, { pid: process.pid }, { format: config.log.format });
-  tracing = await tracingOf(process.env);
+  tracing = await loadTracing(process.env);
   const serverOptions: ServerOptions = {
     path: options.data,
     config: given,
@@ -152,12 +152,12 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
 }
 
 const joinAs = async (globals: GlobalOptions): Promise<ServerOptions['joinAs']> => ({
-  ...(await userOf(globals)),
+  ...(await resolveCredentials(globals)),
   tls: tlsOf(globals),
 });
 
 /** Loads tracing only if an OTEL_ variable is set. */
-async function tracingOf(variables: NodeJS.ProcessEnv): Promise<Tracing | undefined> {
+async function loadTracing(variables: NodeJS.ProcessEnv): Promise<Tracing | undefined> {
   if (!Object.keys(variables).some((name) => name.startsWith('OTEL_'))) return undefined;
   const { startTracing } = await import('./start_tracing.ts');
   const ownFolder = dirname(fileURLToPath(import.meta.url));
@@ -165,14 +165,14 @@ async function tracingOf(variables: NodeJS.ProcessEnv): Promise<Tracing | undefi
 }
 
 /** Must be called before startup, because PID 1 in a container ignores signals that have no handler. */
-function stopOnSignals(started: () => Server | undefined, tracing: () => Tracing | undefined): void {
+function stopOnSignals(getServer: () => Server | undefined, tracing: () => Tracing | undefined): void {
   let stopping = false;
-  const stop = (why: string): void => {
-    const server = started();
+  const stop = (reason: string): void => {
+    const server = getServer();
     // Exiting during startup is safe, because nothing has been acknowledged yet.
     if (server === undefined) process.exit(EXIT_FAILED);
     if (stopping) {
-      if (why === 'disconnect') return;
+      if (reason === 'disconnect') return;
       process.exit(EXIT_FAILED);
     }
     stopping = true;
@@ -206,7 +206,7 @@ function foundersOf(options: ServeOptions): ServerOptions['founders'] {
   if (options.join !== undefined)
     throw new KvError('CONFIG_INVALID', '--cluster and --join exclude each other');
   const id = options.id === undefined ? undefined : positiveInteger('--id', options.id);
-  return { id, members: membersIn(options.cluster) };
+  return { id, members: parseMembers(options.cluster) };
 }
 
 /**
@@ -216,18 +216,18 @@ function foundersOf(options: ServeOptions): ServerOptions['founders'] {
  */
 function joinFileAddress(file: string | undefined): string | undefined {
   if (file === undefined || !existsSync(file)) return undefined;
-  const address = savedText(readFileSync(file)).trim();
+  const address = decodeTextFile(readFileSync(file)).trim();
   if (address === '') return undefined;
   if (isAddress(address)) return address;
-  const shown = JSON.stringify(address.slice(0, MAX_SHOWN_LENGTH));
+  const excerpt = JSON.stringify(address.slice(0, MAX_EXCERPT_LENGTH));
   throw new KvError(
     'CONFIG_INVALID',
-    `${file} holds ${shown}, allowed: HOST:PORT of a member to join through`,
+    `${file} holds ${excerpt}, allowed: HOST:PORT of a member to join through`,
   );
 }
 
 /** Splits only at commas followed by `ID=`, because commas also separate one member's peer addresses. */
-export const membersIn = (list: string): Member[] => list.split(/,(?=\s*\d+=)/).map(parseMember);
+export const parseMembers = (list: string): Member[] => list.split(/,(?=\s*\d+=)/).map(parseMember);
 
 /** Parses ID=PEERHOST:PORT/CLIENTHOST:PORT. The peer address may also be nats://NAME. */
 export function parseMember(text: string): Member {

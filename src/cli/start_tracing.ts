@@ -15,7 +15,7 @@ const SDK = '@opentelemetry/sdk-node';
 const API = '@opentelemetry/api';
 const INSTALL = `npm install ${API}@^1.9 ${SDK}@~0.223.2`;
 /** The longest that an unreachable collector can delay shutdown. */
-const FLUSH_MS = 2_000;
+const FLUSH_TIMEOUT_MS = 2_000;
 
 type Variables = Readonly<Record<string, string | undefined>>;
 
@@ -69,9 +69,13 @@ export function startTracing(
       // Load the same copy of the API that the SDK uses.
       const api: OpenTelemetry = createRequire(path)(API);
       const { NodeSDK }: SdkModule = createRequire(path)(path);
-      const sdk = new NodeSDK({ ...nameOf(variables), metricReaders: [], logRecordProcessors: [] });
+      const sdk = new NodeSDK({
+        ...defaultServiceName(variables),
+        metricReaders: [],
+        logRecordProcessors: [],
+      });
       sdk.start();
-      return { tracer: otelTracer(api, realPorts().clock), stop: () => stopped(sdk, note) };
+      return { tracer: otelTracer(api, realPorts().clock), stop: () => shutDownSdk(sdk, note) };
     } catch (error) {
       note(`no traces: ${SDK} in ${folder} does not start: ${messageOf(error)}`);
       return undefined;
@@ -81,18 +85,18 @@ export function startTracing(
   return undefined;
 }
 
-function nameOf(variables: Variables): { readonly serviceName?: string } {
+function defaultServiceName(variables: Variables): { readonly serviceName?: string } {
   const named =
     variables['OTEL_SERVICE_NAME'] || /\bservice\.name=/.test(variables['OTEL_RESOURCE_ATTRIBUTES'] ?? '');
   return named ? {} : { serviceName: 'kvorum' };
 }
 
-async function stopped(sdk: Sdk, note: (line: string) => void): Promise<void> {
+async function shutDownSdk(sdk: Sdk, note: (line: string) => void): Promise<void> {
   let timer: NodeJS.Timeout | undefined;
-  const late = new Promise<void>((resolve) => {
-    timer = setTimeout(resolve, FLUSH_MS);
+  const timeout = new Promise<void>((resolve) => {
+    timer = setTimeout(resolve, FLUSH_TIMEOUT_MS);
   });
   const flushed = sdk.shutdown().catch((error) => note(`the last traces were not sent: ${messageOf(error)}`));
-  await Promise.race([flushed, late]);
+  await Promise.race([flushed, timeout]);
   clearTimeout(timer);
 }

@@ -4,26 +4,26 @@
  */
 import { createConnection } from 'node:net';
 import { parseAddress } from '../foundation/address.ts';
-import { shownTime } from '../foundation/durations.ts';
-import { OWN_NAME } from './own_name.ts';
+import { formatDuration } from '../foundation/durations.ts';
+import { COMMAND_NAME } from './command_name.ts';
 import { note } from './terminal/output.ts';
 
 /** The delay before probing. Most responses arrive sooner. */
-const PATIENCE_MS = 60;
+const PROBE_DELAY_MS = 60;
 
 /** Schedules the warning and returns a function that cancels it. */
-export function warnIfUnreachable(endpoints: readonly string[], forMs: number): () => void {
-  let over = false;
+export function warnIfUnreachable(endpoints: readonly string[], timeoutMs: number): () => void {
+  let cancelled = false;
   const timer = setTimeout(async () => {
     const listens = await Promise.all(endpoints.map(isListening));
-    if (over || listens.includes(true)) return;
+    if (cancelled || listens.includes(true)) return;
     note(
-      `nobody listens at ${endpoints.join(', ')}; trying for ${shownTime(forMs)}. To start nodes on this machine: ${OWN_NAME} local`,
+      `nobody listens at ${endpoints.join(', ')}; trying for ${formatDuration(timeoutMs)}. To start nodes on this machine: ${COMMAND_NAME} local`,
     );
-  }, PATIENCE_MS);
+  }, PROBE_DELAY_MS);
   timer.unref();
   return () => {
-    over = true;
+    cancelled = true;
     clearTimeout(timer);
   };
 }

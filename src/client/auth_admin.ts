@@ -17,7 +17,7 @@ import type { AuthCalls, ChannelOptions } from './types/channel.ts';
 
 const NO_OPTIONS: ChannelOptions = {};
 /** The error text returned by releases that predate admin actions. */
-const NO_ACTIONS = 'the key is none of a user';
+const ACTIONS_UNSUPPORTED_TEXT = 'the key is none of a user';
 
 /**
  * With authentication enabled, every call needs the `users` action, except `status` and reading the caller's
@@ -52,13 +52,13 @@ export class AuthAdmin implements StoreAuth {
    */
   addUser(user: string, password: string | undefined, options: ChannelOptions = NO_OPTIONS): Promise<void> {
     return this.#calls.change(
-      { type: 'userAdd', user: text(user), password: optionalText(password) },
+      { type: 'userAdd', user: checkName(user), password: checkPassword(password) },
       options,
     );
   }
   /** @throws KvError USER_NOT_FOUND */
   deleteUser(user: string, options: ChannelOptions = NO_OPTIONS): Promise<void> {
-    return this.#calls.change({ type: 'userDelete', user: text(user) }, options);
+    return this.#calls.change({ type: 'userDelete', user: checkName(user) }, options);
   }
   /**
    * Changes a password. Clients that used the old one must authenticate again.
@@ -69,20 +69,26 @@ export class AuthAdmin implements StoreAuth {
     password: string | undefined,
     options: ChannelOptions = NO_OPTIONS,
   ): Promise<void> {
-    const request = { user: text(user), password: optionalText(password) };
+    const request = { user: checkName(user), password: checkPassword(password) };
     return this.#calls.change({ type: 'userChangePassword', ...request }, options);
   }
   /** @throws KvError USER_NOT_FOUND, ROLE_NOT_FOUND */
   grantRole(user: string, role: string, options: ChannelOptions = NO_OPTIONS): Promise<void> {
-    return this.#calls.change({ type: 'userGrantRole', user: text(user), role: text(role) }, options);
+    return this.#calls.change(
+      { type: 'userGrantRole', user: checkName(user), role: checkName(role) },
+      options,
+    );
   }
   /** @throws KvError USER_NOT_FOUND, ROLE_NOT_GRANTED */
   revokeRole(user: string, role: string, options: ChannelOptions = NO_OPTIONS): Promise<void> {
-    return this.#calls.change({ type: 'userRevokeRole', user: text(user), role: text(role) }, options);
+    return this.#calls.change(
+      { type: 'userRevokeRole', user: checkName(user), role: checkName(role) },
+      options,
+    );
   }
   /** @throws KvError USER_NOT_FOUND */
   user(name: string, options: ChannelOptions = NO_OPTIONS): Promise<UserInfo> {
-    return this.#calls.user(text(name), options);
+    return this.#calls.user(checkName(name), options);
   }
   users(options: ChannelOptions = NO_OPTIONS): Promise<string[]> {
     return this.#calls.users(options);
@@ -90,11 +96,11 @@ export class AuthAdmin implements StoreAuth {
 
   /** @throws KvError ROLE_EXISTS, ROLE_EMPTY */
   addRole(role: string, options: ChannelOptions = NO_OPTIONS): Promise<void> {
-    return this.#calls.change({ type: 'roleAdd', role: text(role) }, options);
+    return this.#calls.change({ type: 'roleAdd', role: checkName(role) }, options);
   }
   /** @throws KvError ROLE_NOT_FOUND */
   deleteRole(role: string, options: ChannelOptions = NO_OPTIONS): Promise<void> {
-    return this.#calls.change({ type: 'roleDelete', role: text(role) }, options);
+    return this.#calls.change({ type: 'roleDelete', role: checkName(role) }, options);
   }
   /**
    * Grants a permission, replacing any grant that the role has on exactly the same keys.
@@ -106,12 +112,15 @@ export class AuthAdmin implements StoreAuth {
     keys: GrantKeys,
     options: ChannelOptions = NO_OPTIONS,
   ): Promise<void> {
-    const grant = { kind, ...this.#stored(keys) };
-    await this.#calls.change({ type: 'roleGrant', role: text(role), grant }, options);
+    const grant = { kind, ...this.#toStoredRange(keys) };
+    await this.#calls.change({ type: 'roleGrant', role: checkName(role), grant }, options);
   }
   /** @throws KvError ROLE_NOT_FOUND, PERMISSION_NOT_GRANTED */
   async revoke(role: string, keys: GrantKeys, options: ChannelOptions = NO_OPTIONS): Promise<void> {
-    await this.#calls.change({ type: 'roleRevoke', role: text(role), ...this.#stored(keys) }, options);
+    await this.#calls.change(
+      { type: 'roleRevoke', role: checkName(role), ...this.#toStoredRange(keys) },
+      options,
+    );
   }
   /**
    * Grants an administrative action to a role.
@@ -119,16 +128,16 @@ export class AuthAdmin implements StoreAuth {
    */
   async grantAction(role: string, action: AdminAction, options: ChannelOptions = NO_OPTIONS): Promise<void> {
     const grant = actionGrant(parseAction(action));
-    await this.#changeAction({ type: 'roleGrant', role: text(role), grant }, options);
+    await this.#changeAction({ type: 'roleGrant', role: checkName(role), grant }, options);
   }
   /** @throws KvError ROLE_NOT_FOUND, PERMISSION_NOT_GRANTED, INVALID_ARGUMENT, UNSUPPORTED */
   async revokeAction(role: string, action: AdminAction, options: ChannelOptions = NO_OPTIONS): Promise<void> {
     const key = actionKey(parseAction(action));
-    await this.#changeAction({ type: 'roleRevoke', role: text(role), key, end: undefined }, options);
+    await this.#changeAction({ type: 'roleRevoke', role: checkName(role), key, end: undefined }, options);
   }
   /** @throws KvError ROLE_NOT_FOUND */
   async role(name: string, options: ChannelOptions = NO_OPTIONS): Promise<RoleInfo> {
-    const found = await this.#calls.role(text(name), options);
+    const found = await this.#calls.role(checkName(name), options);
     const granted = new Set(found.grants.map(actionOf));
     const grants = found.grants
       .filter((grant) => actionOf(grant) === undefined)
@@ -148,13 +157,13 @@ export class AuthAdmin implements StoreAuth {
     try {
       await this.#calls.change(request, options);
     } catch (error) {
-      if (!(error instanceof KvError) || !error.message.includes(NO_ACTIONS)) throw error;
+      if (!(error instanceof KvError) || !error.message.includes(ACTIONS_UNSUPPORTED_TEXT)) throw error;
       const message = 'this node or the leader runs a release without actions: upgrade all nodes first';
       throw new KvError('UNSUPPORTED', message, { cause: error });
     }
   }
 
-  #stored(keys: GrantKeys): { key: Uint8Array; end: Uint8Array | undefined } {
+  #toStoredRange(keys: GrantKeys): { key: Uint8Array; end: Uint8Array | undefined } {
     if ('key' in keys) return { key: storedKeyOf(keys.key, this.#maxKeyBytes), end: undefined };
     const range = rangeOf(keys, this.#maxKeyBytes);
     if (range === undefined)
@@ -163,12 +172,12 @@ export class AuthAdmin implements StoreAuth {
   }
 }
 
-function text(given: string): string {
-  if (typeof given === 'string') return given;
-  throw new KvError('INVALID_ARGUMENT', `a name is a string, not ${typeof given}`);
+function checkName(value: string): string {
+  if (typeof value === 'string') return value;
+  throw new KvError('INVALID_ARGUMENT', `a name is a string, not ${typeof value}`);
 }
 
-function optionalText(given: string | undefined): string | undefined {
-  if (given === undefined || typeof given === 'string') return given;
-  throw new KvError('INVALID_ARGUMENT', `a password is a string, not ${typeof given}`);
+function checkPassword(value: string | undefined): string | undefined {
+  if (value === undefined || typeof value === 'string') return value;
+  throw new KvError('INVALID_ARGUMENT', `a password is a string, not ${typeof value}`);
 }

@@ -49,14 +49,23 @@ export interface ConnectOptions {
 export async function connectWith(
   options: ConnectOptions,
   ports: Ports,
-  way: Pick<ClusterClientOptions, 'background' | 'dial' | 'addressOf' | 'onClose'> = {},
+  transport: Pick<ClusterClientOptions, 'background' | 'dial' | 'addressOf' | 'onClose'> = {},
 ): Promise<Store> {
   CONNECT_OPTIONS.check(options);
   const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
   const { endpoints = [], name, user, password, token, tracer } = options;
-  const cluster = new ClusterClient({ endpoints, ports, ...way, timeoutMs, name, user, password, token });
+  const cluster = new ClusterClient({
+    endpoints,
+    ports,
+    ...transport,
+    timeoutMs,
+    name,
+    user,
+    password,
+    token,
+  });
   try {
-    const { limits } = await cluster.firstGreeting(ports.clock.monotonicMs() + timeoutMs);
+    const { limits } = await cluster.firstWelcome(ports.clock.monotonicMs() + timeoutMs);
     return createStore({
       channel: tracedChannel(new TcpChannel(cluster), tracer),
       limits,

@@ -10,7 +10,7 @@ import type { Key, KeyEntry, Store } from './types/store_types.ts';
 /** The store methods that counters use. */
 export type CounterStore = Pick<Store, 'getEntry' | 'txn'>;
 
-interface Addition {
+interface PendingIncrement {
   readonly by: number;
   readonly ttlMs: number | undefined;
   readonly resolve: (sum: number) => void;
@@ -20,7 +20,7 @@ interface Addition {
 export class Counters {
   readonly #store: CounterStore;
   /** Queued increments by key. A key is present while an increment is in flight for it. */
-  readonly #waiting = new Map<string, Addition[]>();
+  readonly #queued = new Map<string, PendingIncrement[]>();
 
   constructor(store: CounterStore) {
     this.#store = store;
@@ -32,33 +32,33 @@ export class Counters {
     return new Promise((resolve, reject) => {
       const addition = { by, ttlMs, resolve, reject };
       const name = Buffer.from(key).toString('latin1');
-      const waiting = this.#waiting.get(name);
+      const waiting = this.#queued.get(name);
       if (waiting !== undefined) {
         waiting.push(addition);
         return;
       }
-      this.#waiting.set(name, [addition]);
-      void this.#addAll(name, key);
+      this.#queued.set(name, [addition]);
+      void this.#drainQueue(name, key);
     });
   }
 
-  async #addAll(name: string, key: Key): Promise<void> {
-    for (let additions = this.#waiting.get(name) ?? []; additions.length > 0; ) {
-      this.#waiting.set(name, []);
+  async #drainQueue(name: string, key: Key): Promise<void> {
+    for (let additions = this.#queued.get(name) ?? []; additions.length > 0; ) {
+      this.#queued.set(name, []);
       try {
-        await this.#addTogether(key, additions);
+        await this.#applyBatch(key, additions);
       } catch (error) {
         for (const { reject } of additions) reject(error);
       }
-      additions = this.#waiting.get(name) ?? [];
+      additions = this.#queued.get(name) ?? [];
     }
-    this.#waiting.delete(name);
+    this.#queued.delete(name);
   }
 
-  async #addTogether(key: Key, additions: readonly Addition[]): Promise<void> {
+  async #applyBatch(key: Key, additions: readonly PendingIncrement[]): Promise<void> {
     let remaining = additions;
     for (let entry = await this.#store.getEntry(key); ; ) {
-      const { possible, sums, ttlMs } = summedUp(key, entry, remaining);
+      const { possible, sums, ttlMs } = runningTotals(key, entry, remaining);
       // A retry must not apply increments that were already rejected.
       remaining = possible;
       const value = sums.at(-1);
@@ -79,8 +79,8 @@ export class Counters {
   }
 }
 
-interface Sums {
-  readonly possible: readonly Addition[];
+interface RunningTotals {
+  readonly possible: readonly PendingIncrement[];
   /** The counter's value after each accepted increment. */
   readonly sums: readonly number[];
   readonly ttlMs: number | undefined;
@@ -90,10 +90,14 @@ interface Sums {
  * Computes the running totals, rejecting invalid increments individually.
  * @throws KvError INVALID_ARGUMENT if the stored value is not an integer
  */
-function summedUp(key: Key, entry: KeyEntry | undefined, additions: readonly Addition[]): Sums {
-  const possible: Addition[] = [];
+function runningTotals(
+  key: Key,
+  entry: KeyEntry | undefined,
+  additions: readonly PendingIncrement[],
+): RunningTotals {
+  const possible: PendingIncrement[] = [];
   const sums: number[] = [];
-  let sum = numberIn(key, entry);
+  let sum = parseCounter(key, entry);
   let expires = entry?.expiresAtMs !== undefined;
   let ttlMs: number | undefined;
   for (const addition of additions) {
@@ -113,7 +117,7 @@ function summedUp(key: Key, entry: KeyEntry | undefined, additions: readonly Add
   return { possible, sums, ttlMs };
 }
 
-function numberIn(key: Key, entry: KeyEntry | undefined): number {
+function parseCounter(key: Key, entry: KeyEntry | undefined): number {
   if (entry === undefined) return 0;
   const text = Buffer.from(entry.value).toString();
   const number = Number(text);

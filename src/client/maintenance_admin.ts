@@ -28,7 +28,7 @@ export class MaintenanceAdmin implements StoreMaintenance {
     revision: number,
     options: ChannelOptions & { readonly physical?: boolean | undefined } = NO_OPTIONS,
   ): Promise<number> {
-    wholeNumber('revision', revision);
+    checkNonNegativeInt('revision', revision);
     return this.#calls.compact({ revision, physical: options.physical ?? false }, options);
   }
 
@@ -58,7 +58,7 @@ export class MaintenanceAdmin implements StoreMaintenance {
   ): Promise<StoreAlarm | undefined> {
     if (type !== 'nospace' && type !== 'corrupt')
       throw new KvError('INVALID_ARGUMENT', `the alarm is ${String(type)}, allowed: nospace, corrupt`);
-    wholeNumber('member', member);
+    checkNonNegativeInt('member', member);
     // A manually raised alarm stays active until an operator clears it.
     const { alarms } = await this.#calls.changeAlarm(action, { type, member, byNode: false }, options);
     return alarms[0];
@@ -76,7 +76,7 @@ export class MaintenanceAdmin implements StoreMaintenance {
   ): Promise<number> {
     const { maxBytes = 0, maxKeys = 0, maxRequestsPerSecond = 0 } = settings;
     const limits = { maxBytes, maxKeys, maxRequestsPerSecond };
-    for (const [name, limit] of Object.entries(limits)) wholeNumber(name, limit);
+    for (const [name, limit] of Object.entries(limits)) checkNonNegativeInt(name, limit);
     return this.#calls.changeQuota({ prefix: storedPrefixOf(prefix), limits }, options);
   }
 
@@ -85,7 +85,7 @@ export class MaintenanceAdmin implements StoreMaintenance {
   }
 }
 
-function wholeNumber(name: string, value: number): void {
+function checkNonNegativeInt(name: string, value: number): void {
   if (Number.isSafeInteger(value) && value >= 0) return;
   throw new KvError('INVALID_ARGUMENT', `${name} is ${value}, allowed: whole numbers from 0`);
 }

@@ -15,21 +15,21 @@ import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import type { GetRequest, GetResponse } from '../wire/messages/messages.ts';
 import { AuthAdmin } from './auth_admin.ts';
 import { Counters } from './increment.ts';
-import type { ContenderParts } from './locks/contender.ts';
-import { LineElection, lockOf } from './locks/locks.ts';
+import type { ContenderDeps } from './locks/contender.ts';
+import { acquireLock, QueueElection } from './locks/locks.ts';
 import { MaintenanceAdmin } from './maintenance_admin.ts';
-import { withinOptions } from './requests/call_options.ts';
+import { withSignalAndTimeout } from './requests/call_options.ts';
 import { checkKey, storedKeyOf } from './requests/key_range.ts';
 import {
   BYTES,
   batchOperations,
   checkTtl,
   checkValue,
+  type EntryCodec,
   entryOf,
-  keyOf,
+  keyOnlyEntryOf,
   putOperation,
   touchOperation,
-  type ValueForm,
 } from './requests/operations.ts';
 import {
   CALL_OPTIONS,
@@ -43,12 +43,12 @@ import {
 import { entriesOf, rangeRequest, readOptionsOf } from './requests/ranges.ts';
 import { textKey } from './requests/text_keys.ts';
 import { txnBody, txnResponse } from './requests/txn_form.ts';
-import { unexpected } from './requests/unexpected_result.ts';
+import { unexpectedResult } from './requests/unexpected_result.ts';
 import { StoreCore, type StoreOptions } from './store_core.ts';
 import { LeaseClient } from './store_leases.ts';
 import { scanEntries, watchEvents } from './store_streams.ts';
 import type { StoreAuth } from './types/auth_types.ts';
-import { NOT_AT_ONCE } from './types/channel.ts';
+import { NEEDS_ASYNC_READ } from './types/channel.ts';
 import type { StoreLeases } from './types/lease_types.ts';
 import type { ContendOptions, Election, Lock } from './types/lock_types.ts';
 import type { StoreMaintenance } from './types/maintenance_types.ts';
@@ -87,25 +87,25 @@ export function createStore(options: StoreOptions): Store {
 
 class KvStore<In, Out, K> implements Store<In, Out, K> {
   private readonly core: StoreCore;
-  private readonly form: ValueForm<In, Out, K>;
-  private readonly putDone: (result: CommandResult) => { readonly revision: number };
+  private readonly form: EntryCodec<In, Out, K>;
+  private readonly toPutResult: (result: CommandResult) => { readonly revision: number };
   private readonly valueOf: (response: GetResponse) => Out | undefined;
-  private readonly entryIn: (response: GetResponse) => KeyEntry<Out, K> | undefined;
+  private readonly decodeEntry: (response: GetResponse) => KeyEntry<Out, K> | undefined;
 
-  constructor(core: StoreCore, form: ValueForm<In, Out, K>) {
+  constructor(core: StoreCore, form: EntryCodec<In, Out, K>) {
     this.core = core;
     this.form = form;
-    this.putDone = (result) => {
-      if (result.type !== 'put') throw unexpected(result);
-      core.saw(result.revision);
+    this.toPutResult = (result) => {
+      if (result.type !== 'put') throw unexpectedResult(result);
+      core.observeRevision(result.revision);
       return { revision: result.revision };
     };
     this.valueOf = (response) => {
-      core.saw(response.revision);
+      core.observeRevision(response.revision);
       return response.record === undefined ? undefined : form.decode(response.record.value);
     };
-    this.entryIn = (response) => {
-      core.saw(response.revision);
+    this.decodeEntry = (response) => {
+      core.observeRevision(response.revision);
       return response.record === undefined ? undefined : entryOf(response.record, form);
     };
   }
@@ -116,7 +116,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
       if (options === NO_OPTIONS && core.channel.valueAtOnce !== undefined) {
         core.checkOpen();
         const value = core.channel.valueAtOnce(core.keyBuffer.storedKey(key, core.limits.maxKeyBytes));
-        if (value !== NOT_AT_ONCE) {
+        if (value !== NEEDS_ASYNC_READ) {
           return value === undefined ? NO_VALUE : Promise.resolve(form.decode(value));
         }
       }
@@ -132,7 +132,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
   async getEntry(key: Key, options: ReadCallOptions = NO_OPTIONS): Promise<KeyEntry<Out, K> | undefined> {
     if (options !== NO_OPTIONS) GET_OPTIONS.check(options);
     const response = this.core.channel.get(this.getRequest(key, options), options);
-    return this.entryIn(response instanceof Promise ? await response : response);
+    return this.decodeEntry(response instanceof Promise ? await response : response);
   }
 
   put(key: Key, value: In, options: PutOptions = NO_OPTIONS): Promise<{ readonly revision: number }> {
@@ -147,10 +147,14 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
       if (options.lease !== undefined) return this.putLeased(key, value, options);
       const done = core.channel.putAtOnce?.(key, encoded, ttlMs, options);
       if (done !== undefined) {
-        return done instanceof Promise ? done.then(this.putDone) : Promise.resolve(this.putDone(done));
+        return done instanceof Promise
+          ? done.then(this.toPutResult)
+          : Promise.resolve(this.toPutResult(done));
       }
       const written = core.channel.write(encodePut(key, encoded, ttlMs, 0, 0, 0), options);
-      return written instanceof Promise ? written.then(this.putDone) : Promise.resolve(this.putDone(written));
+      return written instanceof Promise
+        ? written.then(this.toPutResult)
+        : Promise.resolve(this.toPutResult(written));
     } catch (error) {
       return Promise.reject(error);
     }
@@ -159,7 +163,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
   /** The slow path for a put with a lease, which builds a full command. */
   private async putLeased(key: Key, value: In, options: PutOptions): Promise<{ readonly revision: number }> {
     const operation = putOperation({ key, value, ...options }, this.form, this.core.limits);
-    return this.putDone(await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options));
+    return this.toPutResult(await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options));
   }
 
   async delete(key: Key, options: CallOptions = NO_OPTIONS): Promise<{ revision: number; deleted: boolean }> {
@@ -168,8 +172,8 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     const stored = storedKeyOf(key, this.core.limits.maxKeyBytes);
     const operation: Operation = { type: 'delete', key: stored, end: undefined, prevKv: false };
     const result = await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options);
-    if (result.type !== 'delete') throw unexpected(result);
-    this.core.saw(result.revision);
+    if (result.type !== 'delete') throw unexpectedResult(result);
+    this.core.observeRevision(result.revision);
     return { revision: result.revision, deleted: result.deleted > 0 };
   }
 
@@ -187,8 +191,8 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     TOUCH_OPTIONS.check(options);
     const operation = touchOperation(key, options.ttlMs, this.core.limits);
     const result = await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options);
-    if (result.type !== 'touch') throw unexpected(result);
-    this.core.saw(result.revision);
+    if (result.type !== 'touch') throw unexpectedResult(result);
+    this.core.observeRevision(result.revision);
     return result.found;
   }
 
@@ -204,8 +208,8 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
       options,
     );
     const result = written instanceof Promise ? await written : written;
-    if (result.type !== 'txn') throw unexpected(result);
-    this.core.saw(result.revision);
+    if (result.type !== 'txn') throw unexpectedResult(result);
+    this.core.observeRevision(result.revision);
     return { revision: result.revision };
   }
 
@@ -215,19 +219,21 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     if (options !== NO_OPTIONS) CALL_OPTIONS.check(options);
     const body = txnBody(request, form, core.limits);
     const result = await core.write({ type: 'txn', id: NO_WRITE_ID, ...body }, options);
-    if (result.type !== 'txn') throw unexpected(result);
-    core.saw(result.revision);
+    if (result.type !== 'txn') throw unexpectedResult(result);
+    core.observeRevision(result.revision);
     return txnResponse(request, result, form);
   }
 
   scan<const O extends ScanOptions | Key = object>(
     options?: O,
   ): AsyncIterable<KeyEntry<ShownValue<O, Out>, K>>;
-  scan(given: ScanOptions | Key = NO_OPTIONS): AsyncIterable<KeyEntry<Out | undefined, K>> {
+  scan(optionsOrPrefix: ScanOptions | Key = NO_OPTIONS): AsyncIterable<KeyEntry<Out | undefined, K>> {
     const { form } = this;
     const options: ScanOptions =
-      typeof given === 'string' || given instanceof Uint8Array ? { prefix: given } : given;
-    if (options.keysOnly) return scanEntries(this.core, options, (record) => keyOf(record, form));
+      typeof optionsOrPrefix === 'string' || optionsOrPrefix instanceof Uint8Array
+        ? { prefix: optionsOrPrefix }
+        : optionsOrPrefix;
+    if (options.keysOnly) return scanEntries(this.core, options, (record) => keyOnlyEntryOf(record, form));
     return scanEntries(this.core, options, (record) => entryOf(record, form));
   }
 
@@ -238,7 +244,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     if (options !== NO_OPTIONS) RANGE_OPTIONS.check(options);
     const request = rangeRequest(options, core.limits.maxKeyBytes, core.seenRevision);
     const { revision, records, more, count } = await core.channel.range(request, options);
-    core.saw(revision);
+    core.observeRevision(revision);
     return { revision, entries: entriesOf(records, request.keysOnly, this.form), more, count };
   }
 
@@ -273,11 +279,11 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
   }
 
   lock(name: Key, options?: ContendOptions): Promise<Lock> {
-    return lockOf(this.contenderParts(), this.core.limits, name, options);
+    return acquireLock(this.contenderDeps(), this.core.limits, name, options);
   }
 
   election(name: Key): Election<In, Out> {
-    return new LineElection(this.contenderParts(), this.core.limits, name, this.form);
+    return new QueueElection(this.contenderDeps(), this.core.limits, name, this.form);
   }
 
   get auth(): StoreAuth {
@@ -308,7 +314,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
       const { counters } = core;
       const { by = 1, ttlMs } = options;
       return Promise.resolve(
-        withinOptions(options, true, core.ports.timers, () => counters.add(key, by, ttlMs)),
+        withSignalAndTimeout(options, true, core.ports.timers, () => counters.add(key, by, ttlMs)),
       );
     } catch (error) {
       return Promise.reject(error);
@@ -341,7 +347,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
     return this.core.close();
   }
 
-  private contenderParts(): ContenderParts {
+  private contenderDeps(): ContenderDeps {
     return { source: this.core, leases: new LeaseClient(this.core) };
   }
 
@@ -356,7 +362,7 @@ class KvStore<In, Out, K> implements Store<In, Out, K> {
 
 function previousEntry<Out, K>(
   previous: StoredRecord | undefined,
-  form: ValueForm<never, Out, K>,
+  form: EntryCodec<never, Out, K>,
 ): KeyEntry<Out, K> | undefined {
   return previous === undefined ? undefined : entryOf(previous, form);
 }

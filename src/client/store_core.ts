@@ -47,7 +47,7 @@ export class StoreCore {
     if (this.closing !== undefined) throw new KvError('CLOSED', 'the store was closed');
   }
 
-  saw(revision: number): void {
+  observeRevision(revision: number): void {
     if (revision > this.seenRevision) this.seenRevision = revision;
   }
 

@@ -9,7 +9,7 @@ import { checkLeaseId } from '../wire/commands/lease_codec.ts';
 import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
 import { LeaseKeeper } from './locks/lease_keeper.ts';
 import { checkedLease, checkTtl } from './requests/operations.ts';
-import { unexpected } from './requests/unexpected_result.ts';
+import { unexpectedResult } from './requests/unexpected_result.ts';
 import type { Channel, LeaseCalls } from './types/channel.ts';
 import type { GrantOptions, KeptLease, Lease, LeaseTimes, StoreLeases } from './types/lease_types.ts';
 import type { CallOptions } from './types/store_types.ts';
@@ -22,7 +22,7 @@ export interface LeaseSource {
   readonly ports: Ports;
   readonly closeController: AbortController;
   checkOpen(): void;
-  saw(revision: number): void;
+  observeRevision(revision: number): void;
   write(command: Command, options: CallOptions): MaybePromise<CommandResult>;
 }
 
@@ -38,12 +38,12 @@ export class LeaseClient implements StoreLeases {
     const ttlMs = checkTtl(options.ttlMs);
     if (ttlMs === 0) throw new KvError('INVALID_ARGUMENT', 'ttlMs is missing or 0, allowed: at least 1');
     const result = await this.#run({ type: 'leaseGrant', id: NO_WRITE_ID, lease, ttlMs }, options);
-    if (result.type !== 'lease') throw unexpected(result);
+    if (result.type !== 'lease') throw unexpectedResult(result);
     return { id: result.lease, ttlMs: result.ttlMs };
   }
 
   /** Grants a lease and immediately starts keeping it alive. */
-  async grantKept(options: GrantOptions): Promise<KeptLease> {
+  async grantAndKeepAlive(options: GrantOptions): Promise<KeptLease> {
     const sentAtMs = this.#source.ports.clock.monotonicMs();
     return this.#keeper(await this.grant(options), sentAtMs);
   }
@@ -51,7 +51,7 @@ export class LeaseClient implements StoreLeases {
   async revoke(id: bigint, options: CallOptions = NO_OPTIONS): Promise<void> {
     checkLeaseId(id);
     const result = await this.#run({ type: 'leaseRevoke', id: NO_WRITE_ID, lease: id }, options);
-    if (result.type !== 'done') throw unexpected(result);
+    if (result.type !== 'done') throw unexpectedResult(result);
   }
 
   async keepAlive(id: bigint, options: CallOptions = NO_OPTIONS): Promise<KeptLease> {
@@ -68,21 +68,21 @@ export class LeaseClient implements StoreLeases {
   ): Promise<LeaseTimes | undefined> {
     checkLeaseId(id);
     const found = await this.#calls().timeToLive(id, options.keys ?? false, options);
-    this.#source.saw(found.revision);
+    this.#source.observeRevision(found.revision);
     const { ttlMs, remainingMs, keys } = found;
     return remainingMs < 0 ? undefined : { id, ttlMs, remainingMs, keys: keys.map(userKey) };
   }
 
   async list(options: CallOptions = NO_OPTIONS): Promise<bigint[]> {
     const { revision, leases } = await this.#calls().list(options);
-    this.#source.saw(revision);
+    this.#source.observeRevision(revision);
     return [...leases];
   }
 
   async #run(command: Command, options: CallOptions): Promise<CommandResult> {
     this.#source.checkOpen();
     const result = await this.#source.write(command, options);
-    this.#source.saw(result.revision);
+    this.#source.observeRevision(result.revision);
     return result;
   }
 

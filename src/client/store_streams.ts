@@ -29,7 +29,7 @@ export interface StreamSource {
   readonly seenRevision: number;
   readonly closeController: AbortController;
   checkOpen(): void;
-  saw(revision: number): void;
+  observeRevision(revision: number): void;
 }
 
 export function scanEntries<T>(
@@ -50,30 +50,30 @@ async function* scanPages(
   source.checkOpen();
   SCAN_OPTIONS.check(options);
   const range = rangeOf(options, source.limits.maxKeyBytes);
-  let left = checkLimit(options.limit);
+  let remaining = checkLimit(options.limit);
   const read = readOptionsOf(options, source.seenRevision);
-  if (range === undefined || left === 0) return;
+  if (range === undefined || remaining === 0) return;
   let request: ScanPageRequest = {
     ...range,
     ...read,
     reverse: options.reverse ?? false,
     keysOnly: options.keysOnly ?? false,
-    limit: Math.min(left, PAGE_RECORDS),
+    limit: Math.min(remaining, PAGE_RECORDS),
     maxBytes: PAGE_BYTES,
   };
-  let coming: MaybePromise<ScanPageResponse> | undefined = source.channel.scan(request, options);
-  while (coming !== undefined) {
-    const page: ScanPageResponse = await coming;
-    source.saw(page.revision);
-    left -= page.records.length;
-    coming = undefined;
+  let nextPage: MaybePromise<ScanPageResponse> | undefined = source.channel.scan(request, options);
+  while (nextPage !== undefined) {
+    const page: ScanPageResponse = await nextPage;
+    source.observeRevision(page.revision);
+    remaining -= page.records.length;
+    nextPage = undefined;
     const last = page.records.at(-1);
-    if (page.more && left > 0 && last !== undefined) {
-      request = { ...followingPage(request, page, last.key), limit: Math.min(left, PAGE_RECORDS) };
-      coming = source.channel.scan(request, options);
+    if (page.more && remaining > 0 && last !== undefined) {
+      request = { ...nextPageRequest(request, page, last.key), limit: Math.min(remaining, PAGE_RECORDS) };
+      nextPage = source.channel.scan(request, options);
       // Prevent an unhandled rejection if the consumer stops early. Otherwise the error is thrown when the
       // page is awaited.
-      if (coming instanceof Promise) coming.catch(() => {});
+      if (nextPage instanceof Promise) nextPage.catch(() => {});
     }
     yield page.records;
   }
@@ -82,7 +82,11 @@ async function* scanPages(
 /**
  * Pins later pages to the first page's revision, so any node that has applied that revision can serve them.
  */
-function followingPage(request: ScanPageRequest, page: ScanPageResponse, last: Uint8Array): ScanPageRequest {
+function nextPageRequest(
+  request: ScanPageRequest,
+  page: ScanPageResponse,
+  last: Uint8Array,
+): ScanPageRequest {
   const level = request.level === 'linearizable' ? 'sequential' : request.level;
   const { revision } = page;
   const pinned = { ...request, level, revision, minRevision: revision, atTimeMs: undefined };
@@ -117,7 +121,7 @@ export async function* watchEvents<T>(
   const seen = fromRevision === 0 ? source.seenRevision : 0;
   try {
     for await (const batch of source.channel.watch(request, { signal, timeoutMs: options.timeoutMs })) {
-      source.saw(batch.revision);
+      source.observeRevision(batch.revision);
       for (const event of batch.events) {
         if (signal.aborted) return;
         if (event.record.modRevision > seen) yield convert(event);

@@ -44,7 +44,7 @@ class TracedChannel implements Channel {
   }
 
   write(...[command, options, decoded]: Parameters<Channel['write']>): ReturnType<Channel['write']> {
-    const { name, key } = describedCommand(decoded ?? decodeCommand(command));
+    const { name, key } = describeCommand(decoded ?? decodeCommand(command));
     return this.#traced(name, key, options, (traced) => this.#channel.write(command, traced, decoded));
   }
 
@@ -78,28 +78,28 @@ class TracedChannel implements Channel {
     const attributes: Attributes = {
       'db.system.name': 'kvorum',
       'db.operation.name': operation,
-      ...(key !== undefined && this.#tracer.keys === true ? { 'kvorum.key': shownKey(key) } : {}),
+      ...(key !== undefined && this.#tracer.keys === true ? { 'kvorum.key': keyAttribute(key) } : {}),
     };
     const span = this.#tracer.start(`kvorum ${operation}`, { kind: 'client', attributes });
     if (span === undefined) return call(options);
     try {
-      const answer = call({ ...options, trace: span.context });
-      if (!(answer instanceof Promise)) {
-        endWith(span, answer);
-        return answer;
+      const response = call({ ...options, trace: span.context });
+      if (!(response instanceof Promise)) {
+        endSpan(span, response);
+        return response;
       }
-      return answer.then(
-        (late) => {
-          endWith(span, late);
-          return late;
+      return response.then(
+        (resolved) => {
+          endSpan(span, resolved);
+          return resolved;
         },
         (error: unknown) => {
-          span.end(failureOf(error));
+          span.end(errorCodeOf(error));
           throw error;
         },
       );
     } catch (error) {
-      span.end(failureOf(error));
+      span.end(errorCodeOf(error));
       throw error;
     }
   }
@@ -109,19 +109,19 @@ class TracedChannel implements Channel {
  * Ends a span. A write rejected at apply time arrives as a result, not an exception, and also marks the span
  * as failed.
  */
-function endWith(span: Span, answer: object): void {
-  const isRefused = 'type' in answer && answer.type === 'failed' && 'code' in answer;
-  span.end(isRefused ? String(answer.code) : undefined);
+function endSpan(span: Span, response: object): void {
+  const isRefused = 'type' in response && response.type === 'failed' && 'code' in response;
+  span.end(isRefused ? String(response.code) : undefined);
 }
 
-const failureOf = (error: unknown): string => (error instanceof KvError ? error.code : 'INTERNAL');
+const errorCodeOf = (error: unknown): string => (error instanceof KvError ? error.code : 'INTERNAL');
 
-function describedCommand(command: Command): { readonly name: string; readonly key?: Uint8Array } {
+function describeCommand(command: Command): { readonly name: string; readonly key?: Uint8Array } {
   if (command.type !== 'write') return { name: command.type };
   return { name: command.operation.type, key: command.operation.key };
 }
 
-function shownKey(stored: Uint8Array): string {
+function keyAttribute(stored: Uint8Array): string {
   const key = userKey(stored.subarray(0, MAX_KEY_BYTES + 1));
   return Buffer.from(key.buffer, key.byteOffset, key.length).toString();
 }

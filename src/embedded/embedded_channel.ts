@@ -5,22 +5,22 @@
  */
 
 import { BatchQueue, watchBatches } from '../api/watch_batches.ts';
-import { chunksUntilAborted, withinOptions } from '../client/requests/call_options.ts';
+import { chunksUntilAborted, withSignalAndTimeout } from '../client/requests/call_options.ts';
 import {
   type AuthCalls,
   type Channel,
   type ChannelOptions,
   type LeaseCalls,
   type MaintenanceCalls,
-  NOT_AT_ONCE,
+  NEEDS_ASYNC_READ,
 } from '../client/types/channel.ts';
 import type { StoreSnapshot } from '../client/types/snapshot_types.ts';
 import { KvError } from '../errors.ts';
 import { Slab, VALUE_SLAB_BYTES } from '../foundation/slab.ts';
 import type { Command, CommandResult } from '../kv/model/command.ts';
 import type { Timers } from '../ports.ts';
-import { copyRecord, copyWith, isLent, type MaybePromise, type StoredRecord } from '../record.ts';
-import { THE_CLUSTER } from '../security/identity.ts';
+import { copyRecord, copyWithValue, isBorrowed, type MaybePromise, type StoredRecord } from '../record.ts';
+import { INTERNAL_IDENTITY } from '../security/identity.ts';
 import type { CallOptions, LocalService } from '../service/service.ts';
 import type {
   GetRequest,
@@ -43,7 +43,7 @@ export class EmbeddedChannel implements Channel {
   readonly #timers: Timers | undefined;
   readonly #watches = new Set<BatchQueue>();
   /** The number of calls in flight, excluding gets, scans and writes. */
-  #asked = 0;
+  #pendingCalls = 0;
 
   /** @param timers Used to enforce timeouts that the service does not enforce itself. */
   constructor(service: LocalService, stop: () => Promise<void>, timers?: Timers) {
@@ -51,29 +51,31 @@ export class EmbeddedChannel implements Channel {
     this.#timers = timers;
     const { auth, leases, quotas } = service;
     this.auth = {
-      change: (request, options) => this.#ask(options, true, (trusted) => auth.change(request, trusted)),
-      status: (options) => this.#ask(options, false, (trusted) => auth.status(trusted)),
-      user: (name, options) => this.#ask(options, false, (trusted) => auth.user(name, trusted)),
-      users: (options) => this.#ask(options, false, (trusted) => auth.users(trusted)),
-      role: (name, options) => this.#ask(options, false, (trusted) => auth.role(name, trusted)),
-      roles: (options) => this.#ask(options, false, (trusted) => auth.roles(trusted)),
+      change: (request, options) => this.#call(options, true, (trusted) => auth.change(request, trusted)),
+      status: (options) => this.#call(options, false, (trusted) => auth.status(trusted)),
+      user: (name, options) => this.#call(options, false, (trusted) => auth.user(name, trusted)),
+      users: (options) => this.#call(options, false, (trusted) => auth.users(trusted)),
+      role: (name, options) => this.#call(options, false, (trusted) => auth.role(name, trusted)),
+      roles: (options) => this.#call(options, false, (trusted) => auth.roles(trusted)),
     };
     this.leases = {
-      keepAlive: (lease, options) => this.#ask(options, false, (trusted) => leases.keepAlive(lease, trusted)),
+      keepAlive: (lease, options) =>
+        this.#call(options, false, (trusted) => leases.keepAlive(lease, trusted)),
       timeToLive: (lease, withKeys, options) =>
-        this.#ask(options, false, (trusted) => leases.timeToLive(lease, withKeys, trusted)),
-      list: (options) => this.#ask(options, false, (trusted) => leases.list(trusted)),
+        this.#call(options, false, (trusted) => leases.timeToLive(lease, withKeys, trusted)),
+      list: (options) => this.#call(options, false, (trusted) => leases.list(trusted)),
     };
     this.maintenance = {
-      compact: (request, options) => this.#ask(options, true, (trusted) => service.compact(request, trusted)),
-      hash: (request, options) => this.#ask(options, false, (trusted) => service.hash(request, trusted)),
-      clusterHash: (options) => this.#ask(options, false, (trusted) => service.clusterHash(trusted)),
-      alarms: (options) => this.#ask(options, false, (trusted) => service.alarms(trusted)),
+      compact: (request, options) =>
+        this.#call(options, true, (trusted) => service.compact(request, trusted)),
+      hash: (request, options) => this.#call(options, false, (trusted) => service.hash(request, trusted)),
+      clusterHash: (options) => this.#call(options, false, (trusted) => service.clusterHash(trusted)),
+      alarms: (options) => this.#call(options, false, (trusted) => service.alarms(trusted)),
       changeAlarm: (action, alarm, options) =>
-        this.#ask(options, true, (trusted) => service.changeAlarm(action, alarm, trusted)),
-      quotas: (options) => this.#ask(options, false, (trusted) => quotas.list(trusted)),
+        this.#call(options, true, (trusted) => service.changeAlarm(action, alarm, trusted)),
+      quotas: (options) => this.#call(options, false, (trusted) => quotas.list(trusted)),
       changeQuota: ({ prefix, limits }, options) =>
-        this.#ask(options, true, (trusted) =>
+        this.#call(options, true, (trusted) =>
           limits === undefined ? quotas.remove(prefix, trusted) : quotas.set(prefix, limits, trusted),
         ),
     };
@@ -81,8 +83,8 @@ export class EmbeddedChannel implements Channel {
   }
 
   write(command: Uint8Array, options: ChannelOptions, decoded?: Command): MaybePromise<CommandResult> {
-    if (isPlain(options)) return this.#service.writeAtOnce(command, options, decoded);
-    return withinOptions(options, true, this.#timers, () =>
+    if (hasNoSignalOrTimeout(options)) return this.#service.writeAtOnce(command, options, decoded);
+    return withSignalAndTimeout(options, true, this.#timers, () =>
       this.#service.writeAtOnce(command, options, decoded),
     );
   }
@@ -97,37 +99,39 @@ export class EmbeddedChannel implements Channel {
     return options.signal === undefined ? this.#service.putAtOnce(key, value, ttlMs, options) : undefined;
   }
 
-  valueAtOnce(storedKey: Uint8Array): Uint8Array | undefined | typeof NOT_AT_ONCE {
-    if (!this.#service.readsAtOnce()) return NOT_AT_ONCE;
+  valueAtOnce(storedKey: Uint8Array): Uint8Array | undefined | typeof NEEDS_ASYNC_READ {
+    if (!this.#service.readsAtOnce()) return NEEDS_ASYNC_READ;
     const record = this.#service.latest(storedKey);
     if (record instanceof Promise) {
       // The caller repeats the read through `get`, which reports any error.
       record.catch(() => undefined);
-      return NOT_AT_ONCE;
+      return NEEDS_ASYNC_READ;
     }
     return record?.value;
   }
 
   get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse> {
-    const response = isPlain(options)
+    const response = hasNoSignalOrTimeout(options)
       ? this.#service.get(request, TRUSTED)
-      : withinOptions(options, false, this.#timers, () => this.#service.get(request, trusted(options)));
+      : withSignalAndTimeout(options, false, this.#timers, () =>
+          this.#service.get(request, trusted(options)),
+        );
     return response instanceof Promise ? response.then(ownedGet) : ownedGet(response);
   }
 
   scan(request: ScanPageRequest, options: ChannelOptions): MaybePromise<ScanPageResponse> {
-    const response = withinOptions(options, false, this.#timers, () =>
+    const response = withSignalAndTimeout(options, false, this.#timers, () =>
       this.#service.scan(request, trusted(options)),
     );
     return response instanceof Promise ? response.then(ownedScan) : ownedScan(response);
   }
 
   range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse> {
-    return this.#ask(options, false, (call) => this.#service.range(request, call));
+    return this.#call(options, false, (call) => this.#service.range(request, call));
   }
 
   async snapshot(options: ChannelOptions): Promise<StoreSnapshot> {
-    const snapshot = await this.#ask(options, false, (call) => this.#service.snapshot(call));
+    const snapshot = await this.#call(options, false, (call) => this.#service.snapshot(call));
     const { chunks, ...head } = snapshot.withTrailer();
     return { revision: snapshot.revision, ...head, chunks: chunksUntilAborted(chunks, options.signal) };
   }
@@ -142,22 +146,22 @@ export class EmbeddedChannel implements Channel {
     }
   }
 
-  async #ask<T>(
+  async #call<T>(
     options: ChannelOptions,
-    changes: boolean,
+    mutates: boolean,
     call: (options: CallOptions) => Promise<T>,
   ): Promise<T> {
-    this.#asked++;
+    this.#pendingCalls++;
     try {
-      return await withinOptions(options, changes, this.#timers, () => call(trusted(options)));
+      return await withSignalAndTimeout(options, mutates, this.#timers, () => call(trusted(options)));
     } finally {
-      this.#asked--;
+      this.#pendingCalls--;
     }
   }
 
   /** True while a call or a watch is pending. */
   get busy(): boolean {
-    return this.#asked > 0 || this.#watches.size > 0;
+    return this.#pendingCalls > 0 || this.#watches.size > 0;
   }
 
   async close(): Promise<void> {
@@ -166,20 +170,22 @@ export class EmbeddedChannel implements Channel {
   }
 }
 
-const TRUSTED: CallOptions = Object.freeze({ identity: THE_CLUSTER });
+const TRUSTED: CallOptions = Object.freeze({ identity: INTERNAL_IDENTITY });
 
 /** In-process callers have full permissions. */
 function trusted(options: ChannelOptions): CallOptions {
-  return options.timeoutMs === undefined ? TRUSTED : { timeoutMs: options.timeoutMs, identity: THE_CLUSTER };
+  return options.timeoutMs === undefined
+    ? TRUSTED
+    : { timeoutMs: options.timeoutMs, identity: INTERNAL_IDENTITY };
 }
 
 /** Returns true for the common case with no signal or timeout to enforce. */
-function isPlain({ signal, timeoutMs }: ChannelOptions): boolean {
+function hasNoSignalOrTimeout({ signal, timeoutMs }: ChannelOptions): boolean {
   return signal === undefined && timeoutMs === undefined;
 }
 
 function ownedGet({ revision, record }: GetResponse): GetResponse {
-  return { revision, record: record === undefined ? undefined : ownedAnswer(record) };
+  return { revision, record: record === undefined ? undefined : ownedRecord(record) };
 }
 
 /** Shorter pages would leave most of a slab unused. */
@@ -192,11 +198,11 @@ function ownedScan({ revision, records, more }: ScanPageResponse): ScanPageRespo
 
 /** A scanned record's key and value come from the same source, so checking the key covers both. */
 function ownedScanned(record: StoredRecord, slab: Slab | undefined): StoredRecord {
-  if (!isLent(record.key)) return record;
-  return slab === undefined ? copyRecord(record) : copyWith(record, slab.copyShared(record.value));
+  if (!isBorrowed(record.key)) return record;
+  return slab === undefined ? copyRecord(record) : copyWithValue(record, slab.copyShared(record.value));
 }
 
 /** Always copies the key, because it aliases the request's buffer, which the caller may reuse. */
-function ownedAnswer(record: StoredRecord): StoredRecord {
-  return isLent(record.value) ? copyRecord(record) : { ...record, key: new Uint8Array(record.key) };
+function ownedRecord(record: StoredRecord): StoredRecord {
+  return isBorrowed(record.value) ? copyRecord(record) : { ...record, key: new Uint8Array(record.key) };
 }

@@ -5,7 +5,7 @@
  * item is `HOST:PORT`, `tcp://HOST:PORT` or `nats://NAME`. The checks here also apply to such lists.
  *
  * A wildcard host (0.0.0.0, [::]) listens on every interface but cannot be dialed from another machine, so it
- * is never advertised. `reachedBy` replaces it with the local address on which a connection arrived.
+ * is never advertised. `resolveWildcard` replaces it with the local address on which a connection arrived.
  */
 import { KvError } from '../errors.ts';
 
@@ -15,7 +15,7 @@ export interface HostPort {
 }
 
 /** How much of an invalid input an error message quotes. */
-const MAX_SHOWN_LENGTH = 200;
+const MAX_EXCERPT_LENGTH = 200;
 const PATTERN = /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:[\]]+)):(\d{1,5})$/;
 const IPV4_IN_IPV6 = /^\[::ffff:([0-9a-f]{1,4}):([0-9a-f]{1,4})\]$/;
 const TCP_SCHEME = 'tcp://';
@@ -26,12 +26,12 @@ const LOOPBACK = /^(127\.\d+\.\d+\.\d+|\[::1\]|localhost|.*\.localhost)$/;
 
 /** @throws KvError INVALID_ARGUMENT */
 export function parseAddress(address: string): HostPort {
-  const parts = partsOf(address);
+  const parts = tryParseAddress(address);
   if (parts !== undefined) return parts;
   throw new KvError('INVALID_ARGUMENT', `the address is ${JSON.stringify(address)}, allowed: HOST:PORT`);
 }
 
-function partsOf(address: string): HostPort | undefined {
+function tryParseAddress(address: string): HostPort | undefined {
   const match = PATTERN.exec(address);
   const port = Number(match?.[3]);
   return match === null || port > 65535 ? undefined : { host: match[1] ?? match[2]!, port };
@@ -42,7 +42,7 @@ export function formatAddress(host: string, port: number): string {
 }
 
 /** A parsed list of node endpoints. */
-export interface GivenEndpoints {
+export interface ParsedEndpoints {
   /** The addresses as HOST:PORT, without a scheme. */
   readonly addresses: readonly string[];
   /** True for https://, false for http://, and undefined if no endpoint has a scheme. */
@@ -53,19 +53,22 @@ export interface GivenEndpoints {
  * Parses a list of HOST:PORT endpoints, each with an optional https:// or http:// prefix.
  * @throws KvError INVALID_ARGUMENT that shows the expected format
  */
-export function parseEndpoints(given: unknown): GivenEndpoints {
-  if (!Array.isArray(given) || given.length === 0) {
-    const shown = (JSON.stringify(given) ?? 'missing').slice(0, MAX_SHOWN_LENGTH);
-    throw new KvError('INVALID_ARGUMENT', `endpoints is ${shown}, allowed: a list of texts, each HOST:PORT`);
+export function parseEndpoints(input: unknown): ParsedEndpoints {
+  if (!Array.isArray(input) || input.length === 0) {
+    const excerpt = (JSON.stringify(input) ?? 'missing').slice(0, MAX_EXCERPT_LENGTH);
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `endpoints is ${excerpt}, allowed: a list of texts, each HOST:PORT`,
+    );
   }
   const schemes = new Set<string>();
-  const addresses = given.map((endpoint: unknown) => {
+  const addresses = input.map((endpoint: unknown) => {
     const [, scheme, address = ''] = /^(?:(https?):\/\/)?(.*?)\/?$/.exec(String(endpoint)) ?? [];
     if (scheme !== undefined) schemes.add(scheme);
-    if (typeof endpoint === 'string' && (partsOf(address)?.port ?? 0) > 0) return address;
-    const shown = (JSON.stringify(endpoint) ?? 'missing').slice(0, MAX_SHOWN_LENGTH);
+    if (typeof endpoint === 'string' && (tryParseAddress(address)?.port ?? 0) > 0) return address;
+    const excerpt = (JSON.stringify(endpoint) ?? 'missing').slice(0, MAX_EXCERPT_LENGTH);
     const how = 'for example "127.0.0.1:7400", "[::1]:7400" or "https://node-1:7400", without a path';
-    throw new KvError('INVALID_ARGUMENT', `the endpoint ${shown} is not HOST:PORT, ${how}`);
+    throw new KvError('INVALID_ARGUMENT', `the endpoint ${excerpt} is not HOST:PORT, ${how}`);
   });
   if (schemes.size > 1)
     throw new KvError('INVALID_ARGUMENT', 'endpoints are reached with https:// or with http://, not both');
@@ -86,19 +89,19 @@ function canonicalHost(host: string): string {
 }
 
 /** Splits a peer address into its HOST:PORT and nats://NAME items, in order of preference. */
-export function peerPlaces(address: string): readonly string[] {
+export function splitPeerAddress(address: string): readonly string[] {
   return address.split(',').map((text) => {
-    const place = text.trim();
-    return place.startsWith(TCP_SCHEME) ? place.slice(TCP_SCHEME.length) : place;
+    const endpoint = text.trim();
+    return endpoint.startsWith(TCP_SCHEME) ? endpoint.slice(TCP_SCHEME.length) : endpoint;
   });
 }
 
 /** Returns whether `address` is a well-formed peer address without duplicate items. */
 export function isPeerAddress(address: string): boolean {
-  const places = peerPlaces(address);
-  const isPlace = (place: string): boolean =>
-    natsNameOf(place) !== undefined || (partsOf(place)?.port ?? 0) > 0;
-  return places.every(isPlace) && new Set(places).size === places.length;
+  const endpoints = splitPeerAddress(address);
+  const isValidEndpoint = (endpoint: string): boolean =>
+    natsNameOf(endpoint) !== undefined || (tryParseAddress(endpoint)?.port ?? 0) > 0;
+  return endpoints.every(isValidEndpoint) && new Set(endpoints).size === endpoints.length;
 }
 
 /** Returns whether `name` is a valid node or cluster name in NATS subjects. */
@@ -107,9 +110,9 @@ export const isNatsName = (name: string): boolean => NATS_NAME.test(name);
 export const natsAddress = (name: string): string => `${NATS_SCHEME}${name}`;
 
 /** Returns the NAME of a nats://NAME address, or undefined for any other address. */
-export function natsNameOf(place: string): string | undefined {
-  const name = place.slice(NATS_SCHEME.length);
-  return place.startsWith(NATS_SCHEME) && isNatsName(name) ? name : undefined;
+export function natsNameOf(endpoint: string): string | undefined {
+  const name = endpoint.slice(NATS_SCHEME.length);
+  return endpoint.startsWith(NATS_SCHEME) && isNatsName(name) ? name : undefined;
 }
 
 /**
@@ -117,27 +120,27 @@ export function natsNameOf(place: string): string | undefined {
  * empty.
  */
 function hostOf(address: string): string | undefined {
-  const parts = partsOf(address);
+  const parts = tryParseAddress(address);
   return parts === undefined ? undefined : canonicalHost(parts.host);
 }
 
 /** Returns whether the address contains a wildcard host, which other machines cannot dial. */
 export function isWildcard(address: string): boolean {
-  return peerPlaces(address).some((place) => {
-    const host = hostOf(place);
+  return splitPeerAddress(address).some((endpoint) => {
+    const host = hostOf(endpoint);
     return host === '0.0.0.0' || host === '[::]';
   });
 }
 
 /** Returns whether the address is reachable only from the local machine. */
 export function isLoopback(address: string): boolean {
-  return peerPlaces(address).every((place) => LOOPBACK.test(hostOf(place) ?? ''));
+  return splitPeerAddress(address).every((endpoint) => LOOPBACK.test(hostOf(endpoint) ?? ''));
 }
 
 /** Compares two addresses without a DNS lookup. `localhost` matches any loopback address. */
 export function isSameAddress(a: string, b: string): boolean {
   if (a === b) return true;
-  if (partsOf(a)?.port !== partsOf(b)?.port) return false;
+  if (tryParseAddress(a)?.port !== tryParseAddress(b)?.port) return false;
   const hosts = [hostOf(a), hostOf(b)];
   return hosts[0] === hosts[1] || (hosts.includes('localhost') && isLoopback(a) && isLoopback(b));
 }
@@ -146,10 +149,10 @@ export function isSameAddress(a: string, b: string): boolean {
  * Replaces a wildcard host with `host`, so that the connected client can dial the address.
  * @param host The socket's local address, or undefined if unknown.
  */
-export function reachedBy(address: string, host: string | undefined): string {
+export function resolveWildcard(address: string, host: string | undefined): string {
   // An IPv6 link-local address with a zone is meaningless on other machines.
   if (host === undefined || host.includes('%') || !isWildcard(address)) return address;
-  const reached = (place: string): string =>
-    isWildcard(place) ? `${canonicalHost(host)}:${parseAddress(place).port}` : place;
-  return peerPlaces(address).map(reached).join();
+  const resolveOne = (endpoint: string): string =>
+    isWildcard(endpoint) ? `${canonicalHost(host)}:${parseAddress(endpoint).port}` : endpoint;
+  return splitPeerAddress(address).map(resolveOne).join();
 }

@@ -3,7 +3,7 @@ import { KvError } from '../errors.ts';
 
 const UNITS = { ms: 1, s: 1_000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 } as const;
 const DURATION = /^(\d+(?:\.\d+)?)\s*(ms|s|m|min|h|d)?$/i;
-const SHOWN = [
+const DISPLAY_UNITS = [
   ['d', UNITS.d],
   ['h', UNITS.h],
   ['min', UNITS.min],
@@ -14,21 +14,21 @@ const SHOWN = [
  * Parses a duration and rounds it to whole milliseconds.
  * @throws KvError INVALID_ARGUMENT
  */
-export function millisecondsOf(name: string, text: string, least = 1): number {
+export function parseDurationMs(name: string, text: string, minMs = 1): number {
   const [, digits = '', unit = 'ms'] = DURATION.exec(text.trim()) ?? [];
   const value = Math.round(Number(digits) * UNITS[unit.toLowerCase() as keyof typeof UNITS]);
-  if (digits !== '' && Number.isSafeInteger(value) && value >= least) return value;
+  if (digits !== '' && Number.isSafeInteger(value) && value >= minMs) return value;
   throw new KvError(
     'INVALID_ARGUMENT',
-    `${name} is ${JSON.stringify(text)}, allowed: a time such as 500ms, 5s, 10m or 2h${least > 0 ? '' : ', or 0'}`,
+    `${name} is ${JSON.stringify(text)}, allowed: a time such as 500ms, 5s, 10m or 2h${minMs > 0 ? '' : ', or 0'}`,
   );
 }
 
 /** Formats a duration exactly, omitting zero units: `5 s`, `1 h 30 min`. */
-export function shownTime(ms: number): string {
+export function formatDuration(ms: number): string {
   const parts: string[] = [];
   let left = ms;
-  for (const [unit, size] of SHOWN) {
+  for (const [unit, size] of DISPLAY_UNITS) {
     const count = Math.floor(left / size);
     if (count > 0) parts.push(`${count} ${unit}`);
     left -= count * size;

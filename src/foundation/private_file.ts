@@ -43,16 +43,16 @@ export function privateFileProblem(
   const sharedByRoot = uid === ROOT && owner.gids.includes(gid);
   const forbidden = OTHERS_ACCESS | GROUP_WRITE | (sharedByRoot ? 0 : GROUP_READ);
   if ((mode & forbidden) === 0) return undefined;
-  const shown = (mode & 0o777).toString(8).padStart(4, '0');
-  const file = shellWord(path);
+  const octalMode = (mode & 0o777).toString(8).padStart(4, '0');
+  const file = shellQuote(path);
   const readable = owner.uid === uid || owner.uid === ROOT;
   let command = `chmod 600 ${file}`;
   if (!readable) command = sharedByRoot ? `chmod 640 ${file}` : `chown ${owner.uid} ${file} && ${command}`;
-  return `${path} is private, but other users can read or change it (mode ${shown}): run ${command}, or mount the secret with mode 0440`;
+  return `${path} is private, but other users can read or change it (mode ${octalMode}): run ${command}, or mount the secret with mode 0440`;
 }
 
 /** Quotes a path for a POSIX shell if necessary. */
-export function shellWord(path: string): string {
+export function shellQuote(path: string): string {
   return /^[\w./:@%+=,][\w./:@%+=,-]*$/.test(path) ? path : `'${path.replaceAll("'", `'\\''`)}'`;
 }
 

@@ -1,15 +1,15 @@
 /** Formats a schema validation issue with its path, the actual value and the allowed values. */
 import type { z } from 'zod';
 
-const MAX_SHOWN_LENGTH = 200;
+const MAX_EXCERPT_LENGTH = 200;
 
-/** @param whole The name to use for an issue about the root value. */
-export function describeIssue(issue: z.core.$ZodIssue, input: unknown, whole: string): string {
-  let given: unknown = input;
-  for (const step of issue.path) given = (given as Record<PropertyKey, unknown> | undefined)?.[step];
-  const name = issue.path.map(String).join('.') || whole;
+/** @param rootName The name to use for an issue about the root value. */
+export function describeIssue(issue: z.core.$ZodIssue, input: unknown, rootName: string): string {
+  let actual: unknown = input;
+  for (const step of issue.path) actual = (actual as Record<PropertyKey, unknown> | undefined)?.[step];
+  const name = issue.path.map(String).join('.') || rootName;
   if (issue.code === 'unrecognized_keys') return `${name} has no ${issue.keys.join(', ')}`;
-  return `${name} is ${showValue(given)}, allowed: ${allowed(issue)}`;
+  return `${name} is ${showValue(actual)}, allowed: ${describeAllowed(issue)}`;
 }
 
 /** Formats a value for an error message, as truncated JSON where possible. */
@@ -23,14 +23,14 @@ function showValue(value: unknown): string {
     // problem.
     text = `a value of type ${typeof value} that JSON cannot show`;
   }
-  return clip(text ?? (value === undefined ? 'undefined' : `a ${typeof value}`), MAX_SHOWN_LENGTH);
+  return clip(text ?? (value === undefined ? 'undefined' : `a ${typeof value}`), MAX_EXCERPT_LENGTH);
 }
 
 export function clip(text: string, length: number): string {
   return text.length <= length ? text : `${text.slice(0, length)}...`;
 }
 
-function allowed(issue: z.core.$ZodIssue): string {
+function describeAllowed(issue: z.core.$ZodIssue): string {
   switch (issue.code) {
     case 'too_small':
       return `at least ${issue.minimum}`;

@@ -4,7 +4,7 @@ import type { Operation } from './model/history.ts';
 import { canonical, isList } from './model/json_value.ts';
 import { MODELS, type Model, TXN } from './model/models.ts';
 import { linesText, type Scene, sceneOf, sceneText } from './scene.ts';
-import { microText } from './transactions/txn_history.ts';
+import { formatMicroOp } from './transactions/txn_history.ts';
 
 /**
  * Builds the scene for a result's violation. Returns undefined if there is no violation.
@@ -16,16 +16,18 @@ export function sceneOfResult(result: CheckResult, model?: Model): Scene | undef
     const known = model ?? MODELS[result.model];
     const { key, operations, operationsInAll, stuck, order, before, shortest } = violation;
     const where = key === undefined ? '' : ` Key ${JSON.stringify(key)}:`;
-    const few = `${operations.length} of its ${operationsInAll} operations`;
-    const enough = shortest ? 'show it' : 'show it (the search for fewer was cut off)';
+    const countText = `${operations.length} of its ${operationsInAll} operations`;
+    const suffix = shortest ? 'show it' : 'show it (the search for fewer was cut off)';
     return sceneOf({
       title: `Not linearizable.${where} ${violation.reason}`,
       sentences: [
-        operations.length === operationsInAll ? `${operations.length} operations:` : `${few} ${enough}:`,
+        operations.length === operationsInAll
+          ? `${operations.length} operations:`
+          : `${countText} ${suffix}:`,
         ...(before.length > 1 ? ['(whatever the value was before them)'] : []),
       ],
       operations,
-      label: (operation) => known?.describe?.(operation) ?? describePlainly(operation),
+      label: (operation) => known?.describe?.(operation) ?? defaultLabel(operation),
       order,
       stuck: new Set([stuck]),
     });
@@ -36,11 +38,11 @@ export function sceneOfResult(result: CheckResult, model?: Model): Scene | undef
   return sceneOf({
     title: `Not strictly serializable: ${anomaly.name}: ${anomaly.text}`,
     sentences: [
-      ...(because ?? []).map((why, i) => `${i + 1}. ${who(operations[i]!)}: ${why}`),
+      ...(because ?? []).map((why, i) => `${i + 1}. ${describeProcess(operations[i]!)}: ${why}`),
       ...(result.anomalies ?? []).slice(1, 6).map(({ name, text }) => `Also ${name}: ${text}`),
     ],
     operations: [...new Set(operations)],
-    label: describePlainly,
+    label: defaultLabel,
     stuck: new Set(because === undefined ? operations.slice(0, 1) : operations),
     arrows: (because ?? []).map((label, i) => ({
       from: operations[i]!,
@@ -50,16 +52,16 @@ export function sceneOfResult(result: CheckResult, model?: Model): Scene | undef
   });
 }
 
-function who(operation: Operation): string {
+function describeProcess(operation: Operation): string {
   const lines = linesText(operation);
   return `process ${operation.process}${lines === '' ? '' : ` (${lines})`}`;
 }
 
 /** Returns the default label of an operation, used if the model has no `describe`. */
-export function describePlainly({ f, input, output }: Operation): string {
+export function defaultLabel({ f, input, output }: Operation): string {
   const value = output ?? input;
   if (value === undefined) return f;
-  if (f === TXN && isList(value)) return value.map(microText).join(', ');
+  if (f === TXN && isList(value)) return value.map(formatMicroOp).join(', ');
   return `${f} ${canonical(value)}`;
 }
 

@@ -18,7 +18,7 @@ import { TXN } from './model/models.ts';
 import { searchFrontier } from './search/frontier.ts';
 import { explainViolation } from './search/violation.ts';
 import { checkListAppend } from './transactions/list_append.ts';
-import { certainAnomalies } from './transactions/register_txn.ts';
+import { findDefiniteAnomalies } from './transactions/register_txn.ts';
 import type { TxnAnomaly } from './transactions/txn_anomaly.ts';
 import { type Txn, transactionsOf, txnModel } from './transactions/txn_history.ts';
 
@@ -28,19 +28,19 @@ import { type Txn, transactionsOf, txnModel } from './transactions/txn_history.t
  */
 export function checkTransactions(operations: readonly Operation[], limits: Limits): CheckResult {
   const txns = transactionsOf(operations);
-  const parts = connected(mattering(txns));
+  const parts = connectedComponents(relevantTxns(txns));
   const base = { model: TXN, operations: operations.length, partitions: parts.length };
   const onlyAppends = txns.every(({ micros }) => micros.every(({ kind }) => kind !== 'w'));
   const exact = onlyAppends ? checkListAppend(txns) : undefined;
-  const anomalies = exact ?? (onlyAppends ? [] : certainAnomalies(registersOnly(txns)));
-  if (anomalies.length > 0) return violated(base, anomalies);
+  const anomalies = exact ?? (onlyAppends ? [] : findDefiniteAnomalies(registersOnly(txns)));
+  if (anomalies.length > 0) return violationResult(base, anomalies);
   if (exact !== undefined) return { ...base, verdict: 'linearizable', steps: operations.length };
-  return searched(base, parts, limits);
+  return searchPartitions(base, parts, limits);
 }
 
-type Base = Pick<CheckResult, 'model' | 'operations' | 'partitions'>;
+type ResultBase = Pick<CheckResult, 'model' | 'operations' | 'partitions'>;
 
-function violated(base: Base, anomalies: readonly TxnAnomaly[]): CheckResult {
+function violationResult(base: ResultBase, anomalies: readonly TxnAnomaly[]): CheckResult {
   return { ...base, verdict: 'not linearizable', steps: base.operations, anomalies };
 }
 
@@ -57,7 +57,7 @@ function registersOnly(txns: readonly Txn[]): Txn[] {
  * Returns the transactions that can affect the verdict. One of unknown outcome is dropped if no read observed
  * its writes.
  */
-function mattering(txns: readonly Txn[]): Txn[] {
+function relevantTxns(txns: readonly Txn[]): Txn[] {
   const seen = new Set<string>();
   const versionText = (key: string, value: JsonValue): string => `${key} ${canonical(value)}`;
   for (const { micros, operation } of txns) {
@@ -77,7 +77,7 @@ function mattering(txns: readonly Txn[]): Txn[] {
 }
 
 /** Groups transactions into connected components by shared keys, smallest first. */
-function connected(txns: readonly Txn[]): Txn[][] {
+function connectedComponents(txns: readonly Txn[]): Txn[][] {
   const parent = new Map<string, string>();
   const find = (key: string): string => {
     let root = key;
@@ -100,11 +100,11 @@ function connected(txns: readonly Txn[]): Txn[][] {
   return [...parts.values()].sort((x, y) => x.length - y.length);
 }
 
-function searched(base: Base, parts: readonly (readonly Txn[])[], limits: Limits): CheckResult {
+function searchPartitions(base: ResultBase, parts: readonly (readonly Txn[])[], limits: Limits): CheckResult {
   const undecided: Undecided[] = [];
   let steps = 0;
   for (const part of parts) {
-    const inOrder = byRevision(part) ?? part;
+    const inOrder = orderByRevision(part) ?? part;
     const model = txnModel(inOrder);
     const operations = inOrder.map(({ operation }) => operation);
     const budget = new Budget({ ...limits, maxSteps: Math.max(1, limits.maxSteps - steps) });
@@ -131,7 +131,7 @@ function searched(base: Base, parts: readonly (readonly Txn[])[], limits: Limits
  * after the last transaction that returned before its invocation. Returns undefined unless every `ok`
  * transaction has a revision.
  */
-function byRevision(txns: readonly Txn[]): Txn[] | undefined {
+function orderByRevision(txns: readonly Txn[]): Txn[] | undefined {
   const ended = txns.filter(({ operation }) => operation.outcome === 'ok');
   if (ended.length === 0 || ended.some(({ operation }) => operation.revision === undefined)) return undefined;
   const revisionOf = ({ operation }: Txn): number => operation.revision ?? 0;

@@ -30,10 +30,10 @@ export class AlarmTable {
 
   /** Raises an alarm and returns the stored entry, or undefined if the table is full. */
   raise(alarm: Alarm): Alarm | undefined {
-    const known = this.alarms.find((other) => isSame(other, alarm));
+    const existing = this.alarms.find((other) => isSame(other, alarm));
     // A manually raised alarm stays manual, so that the node cannot clear it automatically.
-    if (known !== undefined && (alarm.byNode || !known.byNode)) return known;
-    if (known === undefined && this.alarms.length >= MAX_ALARMS) return undefined;
+    if (existing !== undefined && (alarm.byNode || !existing.byNode)) return existing;
+    if (existing === undefined && this.alarms.length >= MAX_ALARMS) return undefined;
     this.set([...this.alarms.filter((other) => !isSame(other, alarm)), alarm]);
     return alarm;
   }
@@ -43,17 +43,17 @@ export class AlarmTable {
    * node raised.
    */
   clear(alarm: Alarm): Alarm | undefined {
-    const known = this.alarms.find((other) => isSame(other, alarm));
-    if (known === undefined || (alarm.byNode && !known.byNode)) return undefined;
-    this.set(this.alarms.filter((other) => other !== known));
-    return known;
+    const existing = this.alarms.find((other) => isSame(other, alarm));
+    if (existing === undefined || (alarm.byNode && !existing.byNode)) return undefined;
+    this.set(this.alarms.filter((other) => other !== existing));
+    return existing;
   }
 
   /** Returns a refusal if an active alarm blocks the command, otherwise undefined. */
-  refuses(command: Command): Refusal | undefined {
+  refusalFor(command: Command): Refusal | undefined {
     if (this.alarms.length === 0) return undefined;
     if (this.corrupt && changesKeys(command)) return CORRUPT;
-    return this.noSpace === undefined || makesRoom(command) ? undefined : this.noSpace;
+    return this.noSpace === undefined || cannotGrowStore(command) ? undefined : this.noSpace;
   }
 
   restore(alarms: readonly Alarm[]): void {
@@ -64,7 +64,7 @@ export class AlarmTable {
     this.alarms = alarms.sort(compareAlarms);
     this.corrupt = this.has('corrupt');
     const full = alarms.filter(({ type }) => type === 'nospace');
-    this.noSpace = full.some(({ byNode }) => !byNode) ? NO_SPACE : full.length > 0 ? FULL : undefined;
+    this.noSpace = full.some(({ byNode }) => !byNode) ? NO_SPACE : full.length > 0 ? DISK_FULL : undefined;
   }
 }
 
@@ -86,13 +86,13 @@ const NO_SPACE: Refusal = {
   code: 'ALARM_NO_SPACE',
   message: 'the alarm NOSPACE is active: until it is cleared, only deletes and compaction are taken',
 };
-const FULL: Refusal = {
+const DISK_FULL: Refusal = {
   code: 'NO_SPACE',
   message: 'the disk of a node is full: until there is room, only deletes and compaction are taken',
 };
 
 /** Whether a command cannot make the store larger. */
-export function makesRoom(command: Command): boolean {
+export function cannotGrowStore(command: Command): boolean {
   switch (command.type) {
     case 'write':
       return isDeletion(command.operation);
@@ -101,7 +101,7 @@ export function makesRoom(command: Command): boolean {
     case 'leaseGrant':
       return false;
     case 'asUser':
-      return makesRoom(command.command);
+      return cannotGrowStore(command.command);
     default:
       return true;
   }

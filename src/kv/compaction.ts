@@ -8,7 +8,7 @@
 
 const HOUR_MS = 3_600_000;
 /** A compaction must drop at least the retained revision count divided by this. */
-const SHARE = 10;
+const MIN_BATCH_DIVISOR = 10;
 
 export interface CompactionRules {
   /** Revisions to keep; 0 keeps all. */
@@ -28,30 +28,34 @@ export interface CompactableStore {
 
 /**
  * Returns the revision to compact to, or 0 if no compaction is due.
- * @param shortOfRoom allows dropping all history, unless automatic compaction is disabled
+ * @param lowOnSpace allows dropping all history, unless automatic compaction is disabled
  * @param lowestPin the lowest revision that a reader still uses
- * @param lowestInRoom the oldest revision that fits within the history size limit
+ * @param sizeLimitRevision the oldest revision that fits within the history size limit
  */
 export function compactTarget(
   store: CompactableStore,
   rules: CompactionRules,
   nowMs: number,
-  shortOfRoom: boolean,
+  lowOnSpace: boolean,
   lowestPin: number,
-  lowestInRoom = 0,
+  sizeLimitRevision = 0,
 ): number {
-  if (keepsAll(rules)) return 0;
-  const oldest = shortOfRoom ? store.revision : Math.max(oldestKept(store, rules, nowMs), lowestInRoom);
+  if (keepsAllHistory(rules)) return 0;
+  const oldest = lowOnSpace
+    ? store.revision
+    : Math.max(oldestRetainedRevision(store, rules, nowMs), sizeLimitRevision);
   const target = Math.min(oldest, lowestPin);
-  return target - store.compactRevision >= Math.max(1, (store.revision - oldest) / SHARE) ? target : 0;
+  return target - store.compactRevision >= Math.max(1, (store.revision - oldest) / MIN_BATCH_DIVISOR)
+    ? target
+    : 0;
 }
 
 /** Whether automatic compaction is disabled. */
-export function keepsAll({ historyRevisions, historyHours, historyBytes }: CompactionRules): boolean {
+export function keepsAllHistory({ historyRevisions, historyHours, historyBytes }: CompactionRules): boolean {
   return historyRevisions === 0 && historyHours === 0 && historyBytes === undefined;
 }
 
-function oldestKept(store: CompactableStore, rules: CompactionRules, nowMs: number): number {
+function oldestRetainedRevision(store: CompactableStore, rules: CompactionRules, nowMs: number): number {
   if (rules.historyHours === 0)
     return rules.historyRevisions === 0 ? 0 : store.revision - rules.historyRevisions;
   return store.revisionAt(nowMs - rules.historyHours * HOUR_MS) ?? 0;

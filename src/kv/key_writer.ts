@@ -40,7 +40,7 @@ export class KeyWriter {
   /** The store's clock: the largest entry time so far, wall-clock milliseconds. */
   timeMs = 0;
   /** Remaining `MAX_WRITE_AMPLIFICATION_BYTES` budget of the log entry being applied. */
-  spareBytes = MAX_WRITE_AMPLIFICATION_BYTES;
+  writeBudgetBytes = MAX_WRITE_AMPLIFICATION_BYTES;
 
   private readonly engine: KvEngine;
   private readonly leases: LeaseTable;
@@ -54,7 +54,7 @@ export class KeyWriter {
   }
 
   /** Whether the event listener needs previous versions. */
-  get previousWanted(): boolean {
+  get needsPrevious(): boolean {
     return this.onEvents !== undefined && this.eventsWithPrevious;
   }
 
@@ -71,7 +71,7 @@ export class KeyWriter {
     sub: number,
   ): StoredRecord | undefined {
     const revision = this.revision;
-    const heard = this.onEvents !== undefined && this.heard(key);
+    const isWatched = this.onEvents !== undefined && this.isWatched(key);
     const old = this.engine.latest(key);
     let createRevision = revision;
     let version = 1;
@@ -83,17 +83,17 @@ export class KeyWriter {
       version = old.version + 1;
       oldExpiresAtMs = old.expiresAtMs;
       oldLease = old.lease;
-      if (prevKv || (heard && this.eventsWithPrevious)) previous = copyRecord(old);
+      if (prevKv || (isWatched && this.eventsWithPrevious)) previous = copyRecord(old);
     }
     if (this.quotas.active) {
-      if (version === 1) this.quotas.note(key, quotaBytes(key, value), 1);
-      else this.quotas.note(key, value.length - (old as StoredRecord).value.length, 0);
+      if (version === 1) this.quotas.addUsage(key, quotaBytes(key, value), 1);
+      else this.quotas.addUsage(key, value.length - (old as StoredRecord).value.length, 0);
     }
     const expiresAtMs = ttlMs === 0 ? 0 : this.expiryAfter(ttlMs);
     this.engine.put(key, value, revision, createRevision, version, sub, 0, lease, expiresAtMs);
     if (expiresAtMs !== oldExpiresAtMs) this.moveExpiryRow(key, oldExpiresAtMs, expiresAtMs, sub);
     if (lease !== oldLease) this.moveLeaseRow(key, oldLease, lease, sub);
-    if (heard) {
+    if (isWatched) {
       const record = copyRecord({
         key,
         value,
@@ -126,12 +126,12 @@ export class KeyWriter {
     if (this.quotas.active && this.quotas.covers(victim.key)) {
       // Reread the record, because `victim` may have been copied without its value.
       const record = this.engine.latest(victim.key) as StoredRecord;
-      this.quotas.note(victim.key, -quotaBytes(victim.key, record.value), -1);
+      this.quotas.addUsage(victim.key, -quotaBytes(victim.key, record.value), -1);
     }
     this.engine.put(victim.key, EMPTY_BYTES, revision, 0, 0, sub, FLAG_TOMBSTONE, 0n, 0);
     if (victim.expiresAtMs !== 0) this.moveExpiryRow(victim.key, victim.expiresAtMs, 0, sub);
     if (victim.lease !== 0n) this.moveLeaseRow(victim.key, victim.lease, 0n, sub);
-    if (this.onEvents === undefined || !this.heard(victim.key)) return;
+    if (this.onEvents === undefined || !this.isWatched(victim.key)) return;
     const record: StoredRecord = {
       key: victim.key,
       value: EMPTY_BYTES,
@@ -155,7 +155,7 @@ export class KeyWriter {
   }
 
   /** Discards the events of an aborted command. */
-  forgetEvents(): void {
+  discardEvents(): void {
     this.events = [];
   }
 
@@ -168,17 +168,17 @@ export class KeyWriter {
     const revision = this.revision;
     const from = this.leases.get(fromId);
     if (from !== undefined) {
-      this.leases.countKeys(from, -1);
+      this.leases.adjustKeyCount(from, -1);
       this.engine.put(leaseRowKey(fromId, key), EMPTY_BYTES, revision, 0, 0, sub, FLAG_TOMBSTONE, 0n, 0);
     }
     const to = this.leases.get(toId);
     if (to !== undefined) {
-      this.leases.countKeys(to, 1);
+      this.leases.adjustKeyCount(to, 1);
       this.engine.put(leaseRowKey(toId, key), EMPTY_BYTES, revision, revision, 1, sub, 0, 0n, 0);
     }
   }
 
-  private heard(key: Uint8Array): boolean {
+  private isWatched(key: Uint8Array): boolean {
     return key[0] === SPACE_USER && (this.watches === undefined || this.watches(key));
   }
 

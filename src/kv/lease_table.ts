@@ -42,7 +42,7 @@ export interface Lease {
 }
 
 /** Stale heap entries or rows may outnumber the live leases by this many before they are cleaned up. */
-const SPARE_PLACES = 1_024;
+const STALE_ENTRY_SLACK = 1_024;
 
 export class LeaseTable {
   private readonly leases = new Map<bigint, Lease>();
@@ -52,7 +52,7 @@ export class LeaseTable {
    * The encoded state for `capture`. Updated incrementally, because encoding many leases at once is too slow.
    */
   private readonly rows = new EncodedLeases();
-  private given = 0;
+  private generatedIds = 0;
 
   get size(): number {
     return this.leases.size;
@@ -70,8 +70,8 @@ export class LeaseTable {
   /** Generates an ID that is not in use and was never generated before. */
   chooseId(): bigint {
     for (;;) {
-      this.given++;
-      const id = BigInt.asIntN(64, FIRST_ID + BigInt(this.given));
+      this.generatedIds++;
+      const id = BigInt.asIntN(64, FIRST_ID + BigInt(this.generatedIds));
       if (!this.leases.has(id)) return id;
     }
   }
@@ -79,8 +79,8 @@ export class LeaseTable {
   /** REQUIRES: `id` is non-zero and not in use. */
   grant(id: bigint, ttlMs: number, nowMs: number): Lease {
     const expiresAtMs = Math.min(nowMs + ttlMs, Number.MAX_SAFE_INTEGER);
-    const place = this.rows.add(id, ttlMs, expiresAtMs, 0);
-    const lease: Lease = { id, ttlMs, expiresAtMs, keys: 0, checkAtMs: expiresAtMs, place };
+    const rowIndex = this.rows.add(id, ttlMs, expiresAtMs, 0);
+    const lease: Lease = { id, ttlMs, expiresAtMs, keys: 0, checkAtMs: expiresAtMs, place: rowIndex };
     this.leases.set(id, lease);
     this.push(lease);
     return lease;
@@ -91,17 +91,17 @@ export class LeaseTable {
     const lease = this.leases.get(id);
     if (lease === undefined) return false;
     lease.expiresAtMs = Math.min(nowMs + lease.ttlMs, Number.MAX_SAFE_INTEGER);
-    this.rows.setEnd(lease.place, lease.expiresAtMs);
+    this.rows.setExpiry(lease.place, lease.expiresAtMs);
     return true;
   }
 
   /**
-   * Adds `more`, which may be negative, to a lease's key count.
+   * Adds `delta`, which may be negative, to a lease's key count.
    * REQUIRES: the lease belongs to this table.
    */
-  countKeys(lease: Lease, more: number): void {
-    lease.keys += more;
-    this.rows.setKeys(lease.place, lease.keys);
+  adjustKeyCount(lease: Lease, delta: number): void {
+    lease.keys += delta;
+    this.rows.setKeyCount(lease.place, lease.keys);
   }
 
   remove(id: bigint): void {
@@ -109,14 +109,16 @@ export class LeaseTable {
     if (lease === undefined) return;
     this.leases.delete(id);
     this.rows.remove(lease.place);
-    if (this.rows.gaps > this.leases.size + SPARE_PLACES) this.closeGaps();
-    if (this.heap.length > 2 * this.leases.size + SPARE_PLACES) this.rebuild();
+    if (this.rows.gaps > this.leases.size + STALE_ENTRY_SLACK) this.compactRows();
+    if (this.heap.length > 2 * this.leases.size + STALE_ENTRY_SLACK) this.rebuild();
   }
 
-  /** Returns up to `most` expired leases. Later calls return them again until they are removed or renewed. */
-  due(nowMs: number, most: number): Lease[] {
+  /**
+   * Returns up to `limit` expired leases. Later calls return them again until they are removed or renewed.
+   */
+  due(nowMs: number, limit: number): Lease[] {
     const due: Lease[] = [];
-    while (due.length < most) {
+    while (due.length < limit) {
       const top = this.heap[0];
       if (top === undefined || top.checkAtMs > nowMs) break;
       this.pop();
@@ -136,34 +138,34 @@ export class LeaseTable {
    * Returns a snapshot that later changes do not affect, or undefined if the table is in its initial state.
    */
   capture(): LeasesState | undefined {
-    if (this.leases.size === 0 && this.given === 0) return undefined;
-    return { given: this.given, rows: this.rows.capture() };
+    if (this.leases.size === 0 && this.generatedIds === 0) return undefined;
+    return { given: this.generatedIds, rows: this.rows.capture() };
   }
 
   restore(state: LeasesState = NO_LEASES): void {
     this.leases.clear();
     this.rows.clear();
-    this.given = state.given;
+    this.generatedIds = state.given;
     const count = state.rows.length / LEASE_ROW_BYTES;
     for (let at = 0; at < count; at++) {
       const { id, ttlMs, expiresAtMs, keys } = leaseRowAt(state.rows, at);
-      const place = this.rows.add(id, ttlMs, expiresAtMs, keys);
-      this.leases.set(id, { id, ttlMs, expiresAtMs, keys, checkAtMs: expiresAtMs, place });
+      const rowIndex = this.rows.add(id, ttlMs, expiresAtMs, keys);
+      this.leases.set(id, { id, ttlMs, expiresAtMs, keys, checkAtMs: expiresAtMs, place: rowIndex });
     }
     this.rebuild();
   }
 
   /** Compacts the rows and renumbers the leases. The map and the rows are both in grant order. */
-  private closeGaps(): void {
+  private compactRows(): void {
     this.rows.compact();
-    let place = 0;
-    for (const lease of this.leases.values()) lease.place = place++;
+    let rowIndex = 0;
+    for (const lease of this.leases.values()) lease.place = rowIndex++;
   }
 
   private rebuild(): void {
     this.heap = [...this.leases.values()];
     for (const lease of this.heap) lease.checkAtMs = lease.expiresAtMs;
-    for (let at = (this.heap.length >> 1) - 1; at >= 0; at--) this.sink(at, this.heap[at] as Lease);
+    for (let at = (this.heap.length >> 1) - 1; at >= 0; at--) this.siftDown(at, this.heap[at] as Lease);
   }
 
   private push(lease: Lease): void {
@@ -182,11 +184,11 @@ export class LeaseTable {
 
   private pop(): void {
     const last = this.heap.pop() as Lease;
-    if (this.heap.length > 0) this.sink(0, last);
+    if (this.heap.length > 0) this.siftDown(0, last);
   }
 
   /** Inserts a lease at heap index `from` and sifts it down. */
-  private sink(from: number, lease: Lease): void {
+  private siftDown(from: number, lease: Lease): void {
     const { heap } = this;
     let at = from;
     for (;;) {

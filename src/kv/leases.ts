@@ -62,7 +62,7 @@ export class Leases {
   revoke(command: LeaseRevokeCommand): CommandResult {
     const lease = this.table.get(command.lease);
     if (lease === undefined) return this.notFound(command.lease);
-    const victims = this.victimsOf(command.lease);
+    const victims = this.recordsToDelete(command.lease);
     if (victims === undefined) {
       const message = 'other commands of the same entry of the log leave no room for this one; try again';
       return failed('OVERLOADED', message, this.writer.revision);
@@ -88,10 +88,10 @@ export class Leases {
     for (const id of new Set(command.leases)) {
       const lease = this.table.get(id);
       if (lease === undefined || lease.expiresAtMs > nowMs) continue;
-      const own = this.victimsOf(id);
-      if (own === undefined) continue;
+      const leaseRecords = this.recordsToDelete(id);
+      if (leaseRecords === undefined) continue;
       ended.push(id);
-      for (const record of own) victims.push(record);
+      for (const record of leaseRecords) victims.push(record);
     }
     this.end(ended, victims);
     return { type: 'done', revision: this.writer.revision };
@@ -101,7 +101,7 @@ export class Leases {
    * Returns a lease's stored keys as views, valid only in the current event loop turn.
    * REQUIRES: the lease's index rows are loaded.
    */
-  namesOf(id: bigint): Uint8Array[] {
+  attachedKeys(id: bigint): Uint8Array[] {
     const most = this.table.get(id)?.keys ?? 0;
     const names: Uint8Array[] = [];
     const walk = {
@@ -121,11 +121,11 @@ export class Leases {
 
   /**
    * Returns copies of a lease's live records.
-   * REQUIRES: they are loaded (see `namingRows`).
+   * REQUIRES: they are loaded (see `leaseIndexLoads`).
    */
-  keysOf(id: bigint, withValues: boolean): StoredRecord[] {
+  attachedRecords(id: bigint, withValues: boolean): StoredRecord[] {
     const copy = withValues ? copyRecord : copyWithoutValue;
-    return this.namesOf(id).flatMap((key) => {
+    return this.attachedKeys(id).flatMap((key) => {
       const record = liveRecord(this.engine.latest(key));
       return record === undefined ? [] : [copy(record)];
     });
@@ -136,13 +136,14 @@ export class Leases {
    * `MAX_WRITE_AMPLIFICATION_BYTES` budget. An untouched budget admits any lease, because lease size is
    * bounded.
    */
-  private victimsOf(id: bigint): StoredRecord[] | undefined {
+  private recordsToDelete(id: bigint): StoredRecord[] | undefined {
     const { writer } = this;
-    const victims = this.keysOf(id, writer.previousWanted);
+    const victims = this.attachedRecords(id, writer.needsPrevious);
     let bytes = 0;
     for (const record of victims) bytes += tombstoneBytes(record);
-    if (bytes > writer.spareBytes && writer.spareBytes < MAX_WRITE_AMPLIFICATION_BYTES) return undefined;
-    writer.spareBytes = Math.max(0, writer.spareBytes - bytes);
+    if (bytes > writer.writeBudgetBytes && writer.writeBudgetBytes < MAX_WRITE_AMPLIFICATION_BYTES)
+      return undefined;
+    writer.writeBudgetBytes = Math.max(0, writer.writeBudgetBytes - bytes);
     return victims;
   }
 
@@ -181,7 +182,7 @@ export function leaseNotFound(id: bigint): Refusal {
  * Checks whether the puts of one command may attach their keys to leases.
  * REQUIRES: each key is loaded and checked only once. The writes of a transaction never overlap.
  */
-export class Attachments {
+export class LeaseAttachCheck {
   private readonly table: LeaseTable;
   private readonly engine: KvEngine;
   private readonly maxKeys: number;

@@ -7,10 +7,10 @@
  */
 import type { KeyVersion, LoadRange, LoadRequest } from '../storage/engine/engine_port.ts';
 import type { Command, DeleteOp, Operation, PlainCommand, RangeOp, TxnBody } from './model/command.ts';
-import { leaseRows, namingRows } from './model/lease_rows.ts';
-import { feedsReverse, looksAtAll, needsNoValues } from './ranges/range_selection.ts';
+import { leaseIndexLoads, leaseRows } from './model/lease_rows.ts';
+import { needsFullScan, needsNoValues, scansReverse } from './ranges/range_selection.ts';
 
-const NOTHING: LoadRequest = { keys: [], ranges: [] };
+const EMPTY_REQUEST: LoadRequest = { keys: [], ranges: [] };
 const NO_RANGES: readonly LoadRange[] = [];
 
 export class LoadPlanner {
@@ -18,12 +18,12 @@ export class LoadPlanner {
   private readonly oneKey: Uint8Array[] = [new Uint8Array(0)];
   private readonly oneKeyRequest: LoadRequest = { keys: this.oneKey, ranges: NO_RANGES };
   /** Maximum number of keys to load per range. */
-  private mostKeys = 0;
-  private readonly removedValuesWanted: () => boolean;
+  private rangeKeyLimit = 0;
+  private readonly needsDeletedValues: () => boolean;
 
-  /** @param removedValuesWanted whether the values of deleted keys are needed even without `prevKv` */
-  constructor(removedValuesWanted: () => boolean) {
-    this.removedValuesWanted = removedValuesWanted;
+  /** @param needsDeletedValues whether the values of deleted keys are needed even without `prevKv` */
+  constructor(needsDeletedValues: () => boolean) {
+    this.needsDeletedValues = needsDeletedValues;
   }
 
   /**
@@ -32,12 +32,12 @@ export class LoadPlanner {
    */
   plan(command: Command, maxKeys: number): LoadRequest {
     // Load one extra key to detect that the limit is exceeded.
-    this.mostKeys = maxKeys + 1;
+    this.rangeKeyLimit = maxKeys + 1;
     switch (command.type) {
       case 'write': {
         const operation = command.operation;
         if (operation.type === 'delete' && operation.end !== undefined) {
-          const request: Growing = { keys: [], ranges: [], older: [] };
+          const request: MutableLoadRequest = { keys: [], ranges: [], older: [] };
           this.addDelete(operation, request);
           return request;
         }
@@ -45,7 +45,7 @@ export class LoadPlanner {
         return this.oneKeyRequest;
       }
       case 'txn': {
-        const request: Growing = { keys: [], ranges: [], older: [] };
+        const request: MutableLoadRequest = { keys: [], ranges: [], older: [] };
         this.addTxn(command, request);
         return request;
       }
@@ -54,26 +54,26 @@ export class LoadPlanner {
       case 'expire':
         return { keys: command.keys, ranges: NO_RANGES };
       case 'leaseRevoke':
-        return { keys: [], ranges: NO_RANGES, naming: namingRows([command.lease]) };
+        return { keys: [], ranges: NO_RANGES, naming: leaseIndexLoads([command.lease]) };
       case 'leaseExpire':
-        return { keys: [], ranges: NO_RANGES, naming: namingRows(command.leases) };
+        return { keys: [], ranges: NO_RANGES, naming: leaseIndexLoads(command.leases) };
       default:
-        return NOTHING;
+        return EMPTY_REQUEST;
     }
   }
 
   /** Adds the compares and both branches, including nested transactions. */
-  private addTxn({ compares, success, failure }: TxnBody, request: Growing): void {
+  private addTxn({ compares, success, failure }: TxnBody, request: MutableLoadRequest): void {
     for (const { key, end, target } of compares) {
       const keysOnly = target !== 'value';
       if (end === undefined) request.keys.push(key);
-      else request.ranges.push(this.newest(key, end, keysOnly));
+      else request.ranges.push(this.latestRange(key, end, keysOnly));
     }
     this.addOperations(success, request);
     this.addOperations(failure, request);
   }
 
-  private addOperations(operations: readonly Operation[], request: Growing): void {
+  private addOperations(operations: readonly Operation[], request: MutableLoadRequest): void {
     for (const operation of operations) {
       switch (operation.type) {
         case 'txn':
@@ -91,26 +91,28 @@ export class LoadPlanner {
     }
   }
 
-  private addRange(operation: RangeOp, request: Growing): void {
+  private addRange(operation: RangeOp, request: MutableLoadRequest): void {
     const { key, end, revision, limit } = operation;
     if (end !== undefined) {
-      const most = looksAtAll(operation) ? this.mostKeys : Math.min(this.mostKeys, limit + 1);
+      const keyLimit = needsFullScan(operation)
+        ? this.rangeKeyLimit
+        : Math.min(this.rangeKeyLimit, limit + 1);
       const keysOnly = needsNoValues(operation);
-      const reverse = feedsReverse(operation);
-      request.ranges.push({ start: key, end, revision, reverse, keysOnly, limit: most });
+      const reverse = scansReverse(operation);
+      request.ranges.push({ start: key, end, revision, reverse, keysOnly, limit: keyLimit });
       return;
     }
     request.keys.push(key);
     if (revision > 0) request.older.push({ key, revision });
   }
 
-  private addDelete({ key, end, prevKv }: DeleteOp, request: Growing): void {
+  private addDelete({ key, end, prevKv }: DeleteOp, request: MutableLoadRequest): void {
     if (end === undefined) request.keys.push(key);
-    else request.ranges.push(this.newest(key, end, !prevKv && !this.removedValuesWanted()));
+    else request.ranges.push(this.latestRange(key, end, !prevKv && !this.needsDeletedValues()));
   }
 
-  private newest(start: Uint8Array, end: Uint8Array | undefined, keysOnly: boolean): LoadRange {
-    return { start, end, revision: 0, reverse: false, keysOnly, limit: this.mostKeys };
+  private latestRange(start: Uint8Array, end: Uint8Array | undefined, keysOnly: boolean): LoadRange {
+    return { start, end, revision: 0, reverse: false, keysOnly, limit: this.rangeKeyLimit };
   }
 }
 
@@ -142,7 +144,7 @@ function rowsOfLease(lease: bigint): LoadRange {
   return { ...leaseRows(lease), revision: 0, reverse: false, keysOnly: true, limit };
 }
 
-interface Growing {
+interface MutableLoadRequest {
   readonly keys: Uint8Array[];
   readonly ranges: LoadRange[];
   readonly older: KeyVersion[];

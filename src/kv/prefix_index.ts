@@ -20,16 +20,17 @@ export class PrefixIndex<T extends PrefixEntry<T>> {
   /** REQUIRES: the prefixes are unique. */
   constructor(entries: readonly T[]) {
     this.entries = entries.toSorted((a, b) => compareKeys(a.prefix, b.prefix));
-    const around: T[] = [];
+    const ancestors: T[] = [];
     for (const entry of this.entries) {
-      while (around.length > 0 && !startsWith(entry.prefix, (around.at(-1) as T).prefix)) around.pop();
-      entry.parent = around.at(-1);
-      around.push(entry);
+      while (ancestors.length > 0 && !startsWith(entry.prefix, (ancestors.at(-1) as T).prefix))
+        ancestors.pop();
+      entry.parent = ancestors.at(-1);
+      ancestors.push(entry);
     }
   }
 
   find(prefix: Uint8Array): T | undefined {
-    const entry = this.entries[this.notAfter(prefix)];
+    const entry = this.entries[this.floorIndex(prefix)];
     return entry !== undefined && compareKeys(entry.prefix, prefix) === 0 ? entry : undefined;
   }
 
@@ -39,16 +40,16 @@ export class PrefixIndex<T extends PrefixEntry<T>> {
    * Every prefix that sorts between the match and `key` starts with the match. The search can therefore walk
    * up from the last entry at or before `key`.
    */
-  deepest(key: Uint8Array): T | undefined {
-    let entry = this.entries[this.notAfter(key)];
+  longestMatch(key: Uint8Array): T | undefined {
+    let entry = this.entries[this.floorIndex(key)];
     while (entry !== undefined && !startsWith(key, entry.prefix)) entry = entry.parent;
     return entry;
   }
 
   /** Adds every entry whose prefix overlaps [start, end) to `found`. */
-  addAndFindConflict(start: Uint8Array, end: Uint8Array, found: Set<T>): void {
-    for (let entry = this.deepest(start); entry !== undefined; entry = entry.parent) found.add(entry);
-    for (let at = this.notAfter(start) + 1; at < this.entries.length; at++) {
+  collectOverlapping(start: Uint8Array, end: Uint8Array, found: Set<T>): void {
+    for (let entry = this.longestMatch(start); entry !== undefined; entry = entry.parent) found.add(entry);
+    for (let at = this.floorIndex(start) + 1; at < this.entries.length; at++) {
       const entry = this.entries[at] as T;
       if (compareKeys(entry.prefix, end) >= 0) break;
       found.add(entry);
@@ -56,7 +57,7 @@ export class PrefixIndex<T extends PrefixEntry<T>> {
   }
 
   /** Returns the index of the last prefix at or before `key`, or -1. */
-  private notAfter(key: Uint8Array): number {
+  private floorIndex(key: Uint8Array): number {
     let low = 0;
     let high = this.entries.length;
     while (low < high) {

@@ -66,8 +66,8 @@ export class QuotaTable {
   set(prefix: Uint8Array, limits: QuotaLimits, revision: number): Refusal | undefined {
     const { maxBytes, maxKeys, maxRequestsPerSecond } = limits;
     const { entries } = this.index;
-    const known = this.index.find(prefix);
-    if (known === undefined) {
+    const existing = this.index.find(prefix);
+    if (existing === undefined) {
       if (entries.length >= MAX_QUOTAS)
         return { code: 'OVERLOADED', message: `there are ${MAX_QUOTAS} quotas` };
       const usage = { countingFrom: revision, bytes: 0, keys: 0 };
@@ -75,26 +75,26 @@ export class QuotaTable {
       this.index = new PrefixIndex([...entries, { ...limited, ...usage, parent: undefined }]);
       return undefined;
     }
-    known.maxBytes = maxBytes;
-    known.maxKeys = maxKeys;
-    known.maxRequestsPerSecond = maxRequestsPerSecond;
+    existing.maxBytes = maxBytes;
+    existing.maxKeys = maxKeys;
+    existing.maxRequestsPerSecond = maxRequestsPerSecond;
     // Replace the array, because callers detect changes by its identity.
     this.index = new PrefixIndex(entries);
     return undefined;
   }
 
   remove(prefix: Uint8Array): Refusal | undefined {
-    const known = this.index.find(prefix);
-    if (known === undefined)
-      return { code: 'NOT_FOUND', message: `there is no quota for ${shownPrefix(prefix)}` };
-    this.index = new PrefixIndex(this.index.entries.filter((quota) => quota !== known));
+    const existing = this.index.find(prefix);
+    if (existing === undefined)
+      return { code: 'NOT_FOUND', message: `there is no quota for ${formatPrefix(prefix)}` };
+    this.index = new PrefixIndex(this.index.entries.filter((quota) => quota !== existing));
     return undefined;
   }
 
   /**
    * Applies the leader's usage count. Ignored unless the quota is waiting for a count at exactly `revision`.
    */
-  counted(prefix: Uint8Array, revision: number, bytes: number, keys: number): void {
+  applyCount(prefix: Uint8Array, revision: number, bytes: number, keys: number): void {
     const quota = this.index.find(prefix);
     if (quota === undefined || quota.countingFrom !== revision) return;
     quota.countingFrom = 0;
@@ -103,7 +103,7 @@ export class QuotaTable {
   }
 
   /** Restarts pending counts at the current `revision` if compaction has removed the revision they need. */
-  compacted(compactRevision: number, revision: number): void {
+  onCompacted(compactRevision: number, revision: number): void {
     for (const quota of this.index.entries) {
       if (quota.countingFrom === 0 || quota.countingFrom >= compactRevision) continue;
       quota.countingFrom = revision;
@@ -113,32 +113,32 @@ export class QuotaTable {
   }
 
   /** Adds the usage change of a write or delete to every quota that covers `key`. */
-  note(key: Uint8Array, bytes: number, keys: number): void {
-    for (let quota = this.index.deepest(key); quota !== undefined; quota = quota.parent) {
+  addUsage(key: Uint8Array, bytes: number, keys: number): void {
+    for (let quota = this.index.longestMatch(key); quota !== undefined; quota = quota.parent) {
       quota.bytes += bytes;
       quota.keys += keys;
     }
   }
 
   covers(key: Uint8Array): boolean {
-    return this.index.deepest(key) !== undefined;
+    return this.index.longestMatch(key) !== undefined;
   }
 
   /**
    * Returns a refusal if adding `bytes` and `keys` would exceed a quota that covers `key`, otherwise
    * undefined.
    */
-  refuses(key: Uint8Array, bytes: number, keys: number): Refusal | undefined {
-    for (let quota = this.index.deepest(key); quota !== undefined; quota = quota.parent) {
-      const refusal = refusalOf(quota, bytes, keys);
+  checkWrite(key: Uint8Array, bytes: number, keys: number): Refusal | undefined {
+    for (let quota = this.index.longestMatch(key); quota !== undefined; quota = quota.parent) {
+      const refusal = checkQuota(quota, bytes, keys);
       if (refusal !== undefined) return refusal;
     }
     return undefined;
   }
 
   /** Returns an accumulator for checking all writes of a multi-key command together. */
-  growth(): Growth {
-    return new Growth(this.index);
+  growth(): QuotaGrowth {
+    return new QuotaGrowth(this.index);
   }
 
   capture(): QuotaState[] {
@@ -154,7 +154,7 @@ export class QuotaTable {
  * Accumulates a command's usage change per quota.
  * REQUIRES: no quota is set or removed while it is in use.
  */
-export class Growth {
+export class QuotaGrowth {
   private readonly index: PrefixIndex<Quota>;
   private readonly sums = new Map<Quota, { bytes: number; keys: number }>();
 
@@ -163,7 +163,7 @@ export class Growth {
   }
 
   add(key: Uint8Array, bytes: number, keys: number): void {
-    for (let quota = this.index.deepest(key); quota !== undefined; quota = quota.parent) {
+    for (let quota = this.index.longestMatch(key); quota !== undefined; quota = quota.parent) {
       const sum = this.sums.get(quota);
       if (sum === undefined) {
         this.sums.set(quota, { bytes, keys });
@@ -177,7 +177,7 @@ export class Growth {
   /** Returns a refusal if the accumulated change exceeds a quota, otherwise undefined. */
   refusal(): Refusal | undefined {
     for (const [quota, { bytes, keys }] of this.sums) {
-      const refusal = refusalOf(quota, bytes, keys);
+      const refusal = checkQuota(quota, bytes, keys);
       if (refusal !== undefined) return refusal;
     }
     return undefined;
@@ -189,7 +189,7 @@ export function quotaBytes(storedKey: Uint8Array, value: Uint8Array): number {
   return storedKey.length - 1 + value.length;
 }
 
-function refusalOf(quota: Quota, bytes: number, keys: number): Refusal | undefined {
+function checkQuota(quota: Quota, bytes: number, keys: number): Refusal | undefined {
   if (quota.countingFrom !== 0) return undefined;
   const { maxBytes, maxKeys, prefix } = quota;
   if (maxBytes > 0 && bytes > 0 && quota.bytes + bytes > maxBytes) {
@@ -201,19 +201,19 @@ function refusalOf(quota: Quota, bytes: number, keys: number): Refusal | undefin
   return undefined;
 }
 
-function exceeded(prefix: Uint8Array, allowed: string, facts: string): Refusal {
-  const message = `the quota of ${shownPrefix(prefix)} allows ${allowed}: ${facts}`;
+function exceeded(prefix: Uint8Array, allowed: string, usageText: string): Refusal {
+  const message = `the quota of ${formatPrefix(prefix)} allows ${allowed}: ${usageText}`;
   return { code: 'QUOTA_EXCEEDED', message };
 }
 
-const SHOWN_BYTES = 64;
+const MAX_DISPLAY_BYTES = 64;
 
 /** Formats a prefix for messages. Escapes bytes other than plain ASCII and truncates long prefixes. */
-export function shownPrefix(stored: Uint8Array): string {
+export function formatPrefix(stored: Uint8Array): string {
   let text = '';
-  for (const byte of stored.subarray(1, 1 + SHOWN_BYTES)) {
+  for (const byte of stored.subarray(1, 1 + MAX_DISPLAY_BYTES)) {
     const plain = byte >= 0x20 && byte < 0x7f && byte !== 0x22 && byte !== 0x5c;
     text += plain ? String.fromCharCode(byte) : `\\x${byte.toString(16).padStart(2, '0')}`;
   }
-  return stored.length > 1 + SHOWN_BYTES ? `"${text}"...` : `"${text}"`;
+  return stored.length > 1 + MAX_DISPLAY_BYTES ? `"${text}"...` : `"${text}"`;
 }

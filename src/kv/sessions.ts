@@ -27,9 +27,9 @@ export interface SessionState {
  * Larger results are not cached, and a retry gets SESSION_EXPIRED. The largest transaction fits
  * (`MAX_TXN_OPERATIONS` at 4 bytes each) unless it returns records.
  */
-export const MAX_KEPT_RESULT_BYTES = 512 * 1024;
+export const MAX_CACHED_RESULT_BYTES = 512 * 1024;
 /** Maximum size of cached results across all sessions. */
-export const MAX_KEPT_TOTAL_BYTES = 64 * 1024 * 1024;
+export const MAX_CACHED_TOTAL_BYTES = 64 * 1024 * 1024;
 
 const INITIAL_SLOTS = 16;
 const PACKED_PUT = -1;
@@ -54,7 +54,7 @@ interface PackedTxn {
   /** Each code is a `PACKED_` constant or, for a delete, the number of deleted keys. */
   readonly codes: Int32Array;
 }
-type KeptResult = PackedTxn | CommandResult;
+type CachedResult = PackedTxn | CommandResult;
 
 /**
  * Caches results in a ring buffer indexed by the low bits of the sequence. The ring is at least as large as
@@ -68,14 +68,14 @@ interface Session {
   sequences: Float64Array;
   revisions: Float64Array;
   /** Each slot's result. Undefined for a plain put, which needs only its entry in `revisions`. */
-  others: (KeptResult | undefined)[];
+  others: (CachedResult | undefined)[];
 }
 
 export class SessionTable {
   private readonly sessions = new Map<number, Session>();
   /** The session from the last `begin` call. Saves a lookup in `record`. */
   private current: Session | undefined;
-  private keptBytes = 0;
+  private cachedBytes = 0;
   private lastId = 0;
 
   has(session: number): boolean {
@@ -106,7 +106,7 @@ export class SessionTable {
   close(id: number): void {
     const session = this.sessions.get(id);
     if (session === undefined) return;
-    this.forget(session, Number.POSITIVE_INFINITY);
+    this.dropResultsBelow(session, Number.POSITIVE_INFINITY);
     this.sessions.delete(id);
     if (this.current === session) this.current = undefined;
   }
@@ -120,7 +120,8 @@ export class SessionTable {
     const session = this.current?.id === id.session ? this.current : this.sessions.get(id.session);
     if (session === undefined) return failed('SESSION_EXPIRED', `no session ${id.session}`, revision);
     this.current = session;
-    if (id.acknowledgedBelow > session.acknowledgedBelow) this.forget(session, id.acknowledgedBelow);
+    if (id.acknowledgedBelow > session.acknowledgedBelow)
+      this.dropResultsBelow(session, id.acknowledgedBelow);
     session.lastActiveMs = nowMs;
     const sequence = id.sequence;
     if (sequence < session.acknowledgedBelow) {
@@ -145,7 +146,7 @@ export class SessionTable {
     session.sequences[slot] = id.sequence;
     session.revisions[slot] = result.revision;
     if (result.type === 'put' && result.previous === undefined) session.others[slot] = undefined;
-    else session.others[slot] = this.keep(result);
+    else session.others[slot] = this.cacheResult(result);
   }
 
   capture(): SessionState[] {
@@ -166,7 +167,7 @@ export class SessionTable {
   restore(states: readonly SessionState[], lastSessionId: number): void {
     this.sessions.clear();
     this.current = undefined;
-    this.keptBytes = 0;
+    this.cachedBytes = 0;
     this.lastId = lastSessionId;
     for (const state of states) {
       const session = newSession(state.id, state.acknowledgedBelow, state.lastActiveMs);
@@ -186,7 +187,7 @@ export class SessionTable {
   }
 
   /** Drops the results below a sequence. */
-  private forget(session: Session, below: number): void {
+  private dropResultsBelow(session: Session, below: number): void {
     const slots = session.sequences.length;
     const mask = slots - 1;
     // The window fits in the ring, so one pass over the slots is enough. Count steps instead of sequences,
@@ -198,21 +199,21 @@ export class SessionTable {
       session.sequences[slot] = 0;
       const other = session.others[slot];
       if (other !== undefined) {
-        this.keptBytes -= keptBytesOf(other);
+        this.cachedBytes -= cachedBytesOf(other);
         session.others[slot] = undefined;
       }
     }
     session.acknowledgedBelow = below;
   }
 
-  private keep(result: CommandResult): KeptResult {
+  private cacheResult(result: CommandResult): CachedResult {
     const packed = result.type === 'txn' ? packTxn(result) : result;
-    const size = keptBytesOf(packed);
-    if (size > MAX_KEPT_RESULT_BYTES || this.keptBytes + size > MAX_KEPT_TOTAL_BYTES) {
+    const size = cachedBytesOf(packed);
+    if (size > MAX_CACHED_RESULT_BYTES || this.cachedBytes + size > MAX_CACHED_TOTAL_BYTES) {
       const message = `the write took effect at revision ${result.revision}; its result was too large to be kept`;
       return failed('SESSION_EXPIRED', message, result.revision);
     }
-    this.keptBytes += size;
+    this.cachedBytes += size;
     return packed;
   }
 }
@@ -224,7 +225,7 @@ function newSession(id: number, acknowledgedBelow: number, lastActiveMs: number)
     lastActiveMs,
     sequences: new Float64Array(INITIAL_SLOTS),
     revisions: new Float64Array(INITIAL_SLOTS),
-    others: new Array<KeptResult | undefined>(INITIAL_SLOTS).fill(undefined),
+    others: new Array<CachedResult | undefined>(INITIAL_SLOTS).fill(undefined),
   };
 }
 
@@ -235,12 +236,12 @@ function grow(session: Session, sequence: number): void {
   const { sequences, revisions, others } = session;
   session.sequences = new Float64Array(slots);
   session.revisions = new Float64Array(slots);
-  session.others = new Array<KeptResult | undefined>(slots).fill(undefined);
+  session.others = new Array<CachedResult | undefined>(slots).fill(undefined);
   for (let from = 0; from < sequences.length; from++) {
-    const held = sequences[from] as number;
-    if (held === 0) continue;
-    const to = held & (slots - 1);
-    session.sequences[to] = held;
+    const slotSequence = sequences[from] as number;
+    if (slotSequence === 0) continue;
+    const to = slotSequence & (slots - 1);
+    session.sequences[to] = slotSequence;
     session.revisions[to] = revisions[from] as number;
     session.others[to] = others[from];
   }
@@ -315,15 +316,15 @@ function unpackTxn({ revision, succeeded, codes }: PackedTxn): TxnResult {
 
 class Unpacker {
   private readonly codes: Int32Array;
-  private readonly after: number;
+  private readonly finalRevision: number;
   /** Revision of the next result. It is the pre-transaction revision until the first write. */
   private revision: number;
   private at = 0;
 
-  constructor(codes: Int32Array, after: number) {
+  constructor(codes: Int32Array, finalRevision: number) {
     this.codes = codes;
-    this.after = after;
-    this.revision = codes.some(isWrite) ? after - 1 : after;
+    this.finalRevision = finalRevision;
+    this.revision = codes.some(isWrite) ? finalRevision - 1 : finalRevision;
   }
 
   /** Unpacks up to `count` results. */
@@ -335,14 +336,14 @@ class Unpacker {
 
   private next(): OperationResult {
     const code = this.codes[this.at++] as number;
-    if (isWrite(code)) this.revision = this.after;
+    if (isWrite(code)) this.revision = this.finalRevision;
     const { revision } = this;
     if (code === PACKED_PUT) return { type: 'put', revision, previous: undefined };
     if (code >= 0) return { type: 'delete', revision, deleted: code, previous: [] };
     if (code > PACKED_THEN) return { type: 'touch', revision, found: code === PACKED_TOUCHED };
     const succeeded = (PACKED_THEN - code) % 2 === 0;
     const results = this.take(Math.floor((PACKED_THEN - code) / 2));
-    return { type: 'txn', revision: this.after, succeeded, results };
+    return { type: 'txn', revision: this.finalRevision, succeeded, results };
   }
 }
 
@@ -350,13 +351,13 @@ function isWrite(code: number): boolean {
   return code > 0 || code === PACKED_PUT || code === PACKED_TOUCHED;
 }
 
-function keptBytesOf(result: KeptResult): number {
+function cachedBytesOf(result: CachedResult): number {
   const base = 64;
   switch (result.type) {
     case 'packedTxn':
       return base + result.codes.byteLength;
     case 'txn':
-      return result.results.reduce((sum, nested) => sum + keptBytesOf(nested), base);
+      return result.results.reduce((sum, nested) => sum + cachedBytesOf(nested), base);
     case 'put':
       return base + (result.previous === undefined ? 0 : recordBytes(result.previous));
     case 'delete':

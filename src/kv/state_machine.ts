@@ -14,7 +14,7 @@ import { copyRecord, copyWithoutValue, liveRecord } from '../record.ts';
 import type { KvEngine, LoadRequest } from '../storage/engine/engine_port.ts';
 import { AlarmTable } from './alarms.ts';
 import { AuthTable } from './auth/auth.ts';
-import { type LeaseKeys, refuseCommand } from './auth/auth_check.ts';
+import { checkCommandAccess, type LeaseKeys } from './auth/auth_check.ts';
 import { KeyWriter } from './key_writer.ts';
 import { LeaseTable } from './lease_table.ts';
 import { Leases } from './leases.ts';
@@ -33,11 +33,7 @@ import type {
   WriteCommand,
 } from './model/command.ts';
 import type { LeasesState } from './model/lease_state.ts';
-import {
-  limitsOfOldEntries,
-  MAX_WRITE_AMPLIFICATION_BYTES,
-  type StateMachineLimits,
-} from './model/limits.ts';
+import { legacyEntryLimits, MAX_WRITE_AMPLIFICATION_BYTES, type StateMachineLimits } from './model/limits.ts';
 import type { Alarm, AlarmCommand } from './model/maintenance_command.ts';
 import type { QuotaCommand, QuotaCountedCommand } from './model/quota_command.ts';
 import type { Refusal } from './model/refusal.ts';
@@ -48,7 +44,7 @@ import { Transactions } from './transactions.ts';
 
 export interface StateMachineOptions {
   readonly engine: KvEngine;
-  /** This node's settings. Used only for log entries from older builds (see `limitsOfOldEntries`). */
+  /** This node's settings. Used only for log entries from older builds (see `legacyEntryLimits`). */
   readonly limits: StateMachineLimits;
 }
 
@@ -70,7 +66,7 @@ export interface KvState {
 }
 
 /** Commands whose retries a session deduplicates. */
-type OnceCommand = WriteCommand | TxnCommand | LeaseGrantCommand | LeaseRevokeCommand;
+type DeduplicatedCommand = WriteCommand | TxnCommand | LeaseGrantCommand | LeaseRevokeCommand;
 
 export class StateMachine {
   /** Exposed so that watches.ts can register its event listener. */
@@ -84,12 +80,12 @@ export class StateMachine {
 
   private readonly engine: KvEngine;
   /** Limits for log entries that carry none. */
-  private readonly oldLimits: StateMachineLimits;
+  private readonly legacyLimits: StateMachineLimits;
   private readonly transactions: Transactions;
   private readonly sessions = new SessionTable();
   private readonly leaseCommands: Leases;
   private readonly loads: LoadPlanner;
-  private readonly leaseKeys: LeaseKeys = (lease) => this.leaseCommands.namesOf(lease);
+  private readonly leaseKeys: LeaseKeys = (lease) => this.leaseCommands.attachedKeys(lease);
   private readonly times = new TimeIndex();
   private compactedAt = 0;
   /** Log index of the most recently applied command. */
@@ -97,7 +93,7 @@ export class StateMachine {
 
   constructor(options: StateMachineOptions) {
     this.engine = options.engine;
-    this.oldLimits = limitsOfOldEntries(options.limits);
+    this.legacyLimits = legacyEntryLimits(options.limits);
     this.writer = new KeyWriter(options.engine, this.leases, this.quotas);
     this.transactions = new Transactions({
       engine: options.engine,
@@ -107,7 +103,7 @@ export class StateMachine {
       compactRevision: () => this.compactedAt,
     });
     this.leaseCommands = new Leases(options.engine, this.writer, this.leases);
-    this.loads = new LoadPlanner(() => this.writer.previousWanted || this.quotas.active);
+    this.loads = new LoadPlanner(() => this.writer.needsPrevious || this.quotas.active);
     this.auth = new AuthTable((session) => this.sessions.has(session));
   }
 
@@ -143,7 +139,7 @@ export class StateMachine {
    * Returns the data to prefetch for a command, given the current state. `limits` is as in `ApplyContext`.
    * The result is reused and valid only until the next call.
    */
-  reads(command: Command, limits: StateMachineLimits = this.oldLimits): LoadRequest {
+  reads(command: Command, limits: StateMachineLimits = this.legacyLimits): LoadRequest {
     return this.loads.plan(command, limits.maxDeleteRangeKeys);
   }
 
@@ -156,25 +152,25 @@ export class StateMachine {
     const before = this.writer.revision;
     if (context.index !== this.entryIndex) {
       this.entryIndex = context.index;
-      this.writer.spareBytes = MAX_WRITE_AMPLIFICATION_BYTES;
+      this.writer.writeBudgetBytes = MAX_WRITE_AMPLIFICATION_BYTES;
     }
     try {
-      const result = this.carryOut(context, command);
-      if (this.writer.revision !== before) this.times.note(this.writer.timeMs, this.writer.revision);
+      const result = this.execute(context, command);
+      if (this.writer.revision !== before) this.times.record(this.writer.timeMs, this.writer.revision);
       return result;
     } catch (error) {
       this.writer.revision = before;
-      this.writer.forgetEvents();
+      this.writer.discardEvents();
       this.entryIndex = 0;
       throw error;
     }
   }
 
-  private carryOut(context: ApplyContext, command: Command): CommandResult {
+  private execute(context: ApplyContext, command: Command): CommandResult {
     if (context.timeMs > this.writer.timeMs) this.writer.timeMs = context.timeMs;
     if (command.type === 'asUser') return this.asUser(context, command);
     if (this.auth.enabled && !INTERNAL_COMMANDS.has(command.type)) return this.refuse(AUTH_REQUIRED);
-    return this.carryOutPlain(context, command);
+    return this.executePlain(context, command);
   }
 
   /**
@@ -182,17 +178,17 @@ export class StateMachine {
    * them.
    */
   private asUser(context: ApplyContext, { user, generation, command }: AsUserCommand): CommandResult {
-    if (!this.auth.enabled || user === '') return this.carryOutPlain(context, command);
+    if (!this.auth.enabled || user === '') return this.executePlain(context, command);
     if (this.auth.user(user)?.generation !== generation) return this.refuse(STALE_AUTH);
-    const refusal = refuseCommand(this.auth, user, command, this.leaseKeys);
+    const refusal = checkCommandAccess(this.auth, user, command, this.leaseKeys);
     if (refusal !== undefined) return this.refuse(refusal);
-    const result = this.carryOutPlain(context, command);
-    if (result.type === 'session') this.auth.sessionOwners.opened(result.session, user);
+    const result = this.executePlain(context, command);
+    if (result.type === 'session') this.auth.sessionOwners.setOwner(result.session, user);
     return result;
   }
 
-  private carryOutPlain(context: ApplyContext, command: PlainCommand): CommandResult {
-    const limits = context.limits ?? this.oldLimits;
+  private executePlain(context: ApplyContext, command: PlainCommand): CommandResult {
+    const limits = context.limits ?? this.legacyLimits;
     switch (command.type) {
       case 'write':
       case 'txn':
@@ -250,7 +246,7 @@ export class StateMachine {
     this.compactedAt = state.compactRevision;
     this.entryIndex = 0;
     this.writer.timeMs = state.timeMs;
-    this.writer.forgetEvents();
+    this.writer.discardEvents();
     this.sessions.restore(state.sessions, state.lastSessionId);
     this.auth.restore(state.auth);
     this.leases.restore(state.leases);
@@ -259,11 +255,11 @@ export class StateMachine {
     this.times.restore(state.times, state.timeMs, state.revision);
   }
 
-  private applyOnce(command: OnceCommand, limits: StateMachineLimits): CommandResult {
+  private applyOnce(command: DeduplicatedCommand, limits: StateMachineLimits): CommandResult {
     const id = command.id;
     if (id.session !== 0) {
-      const known = this.sessions.begin(id, this.writer.timeMs, this.writer.revision);
-      if (known !== undefined) return known;
+      const cached = this.sessions.begin(id, this.writer.timeMs, this.writer.revision);
+      if (cached !== undefined) return cached;
     }
     const result =
       this.refusedByAlarm(command) ??
@@ -274,7 +270,10 @@ export class StateMachine {
     return result;
   }
 
-  private applyOther(command: Exclude<OnceCommand, WriteCommand>, limits: StateMachineLimits): CommandResult {
+  private applyOther(
+    command: Exclude<DeduplicatedCommand, WriteCommand>,
+    limits: StateMachineLimits,
+  ): CommandResult {
     switch (command.type) {
       case 'txn':
         return this.transactions.txn(command, limits);
@@ -297,7 +296,7 @@ export class StateMachine {
    * same revision.
    */
   private expire(command: ExpireCommand): CommandResult {
-    const withValues = this.writer.previousWanted;
+    const withValues = this.writer.needsPrevious;
     let sub = 0;
     for (const key of command.keys) {
       // A duplicate key is already a tombstone on its second occurrence.
@@ -323,17 +322,17 @@ export class StateMachine {
     }
     this.compactedAt = revision;
     this.times.prune(revision);
-    this.quotas.compacted(revision, current);
+    this.quotas.onCompacted(revision, current);
     this.engine.compact(revision);
     return { type: 'done', revision: current };
   }
 
   private changeAlarm({ action, alarm }: AlarmCommand): CommandResult {
     const { revision } = this.writer;
-    const concerned = action === 'raise' ? this.alarms.raise(alarm) : this.alarms.clear(alarm);
-    if (action === 'raise' && concerned === undefined)
+    const affected = action === 'raise' ? this.alarms.raise(alarm) : this.alarms.clear(alarm);
+    if (action === 'raise' && affected === undefined)
       return failed('OVERLOADED', `${this.alarms.list.length} alarms are active`, revision);
-    return { type: 'alarms', revision, alarms: concerned === undefined ? [] : [concerned] };
+    return { type: 'alarms', revision, alarms: affected === undefined ? [] : [affected] };
   }
 
   private changeQuota({ prefix, limits }: QuotaCommand): CommandResult {
@@ -344,12 +343,12 @@ export class StateMachine {
   }
 
   private quotaCounted({ prefix, revision, bytes, keys }: QuotaCountedCommand): CommandResult {
-    this.quotas.counted(prefix, revision, bytes, keys);
+    this.quotas.applyCount(prefix, revision, bytes, keys);
     return { type: 'done', revision: this.writer.revision };
   }
 
   private refusedByAlarm(command: Command): CommandResult | undefined {
-    const refusal = this.alarms.refuses(command);
+    const refusal = this.alarms.refusalFor(command);
     return refusal === undefined ? undefined : this.refuse(refusal);
   }
 

@@ -2,8 +2,8 @@
  * Maps wall-clock time to revisions, for point-in-time reads and time-based retention.
  *
  * A row (ms, revision) records that the store was at `revision` at time `ms`. Each second of store time with
- * a write has one row, holding that second's last revision. Beyond `MAX_TIMES` rows, the index is downsampled
- * in proportion to age: resolution is a few seconds at one hour back.
+ * a write has one row, holding that second's last revision. Beyond `MAX_TIME_ROWS` rows, the index is
+ * downsampled in proportion to age: resolution is a few seconds at one hour back.
  *
  * Invariants:
  * - Revisions strictly increase, and times never decrease.
@@ -13,11 +13,11 @@
  */
 import { FIRST_REVISION } from './key_writer.ts';
 
-const ROW_MS = 1_000;
+const ROW_INTERVAL_MS = 1_000;
 /** Affects the replicated state, so it must be equal on all nodes. */
-export const MAX_TIMES = 32_768;
+export const MAX_TIME_ROWS = 32_768;
 /** After downsampling, the gap between rows is at least their age divided by this. */
-const STEPS = 2_048;
+const AGE_TO_GAP_RATIO = 2_048;
 
 /** The rows as two parallel arrays. */
 export interface TimeRows {
@@ -34,8 +34,8 @@ export class TimeIndex {
    * Records that the store reached `revision` at time `ms`.
    * REQUIRES: neither argument decreases between calls.
    */
-  note(ms: number, revision: number): void {
-    const second = Math.floor(ms / ROW_MS);
+  record(ms: number, revision: number): void {
+    const second = Math.floor(ms / ROW_INTERVAL_MS);
     const last = this.ms.length - 1;
     if (second === this.lastSecond && this.revisions[last] !== FIRST_REVISION) {
       this.ms[last] = ms;
@@ -45,7 +45,7 @@ export class TimeIndex {
     this.lastSecond = second;
     this.ms.push(ms);
     this.revisions.push(revision);
-    if (this.ms.length > MAX_TIMES) this.thin();
+    if (this.ms.length > MAX_TIME_ROWS) this.downsample();
   }
 
   /**
@@ -65,10 +65,10 @@ export class TimeIndex {
 
   /** Drops the rows below `revision`, which compaction has made unreadable. */
   prune(revision: number): void {
-    const kept = this.revisions.findIndex((one) => one >= revision);
-    if (kept <= 0) return;
-    this.ms.splice(0, kept);
-    this.revisions.splice(0, kept);
+    const firstRetained = this.revisions.findIndex((one) => one >= revision);
+    if (firstRetained <= 0) return;
+    this.ms.splice(0, firstRetained);
+    this.revisions.splice(0, firstRetained);
   }
 
   /** Returns a copy of the rows, or undefined if only the initial row exists. */
@@ -85,18 +85,18 @@ export class TimeIndex {
     const atFirst = revision === FIRST_REVISION;
     this.ms = rows === undefined ? [atFirst ? 0 : timeMs] : [...rows.ms];
     this.revisions = rows === undefined ? [revision] : [...rows.revisions];
-    this.lastSecond = Math.floor((this.ms.at(-1) as number) / ROW_MS);
+    this.lastSecond = Math.floor((this.ms.at(-1) as number) / ROW_INTERVAL_MS);
   }
 
   /** Downsamples the rows so that gaps grow with age. A year takes on the order of ten thousand rows. */
-  private thin(): void {
+  private downsample(): void {
     const newestMs = this.ms.at(-1) as number;
     const ms: number[] = [];
     const revisions: number[] = [];
     let keptMs = Number.POSITIVE_INFINITY;
     for (let at = this.ms.length - 1; at >= 0; at--) {
       const rowMs = this.ms[at] as number;
-      if (at > 0 && keptMs - rowMs < (newestMs - rowMs) / STEPS) continue;
+      if (at > 0 && keptMs - rowMs < (newestMs - rowMs) / AGE_TO_GAP_RATIO) continue;
       keptMs = rowMs;
       ms.push(rowMs);
       revisions.push(this.revisions[at] as number);

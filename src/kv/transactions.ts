@@ -11,7 +11,7 @@ import { copyRecord, copyWithoutValue, liveRecord, type StoredRecord } from '../
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import type { KeyWriter } from './key_writer.ts';
 import type { LeaseTable } from './lease_table.ts';
-import { Attachments, leaseNotFound } from './leases.ts';
+import { LeaseAttachCheck, leaseNotFound } from './leases.ts';
 import type {
   CommandResult,
   DeleteOp,
@@ -34,14 +34,14 @@ import { type QuotaTable, quotaBytes } from './quotas.ts';
 import { readRange } from './ranges/txn_ranges.ts';
 import { failed } from './sessions.ts';
 import {
-  type Decision,
-  decide,
+  type BranchChoice,
+  chooseBranches,
   type PlanContext,
-  planDecision,
-  refuseOperation,
-  refuseTxn,
+  planTxn,
   type TxnPlan,
   VersionSet,
+  validateOperation,
+  validateTxn,
 } from './txn_plan.ts';
 import { findConflict, type WriteConflict } from './write_conflict.ts';
 
@@ -69,7 +69,7 @@ export class Transactions {
 
   /** Executes a single operation outside a transaction. */
   write(operation: WriteCommand['operation'], limits: StateMachineLimits): CommandResult {
-    const refusal = refuseOperation(operation);
+    const refusal = validateOperation(operation);
     if (refusal !== undefined) return this.refuse(refusal);
     if (
       operation.type === 'put' &&
@@ -79,7 +79,7 @@ export class Transactions {
     ) {
       const { writer } = this;
       const { key, value, ttlMs, prevKv } = operation;
-      const overQuota = this.options.quotas.active ? this.refusedByQuota(key, value) : undefined;
+      const overQuota = this.options.quotas.active ? this.checkQuota(key, value) : undefined;
       if (overQuota !== undefined) return this.refuse(overQuota);
       const revision = writer.revision + 1;
       writer.revision = revision;
@@ -95,27 +95,27 @@ export class Transactions {
     }
     return operation.type === 'delete' && operation.end === undefined
       ? this.deleteKey(operation, limits)
-      : this.only(operation, limits);
+      : this.executeSingle(operation, limits);
   }
 
   txn(txn: TxnBody, limits: StateMachineLimits): CommandResult {
-    const refusal = refuseTxn(txn);
+    const refusal = validateTxn(txn);
     if (refusal !== undefined) return this.refuse(refusal);
-    const meeting = findConflict(txn);
-    if (meeting === 'writes') return this.refuse(DUPLICATE);
+    const conflict = findConflict(txn);
+    if (conflict === 'writes') return this.refuse(DUPLICATE);
     const context = this.context(limits);
-    const decision = decide(txn, context);
+    const decision = chooseBranches(txn, context);
     if ('code' in decision) return this.refuse(decision);
-    const plan = planDecision(decision, context);
-    return 'code' in plan ? this.refuse(plan) : this.execute(plan, meeting);
+    const plan = planTxn(decision, context);
+    return 'code' in plan ? this.refuse(plan) : this.execute(plan, conflict);
   }
 
-  private refusedByQuota(key: Uint8Array, value: Uint8Array): Refusal | undefined {
+  private checkQuota(key: Uint8Array, value: Uint8Array): Refusal | undefined {
     const { quotas } = this.options;
     if (!quotas.covers(key)) return undefined;
     const old = liveRecord(this.engine.latest(key));
-    if (old === undefined) return quotas.refuses(key, quotaBytes(key, value), 1);
-    return quotas.refuses(key, value.length - old.value.length, 0);
+    if (old === undefined) return quotas.checkWrite(key, quotaBytes(key, value), 1);
+    return quotas.checkWrite(key, value.length - old.value.length, 0);
   }
 
   private deleteKey({ key, prevKv }: DeleteOp, limits: StateMachineLimits): CommandResult {
@@ -125,8 +125,8 @@ export class Transactions {
       return { type: 'delete', revision: writer.revision, deleted: 0, previous: NO_RECORDS };
     }
     if (prevKv && recordBytes(found) > limits.maxCommandBytes)
-      return this.only({ type: 'delete', key, end: undefined, prevKv }, limits);
-    const victim = (prevKv || writer.previousWanted ? copyRecord : copyWithoutValue)(found);
+      return this.executeSingle({ type: 'delete', key, end: undefined, prevKv }, limits);
+    const victim = (prevKv || writer.needsPrevious ? copyRecord : copyWithoutValue)(found);
     writer.revision++;
     writer.remove(victim, 0);
     writer.publish();
@@ -139,9 +139,9 @@ export class Transactions {
   }
 
   /** Executes a single operation through the transaction planner. */
-  private only(operation: WriteCommand['operation'], limits: StateMachineLimits): CommandResult {
-    const decision: Decision = { succeeded: true, operations: [operation], nested: [] };
-    const plan = planDecision(decision, this.context(limits));
+  private executeSingle(operation: WriteCommand['operation'], limits: StateMachineLimits): CommandResult {
+    const decision: BranchChoice = { succeeded: true, operations: [operation], nested: [] };
+    const plan = planTxn(decision, this.context(limits));
     return 'code' in plan
       ? this.refuse(plan)
       : (this.execute(plan, 'disjoint').results[0] as OperationResult);
@@ -155,21 +155,21 @@ export class Transactions {
       limits,
       revision: writer.revision,
       compactRevision: this.options.compactRevision(),
-      valuesWanted: writer.previousWanted,
+      valuesWanted: writer.needsPrevious,
       looks: { keys: limits.maxDeleteRangeKeys },
-      spareBytes: writer.spareBytes,
-      attachments: new Attachments(leases, engine, limits.maxLeaseKeys),
+      spareBytes: writer.writeBudgetBytes,
+      attachments: new LeaseAttachCheck(leases, engine, limits.maxLeaseKeys),
       quotas,
     };
   }
 
   /** Executes a fully validated plan. This step must not fail. */
-  private execute(plan: TxnPlan, meeting: WriteConflict): TxnResult {
+  private execute(plan: TxnPlan, conflict: WriteConflict): TxnResult {
     const { engine, writer } = this;
-    const before = writer.revision;
-    if (plan.writes) writer.revision = before + 1;
-    writer.spareBytes = plan.spareBytesLeft;
-    const result = new Execution(engine, writer, plan, before, meeting).branch(plan.decision);
+    const startRevision = writer.revision;
+    if (plan.writes) writer.revision = startRevision + 1;
+    writer.writeBudgetBytes = plan.spareBytesLeft;
+    const result = new Execution(engine, writer, plan, startRevision, conflict).branch(plan.decision);
     writer.publish();
     return result;
   }
@@ -184,8 +184,8 @@ class Execution {
   private readonly engine: KvEngine;
   private readonly writer: KeyWriter;
   private readonly plan: TxnPlan;
-  private readonly before: number;
-  private readonly deletesMeet: boolean;
+  private readonly startRevision: number;
+  private readonly deletesOverlap: boolean;
   /** The subRevision of the next write. */
   private sub = 0;
   private nextDelete = 0;
@@ -193,15 +193,21 @@ class Execution {
   /** Versions that earlier deletes removed. Only needed when deletes overlap. */
   private readonly removed = new VersionSet();
 
-  constructor(engine: KvEngine, writer: KeyWriter, plan: TxnPlan, before: number, meeting: WriteConflict) {
+  constructor(
+    engine: KvEngine,
+    writer: KeyWriter,
+    plan: TxnPlan,
+    startRevision: number,
+    conflict: WriteConflict,
+  ) {
     this.engine = engine;
     this.writer = writer;
     this.plan = plan;
-    this.before = before;
-    this.deletesMeet = meeting === 'deletes';
+    this.startRevision = startRevision;
+    this.deletesOverlap = conflict === 'deletes';
   }
 
-  branch({ succeeded, operations, nested }: Decision): TxnResult {
+  branch({ succeeded, operations, nested }: BranchChoice): TxnResult {
     const results: OperationResult[] = [];
     let child = 0;
     for (const operation of operations) {
@@ -219,7 +225,7 @@ class Execution {
           results.push(this.range(operation));
           break;
         case 'txn':
-          results.push(this.branch(nested[child++] as Decision));
+          results.push(this.branch(nested[child++] as BranchChoice));
       }
     }
     return { type: 'txn', revision: this.writer.revision, succeeded, results };
@@ -227,7 +233,7 @@ class Execution {
 
   /** The revision that the current operation sees: the old one until the first write, then the new one. */
   private get revision(): number {
-    return this.sub > 0 ? this.writer.revision : this.before;
+    return this.sub > 0 ? this.writer.revision : this.startRevision;
   }
 
   private put(operation: PutOp): PutResult {
@@ -253,7 +259,7 @@ class Execution {
 
   private delete(operation: DeleteOp): DeleteResult {
     let victims = this.plan.victims[this.nextDelete++] as readonly StoredRecord[];
-    if (this.deletesMeet) victims = victims.filter((victim) => this.removed.add(victim));
+    if (this.deletesOverlap) victims = victims.filter((victim) => this.removed.add(victim));
     for (const victim of victims) this.writer.remove(victim, this.sub++);
     const previous = operation.prevKv ? victims : NO_RECORDS;
     return { type: 'delete', revision: this.revision, deleted: victims.length, previous };
@@ -262,10 +268,11 @@ class Execution {
   /** Reads a range, including this transaction's earlier writes, as in etcd. */
   private range(operation: RangeOp): RangeResult {
     const { plan, engine } = this;
-    const known = plan.ranges[this.nextRange++];
+    const precomputed = plan.ranges[this.nextRange++];
     const newest = this.revision;
     // A historical read that follows a write still reports the new store revision.
-    if (known !== undefined) return known.revision === newest ? known : { ...known, revision: newest };
+    if (precomputed !== undefined)
+      return precomputed.revision === newest ? precomputed : { ...precomputed, revision: newest };
     const maxBytes = operation.limit === 0 ? Number.POSITIVE_INFINITY : plan.resultBytesLeft;
     const result = readRange(operation, engine, newest, maxBytes);
     if (operation.limit > 0) for (const record of result.records) plan.resultBytesLeft -= recordBytes(record);

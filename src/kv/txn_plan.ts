@@ -27,21 +27,21 @@ import {
 } from './model/limits.ts';
 import { recordBytes, tombstoneBytes } from './model/records.ts';
 import type { Refusal } from './model/refusal.ts';
-import { type Growth, type QuotaTable, quotaBytes } from './quotas.ts';
-import { compareHolds, type LooksLeft } from './ranges/compare.ts';
+import { type QuotaGrowth, type QuotaTable, quotaBytes } from './quotas.ts';
+import { compareHolds, type ScanBudget } from './ranges/compare.ts';
 import { RangeCollector } from './ranges/range_collector.ts';
-import { lookAtRange, PutWeights } from './ranges/txn_ranges.ts';
+import { PutSizeIndex, scanRange } from './ranges/txn_ranges.ts';
 import { walkRange } from './ranges/walk.ts';
 
 /** The branch chosen for a transaction and for its nested transactions. */
-export interface Decision {
+export interface BranchChoice {
   readonly succeeded: boolean;
   readonly operations: readonly Operation[];
   /** One for each nested transaction of `operations`, in order. */
-  readonly nested: readonly Decision[];
+  readonly nested: readonly BranchChoice[];
 }
 export interface TxnPlan {
-  readonly decision: Decision;
+  readonly decision: BranchChoice;
   /** Copies of the records that each delete will remove, in execution order. */
   readonly victims: (readonly StoredRecord[])[];
   /** Each range's precomputed result, in execution order. Undefined if it must be read during execution. */
@@ -65,44 +65,44 @@ export interface PlanContext {
   /** Whether to copy the values of deleted records even without `prevKv`. */
   readonly valuesWanted: boolean;
   /** Remaining scan budget for compares and ranges. */
-  readonly looks: LooksLeft;
+  readonly looks: ScanBudget;
   /** `MAX_WRITE_AMPLIFICATION_BYTES` minus the amount used by the entry's earlier commands. */
   readonly spareBytes: number;
   readonly attachments: AttachmentRules;
   readonly quotas: QuotaTable;
 }
 
-const NONE: readonly Decision[] = [];
+const NO_NESTED: readonly BranchChoice[] = [];
 
 /** Checks an operation's key and value size. The key limit excludes the keyspace byte. */
-export function refuseOperation(operation: Exclude<Operation, TxnOp>): Refusal | undefined {
+export function validateOperation(operation: Exclude<Operation, TxnOp>): Refusal | undefined {
   if (operation.key.length > MAX_KEY_BYTES + 1) return KEY_TOO_LARGE;
   if (operation.type === 'put' && operation.value.length > MAX_VALUE_BYTES) return VALUE_TOO_LARGE;
   return undefined;
 }
 
 /** Checks a transaction's operation count, depth and sizes in all branches. */
-export function refuseTxn(txn: TxnBody): Refusal | undefined {
-  return refuseBody(txn, { operations: MAX_TXN_OPERATIONS }, MAX_TXN_DEPTH);
+export function validateTxn(txn: TxnBody): Refusal | undefined {
+  return validateBody(txn, { operations: MAX_TXN_OPERATIONS }, MAX_TXN_DEPTH);
 }
 
-function refuseBody(txn: TxnBody, left: { operations: number }, depthLeft: number): Refusal | undefined {
+function validateBody(txn: TxnBody, budget: { operations: number }, depthLeft: number): Refusal | undefined {
   const { compares, success, failure } = txn;
-  left.operations -= Math.max(compares.length, success.length, failure.length);
-  if (left.operations < 0) return TOO_MANY_OPERATIONS;
+  budget.operations -= Math.max(compares.length, success.length, failure.length);
+  if (budget.operations < 0) return TOO_MANY_OPERATIONS;
   for (const compare of compares) if (compare.key.length > MAX_KEY_BYTES + 1) return KEY_TOO_LARGE;
-  return refuseOperations(success, left, depthLeft) ?? refuseOperations(failure, left, depthLeft);
+  return validateOperations(success, budget, depthLeft) ?? validateOperations(failure, budget, depthLeft);
 }
 
-function refuseOperations(
+function validateOperations(
   operations: readonly Operation[],
-  left: { operations: number },
+  budget: { operations: number },
   depthLeft: number,
 ): Refusal | undefined {
   for (const operation of operations) {
     let refusal: Refusal | undefined;
-    if (operation.type !== 'txn') refusal = refuseOperation(operation);
-    else refusal = depthLeft > 0 ? refuseBody(operation, left, depthLeft - 1) : TXN_TOO_DEEP;
+    if (operation.type !== 'txn') refusal = validateOperation(operation);
+    else refusal = depthLeft > 0 ? validateBody(operation, budget, depthLeft - 1) : TXN_TOO_DEEP;
     if (refusal !== undefined) return refusal;
   }
   return undefined;
@@ -112,7 +112,7 @@ function refuseOperations(
  * Chooses the branch of a transaction and of those nested in that branch. As in etcd, all compares see the
  * state from before the top-level transaction.
  */
-export function decide(txn: TxnBody, context: PlanContext): Decision | Refusal {
+export function chooseBranches(txn: TxnBody, context: PlanContext): BranchChoice | Refusal {
   let succeeded = true;
   for (const compare of txn.compares) {
     const holds = compareHolds(compare, context.engine, context.revision, context.looks);
@@ -123,15 +123,15 @@ export function decide(txn: TxnBody, context: PlanContext): Decision | Refusal {
     }
   }
   const operations = succeeded ? txn.success : txn.failure;
-  let nested: Decision[] | undefined;
+  let nested: BranchChoice[] | undefined;
   for (const operation of operations) {
     if (operation.type !== 'txn') continue;
-    const decision = decide(operation, context);
+    const decision = chooseBranches(operation, context);
     if ('code' in decision) return decision;
     nested ??= [];
     nested.push(decision);
   }
-  return { succeeded, operations, nested: nested ?? NONE };
+  return { succeeded, operations, nested: nested ?? NO_NESTED };
 }
 
 /**
@@ -139,7 +139,7 @@ export function decide(txn: TxnBody, context: PlanContext): Decision | Refusal {
  * put never overlaps another write (write_conflict.ts), so execution sees the same record. Of two overlapping
  * deletes, the later removes fewer keys than planned.
  */
-export function planDecision(decision: Decision, context: PlanContext): TxnPlan | Refusal {
+export function planTxn(decision: BranchChoice, context: PlanContext): TxnPlan | Refusal {
   const planner = new Planner(decision, context);
   planner.branch(decision);
   return planner.refusal ?? planner.plan;
@@ -151,14 +151,14 @@ class Planner {
   private firstRefusal: Refusal | undefined;
   /** Held separately because, as in etcd, put errors take precedence over range errors. */
   private rangeRefusal: Refusal | undefined;
-  private victimsLeft: number;
-  private puts: PutWeights | undefined;
+  private deletesLeft: number;
+  private puts: PutSizeIndex | undefined;
   /** Undefined if there are no quotas. */
-  private readonly growth: Growth | undefined;
+  private readonly growth: QuotaGrowth | undefined;
   /** Versions already planned for deletion, so that overlapping deletes count each one once. */
   private readonly removed = new VersionSet();
 
-  constructor(decision: Decision, context: PlanContext) {
+  constructor(decision: BranchChoice, context: PlanContext) {
     this.context = context;
     const { maxCommandBytes, maxDeleteRangeKeys } = context.limits;
     this.plan = {
@@ -169,7 +169,7 @@ class Planner {
       resultBytesLeft: maxCommandBytes,
       spareBytesLeft: context.spareBytes,
     };
-    this.victimsLeft = maxDeleteRangeKeys;
+    this.deletesLeft = maxDeleteRangeKeys;
     this.growth = context.quotas.active ? context.quotas.growth() : undefined;
   }
 
@@ -177,7 +177,7 @@ class Planner {
     return this.firstRefusal ?? this.rangeRefusal ?? this.growth?.refusal();
   }
 
-  branch({ operations, nested }: Decision): void {
+  branch({ operations, nested }: BranchChoice): void {
     let child = 0;
     for (const operation of operations) {
       switch (operation.type) {
@@ -194,7 +194,7 @@ class Planner {
           this.range(operation);
           break;
         case 'txn':
-          this.branch(nested[child++] as Decision);
+          this.branch(nested[child++] as BranchChoice);
       }
       if (this.firstRefusal !== undefined) return;
     }
@@ -204,7 +204,7 @@ class Planner {
     const old = liveRecord(this.context.engine.latest(key));
     if (old === undefined) return;
     this.plan.writes = true;
-    this.takeSpare(old, old.value.length);
+    this.chargeWrite(old, old.value.length);
   }
 
   private put(operation: PutOp): void {
@@ -214,10 +214,10 @@ class Planner {
       const old = liveRecord(this.context.engine.latest(key));
       if (old === undefined) {
         if (ignoreValue || ignoreLease) this.firstRefusal = KEY_NOT_FOUND;
-      } else if (prevKv && !this.takeBytes(recordBytes(old))) {
+      } else if (prevKv && !this.chargeResult(recordBytes(old))) {
         this.firstRefusal = resultTooLarge(this.context.limits);
       }
-      if (old !== undefined && ignoreValue) this.takeSpare(old, old.value.length);
+      if (old !== undefined && ignoreValue) this.chargeWrite(old, old.value.length);
     }
     if (lease !== 0n) this.firstRefusal ??= this.context.attachments.refuse(operation);
     if (this.growth !== undefined && !ignoreValue) addPut(this.growth, this.context.engine, operation);
@@ -229,14 +229,14 @@ class Planner {
     const victims: StoredRecord[] = [];
     if (end === undefined) {
       const record = liveRecord(engine.latest(key));
-      if (record !== undefined) this.victim(record, prevKv, withValues, victims);
+      if (record !== undefined) this.planRemoval(record, prevKv, withValues, victims);
     } else {
       const readValues = withValues || this.growth !== undefined;
-      const most = this.victimsLeft + 1;
+      const most = this.deletesLeft + 1;
       const range = { start: key, end, revision, reverse: false, most, withValues: () => readValues };
       walkRange(engine, range, (record) => {
-        if (--this.victimsLeft < 0) this.firstRefusal = tooManyVictims(this.context.limits);
-        else if (this.takeSpare(record, 0)) this.victim(record, prevKv, withValues, victims);
+        if (--this.deletesLeft < 0) this.firstRefusal = tooManyDeletes(this.context.limits);
+        else if (this.chargeWrite(record, 0)) this.planRemoval(record, prevKv, withValues, victims);
         return this.firstRefusal === undefined;
       });
     }
@@ -245,16 +245,21 @@ class Planner {
   }
 
   /** Adds a record to the planned deletions. */
-  private victim(record: StoredRecord, prevKv: boolean, withValues: boolean, victims: StoredRecord[]): void {
-    if (this.growth !== undefined) this.shrink(this.growth, record);
-    if (prevKv && !this.takeBytes(recordBytes(record))) {
+  private planRemoval(
+    record: StoredRecord,
+    prevKv: boolean,
+    withValues: boolean,
+    victims: StoredRecord[],
+  ): void {
+    if (this.growth !== undefined) this.releaseQuota(this.growth, record);
+    if (prevKv && !this.chargeResult(recordBytes(record))) {
       this.firstRefusal = resultTooLarge(this.context.limits);
       return;
     }
     victims.push((withValues ? copyRecord : copyWithoutValue)(record));
   }
 
-  private shrink(growth: Growth, record: StoredRecord): void {
+  private releaseQuota(growth: QuotaGrowth, record: StoredRecord): void {
     if (this.removed.add(record)) growth.add(record.key, -quotaBytes(record.key, record.value), -1);
   }
 
@@ -263,11 +268,11 @@ class Planner {
     // The transaction is already rejected, so collect no more results.
     if (this.rangeRefusal !== undefined) return;
     const { plan, context } = this;
-    const refusal = refuseRevision(operation.revision, context);
+    const refusal = validateRevision(operation.revision, context);
     // A range with a limit is read during execution. Only check its scan budget here.
     const bytesLeft = Math.max(0, plan.resultBytesLeft);
     const collector = operation.limit > 0 ? undefined : new RangeCollector(operation, bytesLeft);
-    if (refusal === undefined) this.look(operation, collector);
+    if (refusal === undefined) this.scan(operation, collector);
     if (refusal !== undefined || context.looks.keys < 0) {
       this.rangeRefusal = refusal ?? tooManyKeys(context.limits);
       return;
@@ -281,44 +286,44 @@ class Planner {
     const changed = plan.writes && operation.revision === 0;
     let bytes = changed ? this.putBytesIn(operation) : 0;
     for (const record of result.records) bytes += recordBytes(record);
-    if (overflows || result.more || !this.takeBytes(bytes))
+    if (overflows || result.more || !this.chargeResult(bytes))
       this.rangeRefusal = resultTooLarge(context.limits);
     plan.ranges.push(changed ? undefined : result);
   }
 
   /** Scans a range and charges the scan budget. Single-key reads are free. */
-  private look(operation: RangeOp, collector: RangeCollector | undefined): void {
+  private scan(operation: RangeOp, collector: RangeCollector | undefined): void {
     const { engine, revision, looks } = this.context;
-    const seen = lookAtRange(operation, engine, revision, looks.keys, collector);
+    const seen = scanRange(operation, engine, revision, looks.keys, collector);
     if (operation.end !== undefined) looks.keys -= seen;
   }
 
   private putBytesIn(operation: RangeOp): number {
-    this.puts ??= new PutWeights(putsOf(this.plan.decision, []));
-    return this.puts.within(operation);
+    this.puts ??= new PutSizeIndex(putsOf(this.plan.decision, []));
+    return this.puts.bytesInRange(operation);
   }
 
   /** Charges the write budget for deleting or rewriting a record and its index rows. False if exceeded. */
-  private takeSpare(record: StoredRecord, valueBytes: number): boolean {
+  private chargeWrite(record: StoredRecord, valueBytes: number): boolean {
     this.plan.spareBytesLeft -= tombstoneBytes(record) + valueBytes;
-    if (this.plan.spareBytesLeft < 0) this.firstRefusal ??= WRITES_TOO_MUCH;
+    if (this.plan.spareBytesLeft < 0) this.firstRefusal ??= WRITE_BUDGET_EXCEEDED;
     return this.plan.spareBytesLeft >= 0;
   }
 
-  private takeBytes(bytes: number): boolean {
+  private chargeResult(bytes: number): boolean {
     this.plan.resultBytesLeft -= bytes;
     return this.plan.resultBytesLeft >= 0;
   }
 }
 
 /** Adds a put's change in quota usage to `growth`. */
-function addPut(growth: Growth, engine: KvEngine, { key, value }: PutOp): void {
+function addPut(growth: QuotaGrowth, engine: KvEngine, { key, value }: PutOp): void {
   const old = liveRecord(engine.latest(key));
   if (old === undefined) growth.add(key, quotaBytes(key, value), 1);
   else growth.add(key, value.length - old.value.length, 0);
 }
 
-function putsOf({ operations, nested }: Decision, puts: PutOp[]): PutOp[] {
+function putsOf({ operations, nested }: BranchChoice, puts: PutOp[]): PutOp[] {
   for (const operation of operations) if (operation.type === 'put') puts.push(operation);
   for (const child of nested) putsOf(child, puts);
   return puts;
@@ -326,13 +331,13 @@ function putsOf({ operations, nested }: Decision, puts: PutOp[]): PutOp[] {
 
 /** A set of key versions, identified by modRevision and subRevision. */
 export class VersionSet {
-  private readonly known = new Set<string>();
+  private readonly versions = new Set<string>();
 
   /** Returns false if the version is already in the set. */
   add({ modRevision, subRevision }: StoredRecord): boolean {
     const version = `${modRevision}.${subRevision}`;
-    if (this.known.has(version)) return false;
-    this.known.add(version);
+    if (this.versions.has(version)) return false;
+    this.versions.add(version);
     return true;
   }
 }
@@ -362,12 +367,12 @@ function resultTooLarge(limits: StateMachineLimits): Refusal {
   };
 }
 
-const WRITES_TOO_MUCH: Refusal = {
+const WRITE_BUDGET_EXCEEDED: Refusal = {
   code: 'REQUEST_TOO_LARGE',
   message: `deletes of ranges, touches and puts that keep their value may write ${MAX_WRITE_AMPLIFICATION_BYTES} bytes within one entry of the log`,
 };
 
-function tooManyVictims(limits: StateMachineLimits): Refusal {
+function tooManyDeletes(limits: StateMachineLimits): Refusal {
   return {
     code: 'REQUEST_TOO_LARGE',
     message: `the deletes of ranges may remove ${limits.maxDeleteRangeKeys} keys, there are more`,
@@ -381,7 +386,7 @@ function tooManyKeys(limits: StateMachineLimits): Refusal {
   };
 }
 
-function refuseRevision(
+function validateRevision(
   revision: number,
   store: { readonly revision: number; readonly compactRevision: number },
 ): Refusal | undefined {

@@ -15,7 +15,7 @@ import type { Operation, TxnBody } from './model/command.ts';
 import { equalKeys, hashKey } from './model/key_order.ts';
 
 /** Up to this many writes, comparing all pairs is cheapest. */
-const FEW = 16;
+const MAX_PAIRWISE_KEYS = 16;
 
 /** 'deletes' means that only deletes overlap. 'writes' means that a put or touch overlaps another write. */
 export type WriteConflict = 'disjoint' | 'deletes' | 'writes';
@@ -33,7 +33,7 @@ interface Interval {
 
 /** Returns the most severe write conflict in either branch of a transaction. */
 export function findConflict(txn: TxnBody): WriteConflict {
-  return worse(findWriteConflict(txn.success), findWriteConflict(txn.failure));
+  return worseConflict(findWriteConflict(txn.success), findWriteConflict(txn.failure));
 }
 
 /** Returns the most severe write conflict in a list of operations. */
@@ -62,7 +62,7 @@ function singleKeys(operations: readonly Operation[]): readonly Uint8Array[] {
 }
 
 function distinct(keys: readonly Uint8Array[]): boolean {
-  if (keys.length <= FEW) return !someEqualPair(keys);
+  if (keys.length <= MAX_PAIRWISE_KEYS) return !someEqualPair(keys);
   return ascending(keys) || distinctHashes(keys);
 }
 
@@ -111,28 +111,28 @@ function intervalsOf(operations: readonly Operation[], found: { meeting: WriteCo
   }
   // Deletes sort first on ties, because a delete that starts at a put's key covers it.
   intervals.sort((a, b) => compareKeys(a.start, b.start) || Number(b.isDelete) - Number(a.isDelete));
-  found.meeting = worse(found.meeting, sweep(intervals));
+  found.meeting = worseConflict(found.meeting, sweep(intervals));
   return intervals;
 }
 
 /** Sweeps sorted intervals and returns the most severe conflict between different operations. */
 function sweep(intervals: readonly Interval[]): WriteConflict {
-  const deletes = new Furthest();
-  const puts = new Furthest();
-  let meeting: WriteConflict = 'disjoint';
+  const deletes = new MaxEndTracker();
+  const puts = new MaxEndTracker();
+  let conflict: WriteConflict = 'disjoint';
   for (const interval of intervals) {
-    if (puts.reaches(interval)) return 'writes';
-    if (deletes.reaches(interval)) {
+    if (puts.overlaps(interval)) return 'writes';
+    if (deletes.overlaps(interval)) {
       if (!interval.isDelete) return 'writes';
-      meeting = 'deletes';
+      conflict = 'deletes';
     }
     (interval.isDelete ? deletes : puts).add(interval);
   }
-  return meeting;
+  return conflict;
 }
 
 /** Tracks the interval with the greatest end, and the runner-up from a different operation. */
-class Furthest {
+class MaxEndTracker {
   private first: Interval | undefined;
   private second: Interval | undefined;
 
@@ -140,7 +140,7 @@ class Furthest {
    * Whether an interval from a different operation extends past the start of `interval`.
    * REQUIRES: intervals are processed in start order.
    */
-  reaches(interval: Interval): boolean {
+  overlaps(interval: Interval): boolean {
     const other = this.first?.item === interval.item ? this.second : this.first;
     return other !== undefined && compareKeys(interval.start, other.end) < 0;
   }
@@ -158,7 +158,7 @@ class Furthest {
   }
 }
 
-function worse(a: WriteConflict, b: WriteConflict): WriteConflict {
+function worseConflict(a: WriteConflict, b: WriteConflict): WriteConflict {
   if (a === 'writes' || b === 'writes') return 'writes';
   return a === 'deletes' ? a : b;
 }

@@ -59,7 +59,7 @@ export interface Bus {
 }
 
 /** Returns the error message for a disconnected bus. */
-export function cutOff({ problem }: Bus): string {
+export function disconnectedMessage({ problem }: Bus): string {
   return `no connection to a NATS server${problem === undefined ? '' : `: ${problem}`}`;
 }
 

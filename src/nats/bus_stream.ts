@@ -13,7 +13,7 @@ import { KvError } from '../errors.ts';
 import type { Timers } from '../ports.ts';
 import { StreamEvents } from '../streams/stream_events.ts';
 import {
-  beginData,
+  allocDataPacket,
   DATA,
   DATA_HEADER_BYTES,
   END,
@@ -40,7 +40,7 @@ export interface BusStreamOptions {
   /** Sends a packet to the other end. */
   readonly send: (packet: Uint8Array) => void;
   /** Called when the stream has closed, to release its ID. */
-  readonly over: () => void;
+  readonly onClosed: () => void;
 }
 
 export class BusStream extends StreamEvents {
@@ -51,16 +51,16 @@ export class BusStream extends StreamEvents {
   #queue: Uint8Array[] = [];
   #queuedBytes = 0;
   #corked = false;
-  #owesDrain = false;
+  #needsDrain = false;
   /** The peer's receive window. 0 until the handshake completes. */
   #sendWindowBytes = 0;
   #sentBytes = 0;
-  #takenBytes = 0;
-  #ending: (() => void) | undefined;
+  #peerAckedBytes = 0;
+  #endCallback: (() => void) | undefined;
   #ended = false;
   #receivedBytes = 0;
-  #usedBytes = 0;
-  #toldBytes = 0;
+  #consumedBytes = 0;
+  #ackedBytes = 0;
   #paused = false;
   /** Chunks received while paused. */
   #unread: Uint8Array[] = [];
@@ -104,7 +104,7 @@ export class BusStream extends StreamEvents {
     this.#queue.push(bytes);
     this.#queuedBytes += bytes.length;
     if (!this.#corked) this.#send();
-    this.#owesDrain ||= this.#queuedBytes > 0;
+    this.#needsDrain ||= this.#queuedBytes > 0;
     return this.#queuedBytes === 0;
   }
 
@@ -118,8 +118,8 @@ export class BusStream extends StreamEvents {
     this.#send();
   }
 
-  end(passedOn: () => void = () => undefined): void {
-    this.#ending ??= passedOn;
+  end(onFlushed: () => void = () => undefined): void {
+    this.#endCallback ??= onFlushed;
     this.#send();
   }
 
@@ -142,9 +142,9 @@ export class BusStream extends StreamEvents {
   }
 
   /** Aborts the stream. Emits `error`, then `close`. */
-  fail(error: Error, tellOtherEnd = true): void {
+  fail(error: Error, notifyPeer = true): void {
     if (this.#destroyed) return;
-    this.#finish(tellOtherEnd ? error.message : undefined);
+    this.#finish(notifyPeer ? error.message : undefined);
     this.emit('error', error);
   }
 
@@ -159,13 +159,13 @@ export class BusStream extends StreamEvents {
         return;
       case TAKEN:
         if (packet.at > this.#sentBytes) this.fail(new KvError('PROTOCOL', 'more was taken than was sent'));
-        else if (packet.at > this.#takenBytes) {
-          this.#takenBytes = packet.at;
+        else if (packet.at > this.#peerAckedBytes) {
+          this.#peerAckedBytes = packet.at;
           this.#send();
         }
         return;
       case END:
-        if (packet.at !== this.#receivedBytes) this.fail(lost(packet.at - this.#receivedBytes));
+        if (packet.at !== this.#receivedBytes) this.fail(dataLossError(packet.at - this.#receivedBytes));
         else {
           this.#remoteEnded = true;
           this.#endIfRead();
@@ -183,11 +183,11 @@ export class BusStream extends StreamEvents {
   #receiveData(at: number, bytes: Uint8Array): void {
     if (at + bytes.length <= this.#receivedBytes) return;
     if (at !== this.#receivedBytes) {
-      this.fail(lost(at - this.#receivedBytes));
+      this.fail(dataLossError(at - this.#receivedBytes));
       return;
     }
     this.#receivedBytes += bytes.length;
-    if (this.#receivedBytes - this.#toldBytes > this.#options.windowBytes)
+    if (this.#receivedBytes - this.#ackedBytes > this.#options.windowBytes)
       this.fail(new KvError('PROTOCOL', 'the other end sent more than its window'));
     else if (this.#paused) this.#unread.push(bytes);
     else this.#deliver(bytes);
@@ -195,11 +195,11 @@ export class BusStream extends StreamEvents {
 
   #deliver(bytes: Uint8Array): void {
     this.emit('data', bytes);
-    this.#usedBytes += bytes.length;
+    this.#consumedBytes += bytes.length;
     const { windowBytes, id } = this.#options;
-    if (this.#destroyed || this.#usedBytes - this.#toldBytes < windowBytes / 4) return;
-    this.#toldBytes = this.#usedBytes;
-    this.#tell(encodeOffset(TAKEN, id, this.#usedBytes));
+    if (this.#destroyed || this.#consumedBytes - this.#ackedBytes < windowBytes / 4) return;
+    this.#ackedBytes = this.#consumedBytes;
+    this.#sendPacket(encodeOffset(TAKEN, id, this.#consumedBytes));
   }
 
   /** Closes both directions once the peer has ended and all data is read, as a socket does. */
@@ -209,39 +209,40 @@ export class BusStream extends StreamEvents {
     this.emit('end');
   }
 
-  #tell(packet: Uint8Array): void {
+  #sendPacket(packet: Uint8Array): void {
     if (!this.#remoteClosed) this.#options.send(packet);
   }
 
   #send(): void {
     const { id, maxPacketBytes } = this.#options;
     while (!this.#corked && !this.#destroyed && this.#queuedBytes > 0) {
-      const room = this.#sendWindowBytes - (this.#sentBytes - this.#takenBytes);
-      const most = Math.min(maxPacketBytes() - DATA_HEADER_BYTES, MAX_DATA_BYTES);
-      const sizeBytes = Math.min(room, most, this.#queuedBytes);
+      const creditBytes = this.#sendWindowBytes - (this.#sentBytes - this.#peerAckedBytes);
+      const maxDataBytes = Math.min(maxPacketBytes() - DATA_HEADER_BYTES, MAX_DATA_BYTES);
+      const sizeBytes = Math.min(creditBytes, maxDataBytes, this.#queuedBytes);
       if (sizeBytes <= 0) return;
-      const packet = beginData(id, this.#sentBytes, sizeBytes);
-      this.#moveInto(packet);
+      const packet = allocDataPacket(id, this.#sentBytes, sizeBytes);
+      this.#fillPacket(packet);
       this.#sentBytes += sizeBytes;
-      this.#tell(packet);
+      this.#sendPacket(packet);
     }
     if (this.#queuedBytes > 0 || this.#destroyed) return;
-    if (this.#owesDrain) {
-      this.#owesDrain = false;
+    if (this.#needsDrain) {
+      this.#needsDrain = false;
       this.emit('drain');
     }
     this.#sendEnd();
   }
 
   #sendEnd(): void {
-    if (this.#ending === undefined || this.#ended || this.#destroyed || this.#sendWindowBytes === 0) return;
+    if (this.#endCallback === undefined || this.#ended || this.#destroyed || this.#sendWindowBytes === 0)
+      return;
     this.#ended = true;
-    this.#tell(encodeOffset(END, this.#options.id, this.#sentBytes));
-    this.#ending();
+    this.#sendPacket(encodeOffset(END, this.#options.id, this.#sentBytes));
+    this.#endCallback();
   }
 
   /** Fills a packet's payload from the front of the send queue. */
-  #moveInto(packet: Uint8Array): void {
+  #fillPacket(packet: Uint8Array): void {
     let at = DATA_HEADER_BYTES;
     let used = 0;
     while (at < packet.length) {
@@ -257,20 +258,21 @@ export class BusStream extends StreamEvents {
   }
 
   /**
-   * Destroys the stream and sends a reset with the reason `tell`. Pass undefined if the peer already knows or
-   * is unreachable.
+   * Destroys the stream and sends a reset with the reason `resetReason`. Pass undefined if the peer already
+   * knows or is unreachable.
    */
-  #finish(tell: string | undefined): void {
+  #finish(resetReason: string | undefined): void {
     if (this.#destroyed) return;
     this.#destroyed = true;
     this.#queue = [];
     this.#queuedBytes = 0;
     this.#unread = [];
-    const { id, over, timers } = this.#options;
-    if (tell !== undefined) this.#tell(encodeReset(id, tell));
-    over();
+    const { id, onClosed, timers } = this.#options;
+    if (resetReason !== undefined) this.#sendPacket(encodeReset(id, resetReason));
+    onClosed();
     timers.soon(() => this.emit('close'));
   }
 }
 
-const lost = (bytes: number): KvError => new KvError('UNAVAILABLE', `${bytes} bytes were lost on the way`);
+const dataLossError = (bytes: number): KvError =>
+  new KvError('UNAVAILABLE', `${bytes} bytes were lost on the way`);

@@ -10,7 +10,7 @@
  */
 import { KvError } from '../errors.ts';
 import type { Ports } from '../ports.ts';
-import { type Bus, type BusMessage, cutOff, isNoResponders } from './bus.ts';
+import { type Bus, type BusMessage, disconnectedMessage, isNoResponders } from './bus.ts';
 import { BusStream } from './bus_stream.ts';
 import {
   decodePacket,
@@ -21,7 +21,7 @@ import {
   OPEN,
   RESET,
   STREAM_VERSION,
-  streamOf,
+  streamIdOf,
 } from './packet.ts';
 
 export interface StreamRoute {
@@ -33,7 +33,7 @@ export interface StreamRoute {
   readonly remote?: string | undefined;
 }
 
-interface Held {
+interface StreamEntry {
   readonly stream: BusStream;
   readonly route: StreamRoute;
 }
@@ -42,29 +42,29 @@ export class BusStreams {
   readonly #bus: Bus;
   readonly #ports: Ports;
   readonly #windowBytes: number;
-  readonly #held = new Map<number, Held>();
-  readonly #forget: () => void;
+  readonly #streams = new Map<number, StreamEntry>();
+  readonly #unsubscribe: () => void;
 
   constructor(bus: Bus, ports: Ports, windowBytes: number) {
     this.#bus = bus;
     this.#ports = ports;
     this.#windowBytes = windowBytes;
-    this.#forget = bus.onChange((connected) => {
+    this.#unsubscribe = bus.onChange((connected) => {
       if (!connected) this.#failAll('the connection to the NATS server was lost');
     });
   }
 
   get size(): number {
-    return this.#held.size;
+    return this.#streams.size;
   }
 
   /** Opens a stream to the subscriber of `route.to`. The stream emits `connect` after the handshake. */
   dial(route: StreamRoute): BusStream {
     const id = this.#ports.random.bytes(ID_BYTES).reduce((number, byte) => number * 256 + byte, 0);
-    const stream = this.#hold(id, { ...route });
+    const stream = this.#createStream(id, { ...route });
     if (this.#bus.connected) this.#publish(route, encodeOpen(id, this.#windowBytes));
     else {
-      const error = new KvError('UNAVAILABLE', cutOff(this.#bus));
+      const error = new KvError('UNAVAILABLE', disconnectedMessage(this.#bus));
       this.#ports.timers.soon(() => stream.fail(error, false));
     }
     return stream;
@@ -77,20 +77,20 @@ export class BusStreams {
    */
   receive(message: BusMessage, from: string, accept?: (stream: BusStream) => void, remote?: string): void {
     if (isNoResponders(message)) {
-      for (const { stream, route } of [...this.#held.values()])
+      for (const { stream, route } of [...this.#streams.values()])
         if (route.from === message.subject)
           stream.fail(new KvError('UNAVAILABLE', `nobody listens at ${route.to}`), false);
       return;
     }
     const { data, reply } = message;
-    const id = streamOf(data);
+    const id = streamIdOf(data);
     const packet = decodePacket(data);
-    const held = this.#held.get(id);
-    if (held !== undefined) {
-      if (held.route.remote !== remote) return;
+    const entry = this.#streams.get(id);
+    if (entry !== undefined) {
+      if (entry.route.remote !== remote) return;
       // Pin a stream dialed to "any node" to the node that replied. The other nodes do not know it.
-      if (reply !== undefined) held.route.to = reply;
-      held.stream.receive(packet);
+      if (reply !== undefined) entry.route.to = reply;
+      entry.stream.receive(packet);
       return;
     }
     if (reply === undefined || packet.kind === RESET) return;
@@ -100,7 +100,7 @@ export class BusStreams {
     } else if (packet.version !== STREAM_VERSION) {
       this.#publish(route, encodeReset(id, `streams have version ${STREAM_VERSION}, not ${packet.version}`));
     } else {
-      const stream = this.#hold(id, route);
+      const stream = this.#createStream(id, route);
       this.#publish(route, encodeOpened(id, this.#windowBytes));
       accept(stream);
       stream.opened(packet.windowBytes);
@@ -108,11 +108,11 @@ export class BusStreams {
   }
 
   close(): void {
-    this.#forget();
-    for (const { stream } of [...this.#held.values()]) stream.destroy();
+    this.#unsubscribe();
+    for (const { stream } of [...this.#streams.values()]) stream.destroy();
   }
 
-  #hold(id: number, route: StreamRoute): BusStream {
+  #createStream(id: number, route: StreamRoute): BusStream {
     const stream = new BusStream({
       id,
       remoteAddress: route.remote,
@@ -120,9 +120,9 @@ export class BusStreams {
       windowBytes: this.#windowBytes,
       maxPacketBytes: () => this.#bus.maxPayloadBytes,
       send: (packet) => this.#publish(route, packet),
-      over: () => this.#held.delete(id),
+      onClosed: () => this.#streams.delete(id),
     });
-    this.#held.set(id, { stream, route });
+    this.#streams.set(id, { stream, route });
     return stream;
   }
 
@@ -131,6 +131,7 @@ export class BusStreams {
   }
 
   #failAll(reason: string): void {
-    for (const { stream } of [...this.#held.values()]) stream.fail(new KvError('UNAVAILABLE', reason), false);
+    for (const { stream } of [...this.#streams.values()])
+      stream.fail(new KvError('UNAVAILABLE', reason), false);
   }
 }

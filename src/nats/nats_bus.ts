@@ -18,24 +18,24 @@ export interface NatsBusOptions extends NatsOptions {
   readonly name: string;
   readonly ports: Ports;
   /** Receives connection events and errors for logging. */
-  readonly report?: ((message: string, facts: Readonly<Record<string, unknown>>) => void) | undefined;
+  readonly report?: ((message: string, fields: Readonly<Record<string, unknown>>) => void) | undefined;
 }
 
 /**
  * Not a literal in the import, so that bundlers do not add the library to every program that uses the client.
  */
 const LIBRARY: string = '@nats-io/transport-node';
-const FIRST_PAUSE_MS = 100;
-const MAX_PAUSE_MS = 2_000;
-const REFUSED_PAUSE_MS = 2_000;
+const INITIAL_BACKOFF_MS = 100;
+const MAX_BACKOFF_MS = 2_000;
+const RESUBSCRIBE_DELAY_MS = 2_000;
 const MAX_REPORTED = 100;
-const DRAIN_MS = 2_000;
+const DRAIN_TIMEOUT_MS = 2_000;
 /** The NATS server's default `max_payload`, assumed until a connection exists. */
-const USUAL_PAYLOAD_BYTES = 1024 * 1024;
+const DEFAULT_MAX_PAYLOAD_BYTES = 1024 * 1024;
 /** Payload space reserved for headers and their framing. */
 const HEADERS_BYTES = 4 * 1024;
 
-interface Held {
+interface SubscriptionEntry {
   readonly subject: string;
   readonly queue: string | undefined;
   readonly receive: (message: BusMessage) => void;
@@ -44,7 +44,7 @@ interface Held {
 
 export class NatsBus implements Bus {
   readonly #options: NatsBusOptions;
-  readonly #subscriptions = new Set<Held>();
+  readonly #subscriptions = new Set<SubscriptionEntry>();
   readonly #listeners = new Set<(connected: boolean) => void>();
   #headers: (() => MsgHdrs) | undefined;
   #connection: NatsConnection | undefined;
@@ -70,7 +70,7 @@ export class NatsBus implements Bus {
   }
 
   get maxPayloadBytes(): number {
-    return (this.#connection?.info?.max_payload ?? USUAL_PAYLOAD_BYTES) - HEADERS_BYTES;
+    return (this.#connection?.info?.max_payload ?? DEFAULT_MAX_PAYLOAD_BYTES) - HEADERS_BYTES;
   }
 
   publish(subject: string, data: Uint8Array, { reply, headers }: PublishOptions = {}): void {
@@ -90,17 +90,17 @@ export class NatsBus implements Bus {
   }
 
   subscribe(subject: string, receive: (message: BusMessage) => void, queue?: string): BusSubscription {
-    const held: Held = { subject, queue, receive, subscription: undefined };
-    this.#subscriptions.add(held);
-    this.#subscribe(held);
+    const entry: SubscriptionEntry = { subject, queue, receive, subscription: undefined };
+    this.#subscriptions.add(entry);
+    this.#subscribe(entry);
     return {
       close: () => {
-        this.#subscriptions.delete(held);
-        held.subscription?.unsubscribe();
+        this.#subscriptions.delete(entry);
+        entry.subscription?.unsubscribe();
       },
       drain: async () => {
-        this.#subscriptions.delete(held);
-        const { subscription } = held;
+        this.#subscriptions.delete(entry);
+        const { subscription } = entry;
         if (subscription === undefined || subscription.isClosed()) return;
         // While disconnected, no messages are in flight. Unsubscribe, or the library would resubscribe on
         // reconnect.
@@ -123,11 +123,11 @@ export class NatsBus implements Bus {
     this.#wake();
     if (connection !== undefined) {
       // An unresponsive server must not block the close.
-      const bound = this.#options.ports.timers.after(DRAIN_MS, () => void connection.close());
+      const drainTimer = this.#options.ports.timers.after(DRAIN_TIMEOUT_MS, () => void connection.close());
       await (this.#connected ? connection.drain() : connection.close()).catch((error: unknown) =>
         this.#report('the connection to the NATS server did not end in good order', { error }),
       );
-      bound.cancel();
+      drainTimer.cancel();
     }
     await this.#running;
   }
@@ -145,14 +145,14 @@ export class NatsBus implements Bus {
         const connection = await library.connect(connectionOptions(library, this.#options, name));
         failures = 0;
         if (this.#closed) return await connection.close();
-        await this.#use(connection);
+        await this.#serveConnection(connection);
       } catch (error) {
         this.#fail(error);
       }
       if (this.#closed) return;
-      const fullMs = Math.min(MAX_PAUSE_MS, FIRST_PAUSE_MS * 2 ** Math.min(failures, 10));
+      const backoffMs = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures, 10));
       await new Promise<void>((resolve) => {
-        const timer = ports.timers.after(fullMs * (0.5 + ports.random.next() / 2), resolve);
+        const timer = ports.timers.after(backoffMs * (0.5 + ports.random.next() / 2), resolve);
         this.#wake = () => {
           timer.cancel();
           resolve();
@@ -162,42 +162,42 @@ export class NatsBus implements Bus {
   }
 
   /** Serves a connection until it is permanently closed. */
-  async #use(connection: NatsConnection): Promise<void> {
+  async #serveConnection(connection: NatsConnection): Promise<void> {
     this.#connection = connection;
-    for (const held of this.#subscriptions) this.#subscribe(held);
+    for (const entry of this.#subscriptions) this.#subscribe(entry);
     const statuses = connection.status();
-    this.#change(true);
-    for await (const status of statuses) this.#heard(status);
+    this.#setConnected(true);
+    for await (const status of statuses) this.#onStatus(status);
     const error = await connection.closed();
     this.#connection = undefined;
-    this.#change(false);
-    for (const held of this.#subscriptions) held.subscription = undefined;
+    this.#setConnected(false);
+    for (const entry of this.#subscriptions) entry.subscription = undefined;
     if (error !== undefined && !this.#closed) throw error;
   }
 
-  #heard(status: Status): void {
+  #onStatus(status: Status): void {
     switch (status.type) {
       case 'disconnect':
         this.#problem = `${status.server} was lost`;
-        this.#change(false);
+        this.#setConnected(false);
         return;
       case 'reconnect':
-        this.#change(true);
+        this.#setConnected(true);
         return;
       case 'error':
         this.#fail(status.error);
     }
   }
 
-  #change(connected: boolean): void {
+  #setConnected(connected: boolean): void {
     if (this.#connected === connected) return;
     this.#connected = connected;
-    const facts = { server: this.#connection?.getServer() };
+    const fields = { server: this.#connection?.getServer() };
     if (connected) {
       this.#problem = undefined;
       this.#reported.clear();
-      this.#report('connected to the NATS server', facts);
-    } else if (!this.#closed) this.#report('cut off from the NATS server; trying again', facts);
+      this.#report('connected to the NATS server', fields);
+    } else if (!this.#closed) this.#report('cut off from the NATS server; trying again', fields);
     for (const listener of [...this.#listeners]) listener(connected);
   }
 
@@ -210,14 +210,14 @@ export class NatsBus implements Bus {
     this.#report(`the NATS server: ${problem}`, { error });
   }
 
-  #subscribe(held: Held): void {
+  #subscribe(entry: SubscriptionEntry): void {
     const connection = this.#connection;
     if (connection === undefined || connection.isClosed() || connection.isDraining()) return;
-    const { subject, queue, receive } = held;
-    held.subscription = connection.subscribe(subject, {
+    const { subject, queue, receive } = entry;
+    entry.subscription = connection.subscribe(subject, {
       ...(queue === undefined ? {} : { queue }),
       callback: (error: Error | null, message: Msg): void => {
-        if (error !== null) this.#refused(held, error);
+        if (error !== null) this.#onSubscribeError(entry, error);
         else this.#deliver(receive, message);
       },
     });
@@ -226,7 +226,7 @@ export class NatsBus implements Bus {
   #deliver(receive: (message: BusMessage) => void, message: BusMessage): void {
     // The library can deliver messages before it reports the reconnect. Mark the bus connected so that
     // replies are sent.
-    this.#change(true);
+    this.#setConnected(true);
     try {
       receive(message);
     } catch (error) {
@@ -235,14 +235,14 @@ export class NatsBus implements Bus {
     }
   }
 
-  #refused(held: Held, error: Error): void {
+  #onSubscribeError(entry: SubscriptionEntry, error: Error): void {
     this.#fail(new KvError('PERMISSION_DENIED', error.message, { cause: error }));
-    this.#options.ports.timers.after(REFUSED_PAUSE_MS, () => {
-      if (this.#subscriptions.has(held) && !this.#closed) this.#subscribe(held);
+    this.#options.ports.timers.after(RESUBSCRIBE_DELAY_MS, () => {
+      if (this.#subscriptions.has(entry) && !this.#closed) this.#subscribe(entry);
     });
   }
 
-  #report(message: string, facts: Readonly<Record<string, unknown>>): void {
-    this.#options.report?.(message, facts);
+  #report(message: string, fields: Readonly<Record<string, unknown>>): void {
+    this.#options.report?.(message, fields);
   }
 }

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import type { NodeConnectionOptions, TlsOptions } from '@nats-io/transport-node';
 import { KvError } from '../errors.ts';
 import { readSecretFile } from '../foundation/secret_file.ts';
-import { savedText } from '../foundation/text_file.ts';
+import { decodeTextFile } from '../foundation/text_file.ts';
 import { type ServerCredentials, splitServers } from './server_url.ts';
 
 export interface NatsOptions {
@@ -45,12 +45,13 @@ export function connectionOptions(
 ): NodeConnectionOptions {
   const { nkeyFile, credentialsFile } = options;
   const { servers, credentials } = splitServers(options.servers);
-  const { user, password, token } = namedBy(options) ?? credentials;
+  const { user, password, token } = explicitCredentials(options) ?? credentials;
   const usesTls = (options.tlsCaFile ?? options.tlsCertFile ?? options.tlsKeyFile) !== undefined;
   const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
   const authenticator = [];
-  if (credentialsFile !== undefined) authenticator.push(credsAuthenticator(bytes(textAt(credentialsFile))));
-  if (nkeyFile !== undefined) authenticator.push(nkeyAuthenticator(bytes(textAt(nkeyFile).trim())));
+  if (credentialsFile !== undefined)
+    authenticator.push(credsAuthenticator(bytes(readTextFile(credentialsFile))));
+  if (nkeyFile !== undefined) authenticator.push(nkeyAuthenticator(bytes(readTextFile(nkeyFile).trim())));
   return {
     servers,
     name,
@@ -80,8 +81,8 @@ function tlsOptions({ tlsCaFile, tlsCertFile, tlsKeyFile }: NatsOptions): TlsOpt
   const tls: TlsOptions & { readonly minVersion: string } = { minVersion: 'TLSv1.3' };
   for (const [name, path] of Object.entries(files)) {
     if (path === undefined) continue;
-    Object.defineProperty(tls, name, { enumerable: true, get: () => textAt(path) });
-    textAt(path);
+    Object.defineProperty(tls, name, { enumerable: true, get: () => readTextFile(path) });
+    readTextFile(path);
   }
   return tls;
 }
@@ -90,7 +91,7 @@ function tlsOptions({ tlsCaFile, tlsCertFile, tlsKeyFile }: NatsOptions): TlsOpt
  * Returns the credentials set in the options rather than in server URLs, or undefined if there are none.
  * @throws KvError CONFIG_INVALID
  */
-function namedBy(options: NatsOptions): ServerCredentials | undefined {
+function explicitCredentials(options: NatsOptions): ServerCredentials | undefined {
   const { user, passwordFile, tokenFile, nkeyFile, credentialsFile } = options;
   if ((user ?? options.token ?? tokenFile ?? nkeyFile ?? credentialsFile) === undefined) return undefined;
   const password = passwordFile === undefined ? options.password : readSecretFile(passwordFile);
@@ -98,9 +99,9 @@ function namedBy(options: NatsOptions): ServerCredentials | undefined {
   return { user, password, token };
 }
 
-function textAt(path: string): string {
+function readTextFile(path: string): string {
   try {
-    return savedText(readFileSync(path)).replaceAll('\r\n', '\n');
+    return decodeTextFile(readFileSync(path)).replaceAll('\r\n', '\n');
   } catch (cause) {
     throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause });
   }

@@ -22,9 +22,9 @@ export const END = 5;
 export const RESET = 6;
 
 const OFFSET_BYTES = 6;
-const BODY_AT = 1 + ID_BYTES;
+const BODY_OFFSET = 1 + ID_BYTES;
 /** Offset of the payload in a data packet. */
-export const DATA_HEADER_BYTES = BODY_AT + OFFSET_BYTES;
+export const DATA_HEADER_BYTES = BODY_OFFSET + OFFSET_BYTES;
 const MAX_REASON_BYTES = 256;
 
 export type Packet =
@@ -38,8 +38,8 @@ export type Packet =
  * Returns a packet's stream ID.
  * @throws KvError PROTOCOL if the packet is too short
  */
-export function streamOf(packet: Uint8Array): number {
-  if (packet.length < BODY_AT) throw malformed(packet);
+export function streamIdOf(packet: Uint8Array): number {
+  if (packet.length < BODY_OFFSET) throw malformed(packet);
   return viewOf(packet).readUIntLE(1, ID_BYTES);
 }
 
@@ -47,62 +47,66 @@ export function streamOf(packet: Uint8Array): number {
 export function decodePacket(packet: Uint8Array): Packet {
   const view = viewOf(packet);
   const kind = packet[0];
-  const bodyBytes = packet.length - BODY_AT;
+  const bodyBytes = packet.length - BODY_OFFSET;
   switch (kind) {
     case OPEN:
       if (bodyBytes < 5) break;
-      return { kind, version: view[BODY_AT]!, windowBytes: view.readUInt32LE(BODY_AT + 1) };
+      return { kind, version: view[BODY_OFFSET]!, windowBytes: view.readUInt32LE(BODY_OFFSET + 1) };
     case OPENED:
       if (bodyBytes < 4) break;
-      return { kind, windowBytes: view.readUInt32LE(BODY_AT) };
+      return { kind, windowBytes: view.readUInt32LE(BODY_OFFSET) };
     case DATA:
       if (bodyBytes <= OFFSET_BYTES) break;
-      return { kind, at: view.readUIntLE(BODY_AT, OFFSET_BYTES), bytes: packet.subarray(DATA_HEADER_BYTES) };
+      return {
+        kind,
+        at: view.readUIntLE(BODY_OFFSET, OFFSET_BYTES),
+        bytes: packet.subarray(DATA_HEADER_BYTES),
+      };
     case TAKEN:
     case END:
       if (bodyBytes !== OFFSET_BYTES) break;
-      return { kind, at: view.readUIntLE(BODY_AT, OFFSET_BYTES) };
+      return { kind, at: view.readUIntLE(BODY_OFFSET, OFFSET_BYTES) };
     case RESET:
-      return { kind, reason: view.toString('utf8', BODY_AT, BODY_AT + MAX_REASON_BYTES) };
+      return { kind, reason: view.toString('utf8', BODY_OFFSET, BODY_OFFSET + MAX_REASON_BYTES) };
   }
   throw malformed(packet);
 }
 
 export function encodeOpen(stream: number, windowBytes: number): Buffer {
-  const packet = begin(OPEN, stream, 5);
-  packet[BODY_AT] = STREAM_VERSION;
-  packet.writeUInt32LE(windowBytes, BODY_AT + 1);
+  const packet = allocPacket(OPEN, stream, 5);
+  packet[BODY_OFFSET] = STREAM_VERSION;
+  packet.writeUInt32LE(windowBytes, BODY_OFFSET + 1);
   return packet;
 }
 
 export function encodeOpened(stream: number, windowBytes: number): Buffer {
-  const packet = begin(OPENED, stream, 4);
-  packet.writeUInt32LE(windowBytes, BODY_AT);
+  const packet = allocPacket(OPENED, stream, 4);
+  packet.writeUInt32LE(windowBytes, BODY_OFFSET);
   return packet;
 }
 
 /** Allocates a data packet. The caller writes `sizeBytes` of payload at offset `DATA_HEADER_BYTES`. */
-export function beginData(stream: number, at: number, sizeBytes: number): Buffer {
-  const packet = begin(DATA, stream, OFFSET_BYTES + sizeBytes);
-  packet.writeUIntLE(at, BODY_AT, OFFSET_BYTES);
+export function allocDataPacket(stream: number, at: number, sizeBytes: number): Buffer {
+  const packet = allocPacket(DATA, stream, OFFSET_BYTES + sizeBytes);
+  packet.writeUIntLE(at, BODY_OFFSET, OFFSET_BYTES);
   return packet;
 }
 
 export function encodeOffset(kind: typeof TAKEN | typeof END, stream: number, at: number): Buffer {
-  const packet = begin(kind, stream, OFFSET_BYTES);
-  packet.writeUIntLE(at, BODY_AT, OFFSET_BYTES);
+  const packet = allocPacket(kind, stream, OFFSET_BYTES);
+  packet.writeUIntLE(at, BODY_OFFSET, OFFSET_BYTES);
   return packet;
 }
 
 export function encodeReset(stream: number, reason: string): Buffer {
   const text = Buffer.from(reason).subarray(0, MAX_REASON_BYTES);
-  const packet = begin(RESET, stream, text.length);
-  packet.set(text, BODY_AT);
+  const packet = allocPacket(RESET, stream, text.length);
+  packet.set(text, BODY_OFFSET);
   return packet;
 }
 
-function begin(kind: number, stream: number, bodyBytes: number): Buffer {
-  const packet = Buffer.allocUnsafe(BODY_AT + bodyBytes);
+function allocPacket(kind: number, stream: number, bodyBytes: number): Buffer {
+  const packet = Buffer.allocUnsafe(BODY_OFFSET + bodyBytes);
   packet[0] = kind;
   packet.writeUIntLE(stream, 1, ID_BYTES);
   return packet;

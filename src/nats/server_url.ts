@@ -15,22 +15,22 @@ const WITH_CREDENTIALS = /^([a-z][\w+.-]*:\/\/)?(.*)@([^@]*)$/is;
  * Returns the URLs without credentials, and the first credentials found. A client uses the same credentials
  * for all servers.
  */
-export function splitServers(given: readonly string[]): {
+export function splitServers(urls: readonly string[]): {
   readonly servers: string[];
   readonly credentials: ServerCredentials;
 } {
-  const parts = given.map((server) => WITH_CREDENTIALS.exec(server.trim()));
+  const parts = urls.map((server) => WITH_CREDENTIALS.exec(server.trim()));
   const found = parts.find((part) => part !== null)?.[2];
   return {
-    servers: given.map((server, at) => {
+    servers: urls.map((server, at) => {
       const part = parts[at];
       return part == null ? server : `${part[1] ?? ''}${part[3]}`;
     }),
-    credentials: found === undefined ? {} : credentialsIn(found),
+    credentials: found === undefined ? {} : parseCredentials(found),
   };
 }
 
-function credentialsIn(text: string): ServerCredentials {
+function parseCredentials(text: string): ServerCredentials {
   const colon = text.indexOf(':');
   if (colon < 0) return { token: decoded(text) };
   return { user: decoded(text.slice(0, colon)), password: decoded(text.slice(colon + 1)) };

@@ -26,10 +26,10 @@ export function isInbox(reply: string | undefined): reply is string {
 }
 
 export function subjectsOf(cluster: string): Subjects {
-  const own = `kvorum.${cluster}`;
-  const call = (name: string): string => `${own}.v1.${name}`;
+  const prefix = `kvorum.${cluster}`;
+  const call = (name: string): string => `${prefix}.v1.${name}`;
   return {
-    peer: (to, from) => `${own}.raft.${to}.${from}`,
+    peer: (to, from) => `${prefix}.raft.${to}.${from}`,
     call,
     acknowledgement: (nodeId, id, message) => call(`ack.${nodeId}.${id}.${message}`),
     stream: (nodeId) => call(nodeId === undefined ? 'stream' : `stream.${nodeId}`),

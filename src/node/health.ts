@@ -5,7 +5,7 @@ import type { RaftCore } from '../raft/types.ts';
 import type { EngineStats } from '../storage/engine/engine_port.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
 import type { NodeStorage } from './directory/node_storage.ts';
-import { type EndReason, failedFor, STOPPING } from './stop_reason.ts';
+import { failureReason, STOPPING, type StopReason } from './stop_reason.ts';
 
 export interface HealthOptions {
   readonly storage: NodeStorage;
@@ -30,10 +30,10 @@ export class Health {
   /** 'ok', or the code of the condition that blocks writes. */
   state = 'ok';
   /** Builds the error for aborted calls. Changes once, when the node fails. */
-  endReason: EndReason = STOPPING;
+  endReason: StopReason = STOPPING;
   /** Metrics that other components add to the status. */
   readonly metrics: MetricsSource[] = [];
-  #onReserve = false;
+  #usingReserve = false;
 
   constructor(options: HealthOptions) {
     this.#options = options;
@@ -42,37 +42,37 @@ export class Health {
   }
 
   /** Records a permanent node failure. */
-  failed(error: KvError): void {
+  markFailed(error: KvError): void {
     this.state = error.code;
-    this.endReason = failedFor(error, this.#options.embedded === true);
+    this.endReason = failureReason(error, this.#options.embedded === true);
   }
 
   /** Records that flushed data is corrupt or has been repaired. */
-  damaged(is: boolean): void {
-    if (is) this.state = 'CORRUPT';
+  setDamaged(isDamaged: boolean): void {
+    if (isDamaged) this.state = 'CORRUPT';
     else if (this.state === 'CORRUPT') this.state = 'ok';
   }
 
   /** Whether the log can append `bytes` and memtables can flush. Also updates and logs the NO_SPACE state. */
-  hasRoom(bytes: number): boolean {
+  hasSpace(bytes: number): boolean {
     const { storage } = this.#options;
-    const room = storage.log.hasRoom(bytes) && !storage.engine.noSpace;
-    this.#notice(room && !this.#onReserve);
-    return room;
+    const hasFreeSpace = storage.log.hasSpace(bytes) && !storage.engine.noSpace;
+    this.#updateSpaceState(hasFreeSpace && !this.#usingReserve);
+    return hasFreeSpace;
   }
 
   /** Called when the node starts or stops using its disk reserve (disk_reserve.ts). */
   reserveReleased(released: boolean): void {
-    this.#onReserve = released;
-    if (released) this.#notice(false);
-    else this.hasRoom(0);
+    this.#usingReserve = released;
+    if (released) this.#updateSpaceState(false);
+    else this.hasSpace(0);
   }
 
-  #notice(room: boolean): void {
+  #updateSpaceState(hasFreeSpace: boolean): void {
     const { logger } = this.#options;
-    if (room !== (this.state === 'NO_SPACE') || this.state === 'CORRUPT') return;
-    this.state = room ? 'ok' : 'NO_SPACE';
-    if (room) logger.info('there is room on the disk again: writes go on');
+    if (hasFreeSpace !== (this.state === 'NO_SPACE') || this.state === 'CORRUPT') return;
+    this.state = hasFreeSpace ? 'ok' : 'NO_SPACE';
+    if (hasFreeSpace) logger.info('there is room on the disk again: writes go on');
     else
       logger.error(
         'the disk is full: no writes until there is room, but for deletes where a reserve is left',

@@ -6,7 +6,7 @@
 import { asCluster } from '../wire/commands/as_user.ts';
 import { encodeCommand } from '../wire/commands/command_codec.ts';
 import { ArchiveHold } from './background/archive_hold.ts';
-import { ClusterRoom } from './background/cluster_room.ts';
+import { ClusterSpace } from './background/cluster_space.ts';
 import { LeaderDuties, type LeaderDutiesOptions } from './background/leader_duties.ts';
 import { MaintenanceDuties } from './background/maintenance_duties.ts';
 import { MemberStatuses } from './background/member_statuses.ts';
@@ -14,27 +14,30 @@ import { Repair, type RepairOptions } from './background/repair.ts';
 import type { Forwarding } from './calls/forwarding.ts';
 import { type MaintenanceOptions, MaintenanceService } from './calls/maintenance_service.ts';
 import type { Membership } from './calls/membership.ts';
-import { QuotaCount } from './calls/quota_count.ts';
+import { QuotaCounter } from './calls/quota_counter.ts';
 import { LogPages } from './calls/reads/log_pages.ts';
 import { DiskReserve } from './directory/disk_reserve.ts';
 import type { NodeStorage } from './directory/node_storage.ts';
 import { makeMemberDuties } from './member_duties.ts';
 import type { NodeOptions } from './node_options.ts';
-import { largestPiece } from './replication/fitted_sizes.ts';
+import { largestUnitBytes } from './replication/fitted_sizes.ts';
 import type { ReplicationParts } from './replication/replication_parts.ts';
 import { FeatureGate, type FeatureGateOptions } from './upgrade/feature_gate.ts';
-import { KNOWN_LEVEL } from './upgrade/features.ts';
+import { SUPPORTED_LEVEL } from './upgrade/features.ts';
 
 /** Required working space, as a multiple of the largest unit in which disk space is allocated and freed. */
-const WORKING_PIECES = 3;
+const WORKING_SPACE_FACTOR = 3;
 
 export interface MaintenanceParts {
   readonly maintenance: MaintenanceService;
   readonly maintenanceDuties: MaintenanceDuties;
 }
 
-type Wiring = Pick<MaintenanceOptions, 'rpc' | 'pinnedRevisions' | 'replaced' | 'checkOpen' | 'write'> & {
-  readonly isShortOfRoom: () => boolean;
+type Wiring = Pick<
+  MaintenanceOptions,
+  'rpc' | 'pinnedRevisions' | 'pendingInstall' | 'checkOpen' | 'write'
+> & {
+  readonly isLowOnSpace: () => boolean;
   readonly forwarding: Forwarding;
   readonly membership: Membership;
 };
@@ -51,7 +54,7 @@ export function makeMaintenance(
   const { requestTimeoutMs, hashIntervalMs } = config.node;
   const { clock, timers } = ports;
   const shared = { ...wiring, engine, stateMachine, applier, waiters, raft, snapshots, clock, timers };
-  const warn = (message: string, facts: Record<string, unknown>): void => logger.warn(message, facts);
+  const warn = (message: string, fields: Record<string, unknown>): void => logger.warn(message, fields);
   const { log } = storage;
   const { retainLogBytes: maxBytes } = config.backup;
   const hold = new ArchiveHold({ disk, path, clock, maxBytes, logBytes: () => log.sizeBytes(), warn });
@@ -67,31 +70,31 @@ export function makeMaintenance(
       return wiring.forwarding.write(bytes, deadlineMs);
     },
   });
-  const quotaCount = new QuotaCount({
+  const quotaCount = new QuotaCounter({
     ...shared,
-    leads: () => raft.role === 'leader' && !replication.readyLoop.failed,
+    isLeader: () => raft.role === 'leader' && !replication.readyLoop.failed,
     propose: (command) => replication.readyLoop.propose(command, clock.monotonicMs() + requestTimeoutMs),
     warn,
   });
   const statuses = new MemberStatuses({
     clock,
-    ask: () =>
+    fetchStatuses: () =>
       wiring.forwarding.clusterStatus(replication.health.status(), clock.monotonicMs() + requestTimeoutMs),
   });
-  const room = new ClusterRoom({
+  const clusterSpace = new ClusterSpace({
     raft,
     clock,
-    isShortOfRoom: wiring.isShortOfRoom,
+    isLowOnSpace: wiring.isLowOnSpace,
     statuses,
     schedule: () => replication.readyLoop.schedule(),
-    info: (message, facts) => logger.info(message, facts),
+    info: (message, fields) => logger.info(message, fields),
   });
   const maintenanceDuties = new MaintenanceDuties({
     nodeId: identity.nodeId,
     stateMachine,
     clock,
-    room,
-    changeAlarm: (action, alarm) => maintenance.changeOwnAlarm(action, alarm),
+    room: clusterSpace,
+    changeAlarm: (action, alarm) => maintenance.changeAlarmAsCluster(action, alarm),
     hashIntervalMs,
     compare: () => maintenance.clusterHash(),
     countQuotas: () => quotaCount.run(),
@@ -105,7 +108,7 @@ export function makeLeaderDuties(
   { ports, config, logger, embedded }: NodeOptions,
   { engine, stateMachine }: NodeStorage,
   { readyLoop, storeClock }: ReplicationParts,
-  wiring: Pick<LeaderDutiesOptions, 'alone' | 'lowestPin'> & { readonly diskReserve: DiskReserve },
+  wiring: Pick<LeaderDutiesOptions, 'isSingleNode' | 'lowestPin'> & { readonly diskReserve: DiskReserve },
 ): LeaderDuties {
   const { clock } = ports;
   const { tickMs, electionTicks } = config.raft;
@@ -113,7 +116,7 @@ export function makeLeaderDuties(
     ...{ ...wiring, engine, stateMachine, clock, storeClock },
     leaseGraceMs: embedded === true ? 0 : electionTicks * tickMs,
     history: config.node,
-    isShortOfRoom: () => wiring.diskReserve.released,
+    isLowOnSpace: () => wiring.diskReserve.released,
     spareBytes: () => wiring.diskReserve.spareBytes,
     propose: (command) => readyLoop.propose(command, clock.monotonicMs() + config.node.requestTimeoutMs),
     warn: (message, error) => logger.warn(message, { error }),
@@ -134,10 +137,12 @@ export function makeDiskReserve(
     neededBytes: () => {
       const { sizeBytes, largestFileBytes = 0 } = engine.stats().tree;
       // Covers a flush plus either a two-table merge or log space that is freed only in whole segments.
-      const piece = Math.max(largestPiece(storage), largestFileBytes);
-      return WORKING_PIECES * Math.min(piece, sizeBytes + log.sizeBytes()) + storage.preallocateBytes;
+      const unitBytes = Math.max(largestUnitBytes(storage), largestFileBytes);
+      return (
+        WORKING_SPACE_FACTOR * Math.min(unitBytes, sizeBytes + log.sizeBytes()) + storage.preallocateBytes
+      );
     },
-    borrowedBytes: () => engine.stats().tree.borrowedBytes ?? 0,
+    compactionTempBytes: () => engine.stats().tree.compactionTempBytes ?? 0,
     writtenBytes: () => applier.appliedBytes,
     gate: engine.room,
     isFull: () => engine.noSpace || log.diskFull,
@@ -150,14 +155,14 @@ export function makeRepair(
   { ports, logger }: NodeOptions,
   storage: NodeStorage,
   replication: ReplicationParts,
-  wiring: Pick<RepairOptions, 'rpc' | 'stepAside' | 'onFailure'>,
+  wiring: Pick<RepairOptions, 'rpc' | 'transferLeadership' | 'onFailure'>,
 ): Repair {
   return new Repair({
     ...{ ...wiring, ...replication, timers: ports.timers, logger },
     log: storage.log,
     store: storage.snapshots,
     restore: replication.readyLoop.restore,
-    onState: (damaged) => replication.health.damaged(damaged),
+    onState: (damaged) => replication.health.setDamaged(damaged),
   });
 }
 
@@ -165,11 +170,11 @@ export function makeFeatureGate(
   { ports, config, logger, version }: NodeOptions,
   { engine, stateMachine, firstLevel }: NodeStorage,
   replication: ReplicationParts,
-  wiring: Pick<FeatureGateOptions, 'rpc' | 'replaced'>,
+  wiring: Pick<FeatureGateOptions, 'rpc' | 'pendingInstall'>,
 ): FeatureGate {
   return new FeatureGate({
     ...{ ...wiring, ...replication, engine, stateMachine, logger, clock: ports.clock },
-    own: { release: version, level: KNOWN_LEVEL, firstLevel },
+    own: { release: version, level: SUPPORTED_LEVEL, firstLevel },
     finish: config.upgrade.finish,
     requestTimeoutMs: config.node.requestTimeoutMs,
     propose: (command, deadlineMs) =>

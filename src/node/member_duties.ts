@@ -2,7 +2,7 @@
  * Wires up the leader's automatic member management: replacing dead voters (member_replacement.ts) and moving
  * leadership by priority (leader_placement.ts).
  */
-import { conditionMetrics, priorityMetrics } from '../service/member_metrics.ts';
+import { memberHealthMetrics, priorityMetrics } from '../service/member_metrics.ts';
 import { LeaderPlacement } from './background/leader_placement.ts';
 import { MemberReplacement } from './background/member_replacement.ts';
 import { MemberSilence } from './background/member_silence.ts';
@@ -12,7 +12,7 @@ import type { NodeOptions } from './node_options.ts';
 import type { ReplicationParts } from './replication/replication_parts.ts';
 
 /** Timeout for a replacement. A joint change takes two log entries and blocks no other calls. */
-const REPLACE_MS = 10_000;
+const REPLACE_TIMEOUT_MS = 10_000;
 
 export function makeMemberDuties(
   { ports: { clock }, config, logger, onReplaced }: NodeOptions,
@@ -32,17 +32,17 @@ export function makeMemberDuties(
     ...shared,
     config: config.membership,
     electionMs: config.raft.tickMs * config.raft.electionTicks,
-    replace: (id, by) => membership.replace(id, by, clock.monotonicMs() + REPLACE_MS),
+    replace: (id, by) => membership.replace(id, by, clock.monotonicMs() + REPLACE_TIMEOUT_MS),
     onReplaced: (change) => onReplaced?.(change),
   });
   membership.rankSuccessor = (id) => placement.rank(id);
   health.metrics.push(() => ({
     ...priorityMetrics(config.membership.priority),
-    ...conditionMetrics(replacement.waiters()),
+    ...memberHealthMetrics(replacement.memberConditions()),
   }));
   return {
     run() {
-      silence.look(raft.status(), clock.monotonicMs());
+      silence.update(raft.status(), clock.monotonicMs());
       replacement.run();
       placement.run();
     },

@@ -4,11 +4,13 @@
  * Invariants: there is no module state, so nodes can share a process. `stop` releases all timers, handles and
  * locks. After a disk or apply failure, the node rejects all calls and notifies `onEnd`.
  */
-import { isDamage, KvError } from '../errors.ts';
+
+import { isCorruptionError, KvError } from '../errors.ts';
 import type { TimerHandle } from '../ports.ts';
+import { removedMembers } from '../raft/configuration.ts';
 import type { Configuration } from '../raft/types.ts';
 import { PEER_STATUS } from '../wire/peer_codec.ts';
-import { FollowerNeeds, Housekeeping } from './background/housekeeping.ts';
+import { FollowerRetention, Housekeeping } from './background/housekeeping.ts';
 import type { LeaderDuties } from './background/leader_duties.ts';
 import type { MaintenanceDuties } from './background/maintenance_duties.ts';
 import type { Repair } from './background/repair.ts';
@@ -35,7 +37,7 @@ import type { NodeOptions } from './node_options.ts';
 import type { NodeParts } from './node_parts.ts';
 import { PeerFrames } from './peer_frames.ts';
 import { PeerRpc } from './peers/peer_rpc.ts';
-import { answerQuestion } from './peers/status_questions.ts';
+import { dispatchStatusQuery } from './peers/status_queries.ts';
 import { ClockSync } from './replication/clock_sync.ts';
 import { fitToDisk } from './replication/fitted_sizes.ts';
 import { PinnedRevisions } from './replication/pinned_revisions.ts';
@@ -87,7 +89,7 @@ export class KvorumNode {
     } catch (error) {
       if (node !== undefined) {
         node.#closed = true;
-        node.#abandonCallers();
+        node.#failPendingCalls();
         await Promise.all([node.#replication.transport.close(), node.#startCheck.close()]);
       }
       await storage.close();
@@ -107,16 +109,17 @@ export class KvorumNode {
       configurationApplied: (configuration, before) => this.#configurationApplied(configuration, before),
       roleChanged: () => this.#roleChanged(),
       beforeRestore: () => this.#watches.beforeRestore(),
-      failed: (error) => this.#failed(error),
-      damaged: (error, stuck) => this.#repair.noticed(error, stuck),
-      isWhole: () => this.#repair.blocked === undefined,
+      onFailure: (error) => this.#failed(error),
+      onDamage: (error, stuck) => this.#repair.reportCorruption(error, stuck),
+      isIntact: () => this.#repair.blocked === undefined,
     });
     const replication = this.#replication;
-    const replaced = (): Promise<void> | undefined => this.#repair.blocked ?? replication.snapshots.replaced;
-    const alone = (): boolean => replication.raft.status().configuration.members.length <= 1;
+    const pendingInstall = (): Promise<void> | undefined =>
+      this.#repair.blocked ?? replication.snapshots.pendingInstall;
+    const isSingleNode = (): boolean => replication.raft.status().configuration.members.length <= 1;
     this.#rpc = new PeerRpc(replication.transport, nowMs, ports.random, (operation, body, timeoutMs) =>
       operation === PEER_STATUS && body.length > 0
-        ? answerQuestion(body, {
+        ? dispatchStatusQuery(body, {
             epoch: (question) => this.#startCheck.answer(question),
             upgrade: (question) => this.features.answer(question),
           })
@@ -144,40 +147,41 @@ export class KvorumNode {
       stateMachine,
       config: config.node,
       timers: ports.timers,
-      replaced,
-      alone,
+      pendingInstall,
+      isSingleNode,
       onFailure: fail,
     });
     this.#repair = makeRepair(options, storage, replication, {
       rpc: this.#rpc,
-      stepAside: async () => {
+      transferLeadership: async () => {
         await this.#membership.moveLeader(0, nowMs() + HAND_OVER_MS);
       },
       onFailure: fail,
     });
-    this.features = makeFeatureGate(options, storage, replication, { rpc: this.#rpc, replaced });
+    this.features = makeFeatureGate(options, storage, replication, { rpc: this.#rpc, pendingInstall });
     if (storage.lost !== undefined) {
-      this.#repair.lost();
+      this.#repair.markDataLost();
       void replication.applier.pause();
     }
     const pinnedRevisions = new PinnedRevisions(nowMs);
-    const kept = new AppliedStateBackup(options.disk, options.path);
-    const needs = new FollowerNeeds();
+    const backup = new AppliedStateBackup(options.disk, options.path);
+    const retention = new FollowerRetention();
     this.#diskReserve = makeDiskReserve(options, storage, replication);
     this.#housekeeping = new Housekeeping({
       engine,
       log,
       applier: replication.applier,
       config: config.storage,
-      isShortOfRoom: () => this.#diskReserve.released,
-      followersNeedAfter: () => needs.lowest(replication.raft, replication.snapshots.latest()?.index ?? 0),
-      archivedUpTo: () => maintenance.hold.neededAfter(),
+      isLowOnSpace: () => this.#diskReserve.released,
+      followersNeedAfter: () =>
+        retention.lowest(replication.raft, replication.snapshots.latest()?.index ?? 0),
+      archivedUpTo: () => maintenance.hold.retainAfterIndex(),
       beforeCut: (index, applied) =>
-        backUpAppliedState(kept, replication.applier.appliedConfiguration, index, applied),
+        backUpAppliedState(backup, replication.applier.appliedConfiguration, index, applied),
       onFailure: (error) => this.#housekeepingFailed(error),
     });
     this.#duties = makeLeaderDuties(options, storage, replication, {
-      alone,
+      isSingleNode,
       diskReserve: this.#diskReserve,
       lowestPin: () => Math.min(pinnedRevisions.lowest(), this.#watches.lowestNeeded()),
     });
@@ -190,10 +194,10 @@ export class KvorumNode {
     const { maintenance, maintenanceDuties } = makeMaintenance(options, storage, replication, {
       ...{ rpc: this.#rpc, forwarding: this.#forwarding, membership: this.#membership },
       pinnedRevisions,
-      replaced,
+      pendingInstall,
       checkOpen: () => this.#checkOpen(),
       write: (command, callOptions) => this.service.write(command, callOptions),
-      isShortOfRoom: () => this.#diskReserve.released,
+      isLowOnSpace: () => this.#diskReserve.released,
     });
     this.#maintenanceDuties = maintenanceDuties;
     this.service = new KvService({
@@ -210,15 +214,15 @@ export class KvorumNode {
       ports,
       storeClock: replication.storeClock,
       ...{ passwords: options.passwords, jwt: options.jwt, tracer: options.tracer },
-      replaced,
+      pendingInstall,
       expireKeys: () => this.#duties.expireKeys(),
       maintenance,
       stallCount: () => this.#stallCount,
       status: () => replication.health.status(),
       checkOpen: () => this.#checkOpen(),
-      onlyMakesRoom: () => this.#diskReserve.released || this.#maintenanceDuties.clusterIsFull,
+      isDiskFull: () => this.#diskReserve.released || this.#maintenanceDuties.clusterIsFull,
       onRemoved: () => this.#removed(),
-      answerRepair: (operation, body) => this.#repair.answer(operation, body),
+      answerRepair: (operation, body) => this.#repair.servePeer(operation, body),
     });
   }
 
@@ -239,20 +243,20 @@ export class KvorumNode {
     await this.#startCheck.begin();
     await this.#replication.transport.start({
       frame: ({ from, payload }) => {
-        if (!this.#closed && this.#startCheck.admits(from, payload)) this.#frames.received(from, payload);
+        if (!this.#closed && this.#startCheck.admits(from, payload)) this.#frames.onFrame(from, payload);
       },
       wasRemoved: (peer) => this.#frames.wasRemoved(peer),
       removed: () => this.#removed(),
       connected: (peer) => {
         this.#frames.introduce(peer);
-        this.#startCheck.ask(peer);
+        this.#startCheck.announceEpoch(peer);
         this.features.run();
       },
       disconnected: (peer, reason) => {
         logger.debug('lost the connection to a peer', { peer, reason });
         this.#startCheck.observe();
-        this.#rpc.disconnected(peer);
-        this.features.disconnected(peer);
+        this.#rpc.onDisconnect(peer);
+        this.features.onDisconnect(peer);
         this.#replication.raft.peerUnreachable(peer);
         this.#replication.readyLoop.schedule();
       },
@@ -262,10 +266,10 @@ export class KvorumNode {
       },
       unreachable: (peer) => this.#replication.raft.reconnectFailed(peer),
     });
-    if (this.#storage.lost !== undefined) this.#repair.noticed(this.#storage.lost, true);
+    if (this.#storage.lost !== undefined) this.#repair.reportCorruption(this.#storage.lost, true);
     const { voters } = this.#storage.appliedConfiguration;
-    const isAlone = voters.length === 1 && voters[0] === this.identity.nodeId;
-    if (isAlone && this.#startCheck.passed) this.#replication.raft.campaign();
+    const isSoleVoter = voters.length === 1 && voters[0] === this.identity.nodeId;
+    if (isSoleVoter && this.#startCheck.passed) this.#replication.raft.campaign();
     const { timers } = ports;
     this.#timers.push(
       timers.every(config.raft.tickMs, () => {
@@ -277,7 +281,7 @@ export class KvorumNode {
       timers.every(SWEEP_MS, () => this.#sweep()),
       timers.every(DUTIES_MS, () => {
         if (this.#replication.raft.role !== 'leader' || this.#replication.readyLoop.failed) return;
-        this.#time.tellAll();
+        this.#time.broadcast();
         this.#duties.run(this.#replication.raft.term);
         this.#maintenanceDuties.run();
       }),
@@ -287,7 +291,7 @@ export class KvorumNode {
         this.#diskReserve.run();
         this.features.run();
         // Poll for free space, so that NO_SPACE clears even without writes.
-        if (this.#replication.health.state === 'NO_SPACE') this.#replication.health.hasRoom(0);
+        if (this.#replication.health.state === 'NO_SPACE') this.#replication.health.hasSpace(0);
         snapshots.sweep(this.#diskReserve.released);
         if (!snapshots.installing && this.#repair.blocked === undefined) this.#housekeeping.run();
       }),
@@ -296,13 +300,13 @@ export class KvorumNode {
   }
 
   /** Resolves when a leader is known. @throws KvError NO_LEADER on timeout */
-  whenLed(timeoutMs: number): Promise<void> {
+  waitForLeader(timeoutMs: number): Promise<void> {
     const deadlineMs = this.#options.ports.clock.monotonicMs() + timeoutMs;
-    const late = (): KvError => {
+    const onTimeout = (): KvError => {
       const { waitingFor } = this.#startCheck;
       return new KvError('NO_LEADER', `no leader after ${timeoutMs} ms${waitingFor && `: ${waitingFor}`}`);
     };
-    return this.#replication.waiters.until(() => this.#replication.raft.leader !== 0, deadlineMs, late);
+    return this.#replication.waiters.until(() => this.#replication.raft.leader !== 0, deadlineMs, onTimeout);
   }
 
   /** Whether any local proposal is pending. */
@@ -313,12 +317,10 @@ export class KvorumNode {
   /** Resolves when the log is applied through the first entry of the current term. */
   whenApplied(timeoutMs: number): Promise<void> {
     const deadlineMs = this.#options.ports.clock.monotonicMs() + timeoutMs;
-    const late = (): KvError => new KvError('TIMEOUT', `the log was not replayed within ${timeoutMs} ms`);
-    return this.#replication.waiters.until(
-      () => this.#replication.applier.appliedTerm === this.#replication.raft.term,
-      deadlineMs,
-      late,
-    );
+    const onTimeout = (): KvError =>
+      new KvError('TIMEOUT', `the log was not replayed within ${timeoutMs} ms`);
+    const { waiters, applier, raft } = this.#replication;
+    return waiters.until(() => applier.appliedTerm === raft.term, deadlineMs, onTimeout);
   }
 
   /** Removes expired keys and leases now, for short-lived programs. REQUIRES: this node leads. */
@@ -340,16 +342,16 @@ export class KvorumNode {
     this.#options.logger.info('role', { role, leader, term });
     this.#startCheck.observe();
     if (role === 'leader') {
-      this.#repair.leads();
-      this.#time.tellAll();
-    } else this.#replication.proposals.refuseQueued(this.service.notLeader());
+      this.#repair.onBecameLeader();
+      this.#time.broadcast();
+    } else this.#replication.proposals.rejectQueued(this.service.notLeader());
     this.#replication.waiters.check();
   }
 
   #housekeepingFailed(error: unknown): void {
     if (error instanceof KvError && error.code === 'NO_SPACE') {
       this.#options.logger.warn('no room for a checkpoint; trying again', { error });
-    } else if (isDamage(error)) this.#repair.noticed(error, false);
+    } else if (isCorruptionError(error)) this.#repair.reportCorruption(error, false);
     else this.#replication.readyLoop.fail(error);
   }
 
@@ -363,21 +365,17 @@ export class KvorumNode {
   #failed(error: KvError): void {
     // Errors caused by shutdown are not failures.
     if (this.#closed) return;
-    this.#replication.health.failed(error);
+    this.#replication.health.markFailed(error);
     this.#options.logger.error('the node has failed and takes no more calls', { error });
-    this.#abandonCallers();
+    this.#failPendingCalls();
     this.#options.onEnd(error);
   }
 
   #configurationApplied(configuration: Configuration, before: Configuration): void {
-    // A joining node replays old configurations: IDs above `lastId` are not added yet, not removed.
-    const gone = before.members.filter(
-      ({ id }) => id <= configuration.lastId && !configuration.members.some((member) => member.id === id),
-    );
-    for (const { id } of gone) {
+    for (const { id } of removedMembers(before, configuration)) {
       if (id === this.identity.nodeId) this.#removed();
       else {
-        this.#forwarding.farewell(id).catch((error) => {
+        this.#forwarding.notifyRemoved(id).catch((error) => {
           this.#options.logger.info('a removed node could not be told', { node: id, error });
           // It may have connected before the removal was applied. A rejected redial notifies it.
           this.#replication.transport.removePeer(id);
@@ -393,12 +391,12 @@ export class KvorumNode {
     // Let the removal's own response, possibly forwarded, go out first. Then fail the other calls.
     this.#options.ports.timers.after(REMOVED_LINGER_MS, () => {
       if (this.#closed) return;
-      this.#abandonCallers();
+      this.#failPendingCalls();
       this.#options.onEnd(undefined);
     });
   }
 
-  #abandonCallers(): void {
+  #failPendingCalls(): void {
     const { health, proposals, reads, waiters } = this.#replication;
     const reason = health.endReason;
     proposals.close(reason);
@@ -415,7 +413,7 @@ export class KvorumNode {
     this.#replication.snapshots.close();
     this.#repair.close();
     this.#replication.readyLoop.halt();
-    this.#abandonCallers();
+    this.#failPendingCalls();
     void this.#startCheck.close();
     void this.#replication.transport.close();
   }
@@ -442,10 +440,10 @@ export class KvorumNode {
     for (const timer of this.#timers.splice(0)) timer.cancel();
     this.#replication.snapshots.close();
     this.#repair.close();
-    this.#abandonCallers();
+    this.#failPendingCalls();
     await Promise.all([this.#replication.transport.close(), this.#startCheck.close()]);
     await this.#diskReserve.idle();
-    const ends = [this.#replication.readyLoop.stop(), this.#replication.applier.pause()];
+    const ends = [readyLoop.stop(), applier.pause()];
     // Close first: pending appends, checkpoints and snapshots could wait forever on a full disk.
     await this.#storage.close();
     await Promise.all([...ends, this.#housekeeping.idle()]);

@@ -9,10 +9,10 @@ import type { Ports } from '../ports.ts';
 import {
   decodeIntroduction,
   encodeIntroduction,
-  FRAME_ANSWER,
   FRAME_INTRODUCTION,
   FRAME_RAFT,
   FRAME_REQUEST,
+  FRAME_RESPONSE,
   FRAME_TIME,
 } from '../wire/peer_codec.ts';
 import type { PeerRpc } from './peers/peer_rpc.ts';
@@ -41,7 +41,7 @@ export class PeerFrames {
   }
 
   /** Dispatches one frame. An invalid frame is logged and dropped. */
-  received(from: number, payload: Uint8Array): void {
+  onFrame(from: number, payload: Uint8Array): void {
     const { readyLoop, rpc, time } = this.#options;
     try {
       switch (payload[0]) {
@@ -50,12 +50,12 @@ export class PeerFrames {
         case FRAME_REQUEST:
           readyLoop.outbox.noteRequest(from);
           return rpc.onRequest(from, payload);
-        case FRAME_ANSWER:
-          return rpc.onAnswer(from, payload);
+        case FRAME_RESPONSE:
+          return rpc.onResponse(from, payload);
         case FRAME_TIME:
-          return time.told(from, payload);
+          return time.onTimeFrame(from, payload);
         case FRAME_INTRODUCTION:
-          return this.#introduced(from, decodeIntroduction(payload));
+          return this.#onIntroduction(from, decodeIntroduction(payload));
         default:
           throw new KvError('PROTOCOL', `unknown kind of frame ${payload[0]}`);
       }
@@ -68,22 +68,22 @@ export class PeerFrames {
   /** Sends this node's address and the store time to a peer. */
   introduce(to: number): void {
     const { transport, readyLoop, time } = this.#options;
-    this.#askWhetherTracing(to);
+    this.#probeTracing(to);
     const address = readyLoop.ownAddress;
     if (address !== undefined) transport.send(to, [encodeIntroduction(address)]);
-    time.tell(to);
+    time.sendTo(to);
   }
 
-  #introduced(from: number, address: string): void {
+  #onIntroduction(from: number, address: string): void {
     if (!isPeerAddress(address)) throw new KvError('PROTOCOL', 'an introduction without an address');
-    this.#askWhetherTracing(from);
-    if (!this.wasRemoved(from)) this.#options.readyLoop.introduced(from, address);
+    this.#probeTracing(from);
+    if (!this.wasRemoved(from)) this.#options.readyLoop.onIntroduction(from, address);
   }
 
   /** Called when either the outbound or the inbound connection opens, because the round trip needs both. */
-  #askWhetherTracing(peer: number): void {
+  #probeTracing(peer: number): void {
     const { rpc, tracer } = this.#options;
-    if (tracer !== undefined && !rpc.isTracing(peer)) rpc.askWhetherTracing(peer);
+    if (tracer !== undefined && !rpc.isTracing(peer)) rpc.probeTracing(peer);
   }
 
   /** Ids are never reused, so an assigned id that is not in the configuration belongs to a removed member. */

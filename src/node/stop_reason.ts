@@ -9,9 +9,9 @@ import { ERROR_CODES, isError, KvError } from '../errors.ts';
 import { DiskError } from '../storage/disk/disk.ts';
 
 /** Creates the error for one caller. `maybeApplied` is true if its write may have taken effect. */
-export type EndReason = (maybeApplied: boolean) => KvError;
+export type StopReason = (maybeApplied: boolean) => KvError;
 
-export const STOPPING: EndReason = (maybeApplied) =>
+export const STOPPING: StopReason = (maybeApplied) =>
   new KvError(
     'UNAVAILABLE',
     maybeApplied ? 'the node stopped before the write was committed' : 'the node is stopping',
@@ -21,13 +21,13 @@ export const STOPPING: EndReason = (maybeApplied) =>
 /**
  * Returns the error factory for a permanently failed node. Its errors name the cause and, if known, the file.
  */
-export function failedFor(failure: KvError, embedded: boolean): EndReason {
+export function failureReason(failure: KvError, embedded: boolean): StopReason {
   const { details, code, message } = failure;
   // Replace a retryable code: retrying cannot help once the store has failed.
-  const lasting = ERROR_CODES[code][1] ? 'STORAGE_FAILED' : code;
+  const permanentCode = ERROR_CODES[code][1] ? 'STORAGE_FAILED' : code;
   return (maybeApplied) =>
     embedded
-      ? new KvError(lasting, `the store has failed and must be opened again: ${message}`, {
+      ? new KvError(permanentCode, `the store has failed and must be opened again: ${message}`, {
           maybeApplied,
           details,
           cause: failure,
@@ -40,7 +40,7 @@ export function failedFor(failure: KvError, embedded: boolean): EndReason {
 }
 
 /** Adds the file path to the failure's details if its cause chain contains a `DiskError`. */
-export function withFile(failure: KvError): KvError {
+export function withFileDetails(failure: KvError): KvError {
   let cause: unknown = failure.cause;
   while (isError(cause) && !(cause instanceof DiskError)) cause = cause.cause;
   if (!(cause instanceof DiskError)) return failure;

@@ -10,36 +10,36 @@
  *   and then disconnect.
  */
 import { KvError } from '../errors.ts';
-import { type EndReason, STOPPING } from './stop_reason.ts';
+import { STOPPING, type StopReason } from './stop_reason.ts';
 
 const MAX_WAITERS = 65_536;
 
 interface Waiter {
   readonly test: () => boolean;
   readonly deadlineMs: number;
-  readonly late: () => KvError;
+  readonly timeoutError: () => KvError;
   readonly resolve: () => void;
   readonly reject: (error: KvError) => void;
 }
 
 export class Waiters {
   #waiters: Waiter[] = [];
-  #ended: EndReason | undefined;
+  #stopReason: StopReason | undefined;
 
   /**
-   * Resolves once `test()` is true. Rejects with the error from `late` at the deadline, with OVERLOADED if
-   * there are too many waiters, and with UNAVAILABLE once the node has stopped.
+   * Resolves once `test()` is true. Rejects with the error from `timeoutError` at the deadline, with
+   * OVERLOADED if there are too many waiters, and with UNAVAILABLE once the node has stopped.
    */
-  until(test: () => boolean, deadlineMs: number, late: () => KvError): Promise<void> {
+  until(test: () => boolean, deadlineMs: number, timeoutError: () => KvError): Promise<void> {
     if (test()) return Promise.resolve();
     // After `close`, `sweep` no longer runs, so a new waiter would never time out.
-    if (this.#ended !== undefined) return Promise.reject(this.#ended(false));
+    if (this.#stopReason !== undefined) return Promise.reject(this.#stopReason(false));
     if (this.#waiters.length >= MAX_WAITERS)
       return Promise.reject(
         new KvError('OVERLOADED', `${MAX_WAITERS} calls wait for something here already`),
       );
     return new Promise((resolve, reject) => {
-      this.#waiters.push({ test, deadlineMs, late, resolve, reject });
+      this.#waiters.push({ test, deadlineMs, timeoutError, resolve, reject });
     });
   }
 
@@ -56,13 +56,13 @@ export class Waiters {
     this.check();
     this.#waiters = this.#waiters.filter((waiter) => {
       if (waiter.deadlineMs > nowMs) return true;
-      waiter.reject(waiter.late());
+      waiter.reject(waiter.timeoutError());
       return false;
     });
   }
 
   close(reason = STOPPING): void {
-    this.#ended = reason;
+    this.#stopReason = reason;
     for (const waiter of this.#waiters.splice(0)) waiter.reject(reason(false));
   }
 }

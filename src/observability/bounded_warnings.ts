@@ -6,7 +6,7 @@
  * suppressed.
  */
 import type { Clock } from '../ports.ts';
-import type { Facts, Logger } from './logger.ts';
+import type { LogFields, Logger } from './logger.ts';
 
 const MAX_LINES = 20;
 const PERIOD_MS = 60_000;
@@ -14,7 +14,7 @@ const PERIOD_MS = 60_000;
 export class BoundedWarnings {
   readonly #logger: Logger;
   readonly #clock: Clock;
-  #beganMs = Number.NEGATIVE_INFINITY;
+  #periodStartMs = Number.NEGATIVE_INFINITY;
   #lines = 0;
   #omitted = 0;
 
@@ -23,10 +23,10 @@ export class BoundedWarnings {
     this.#clock = clock;
   }
 
-  warn(message: string, facts: Facts): void {
+  warn(message: string, facts: LogFields): void {
     const nowMs = this.#clock.monotonicMs();
-    if (nowMs - this.#beganMs >= PERIOD_MS) {
-      this.#beganMs = nowMs;
+    if (nowMs - this.#periodStartMs >= PERIOD_MS) {
+      this.#periodStartMs = nowMs;
       this.#lines = 0;
     }
     if (this.#lines >= MAX_LINES) {

@@ -12,7 +12,7 @@ import type { Metrics, Sample } from './metrics/registry.ts';
 /** Histogram bucket bounds, in seconds. */
 const BOUNDS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 
-interface Method {
+interface MethodStats {
   running: number;
   readonly seconds: Histogram;
   readonly codes: Map<string, number>;
@@ -20,14 +20,14 @@ interface Method {
 
 /** service/pipeline.ts calls `begin` and `end` around each service call. */
 export class CallMetrics {
-  readonly #methods = new Map<string, Method>();
+  readonly #methods = new Map<string, MethodStats>();
 
   begin({ operation }: { readonly operation: string }): void {
-    this.#method(operation).running++;
+    this.#statsFor(operation).running++;
   }
 
   end({ operation }: { readonly operation: string }, tookMs: number, error: unknown, answer: unknown): void {
-    const method = this.#method(operation);
+    const method = this.#statsFor(operation);
     const code = outcomeCode(error, answer);
     method.running--;
     method.codes.set(code, (method.codes.get(code) ?? 0) + 1);
@@ -53,14 +53,14 @@ export class CallMetrics {
       for (const [code, value] of codes) yield { labels: { method: name, code }, value };
   }
 
-  *#samples<Value>(read: (method: Method) => Value): Generator<Sample<Value>> {
+  *#samples<Value>(read: (method: MethodStats) => Value): Generator<Sample<Value>> {
     for (const [name, method] of this.#methods) yield { labels: { method: name }, value: read(method) };
   }
 
-  #method(operation: string): Method {
+  #statsFor(operation: string): MethodStats {
     const known = this.#methods.get(operation);
     if (known !== undefined) return known;
-    const fresh: Method = { running: 0, seconds: new Histogram(BOUNDS), codes: new Map() };
+    const fresh: MethodStats = { running: 0, seconds: new Histogram(BOUNDS), codes: new Map() };
     this.#methods.set(operation, fresh);
     return fresh;
   }

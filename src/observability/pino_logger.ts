@@ -2,9 +2,9 @@
 import { type DestinationStream, destination, pino } from 'pino';
 import type { Config, NodeConfig } from '../config.ts';
 import { isError, KvError } from '../errors.ts';
-import type { Facts, Logger } from './logger.ts';
-import { redacted, redactedText } from './redaction.ts';
-import { textLine } from './text_lines.ts';
+import type { LogFields, Logger } from './logger.ts';
+import { redactText, redactValue } from './redaction.ts';
+import { formatTextLine } from './text_lines.ts';
 
 export interface LogOptions {
   /** Default: json. */
@@ -20,12 +20,12 @@ export interface LogOutput extends DestinationStream {
 /** Creates a logger. The fields in `base`, such as the node id, are added to every line. */
 export function pinoLogger(
   level: NodeConfig['logLevel'],
-  base: Facts,
+  base: LogFields,
   { format = 'json', output }: LogOptions = {},
 ): Logger {
   const isTerminal = output === undefined ? process.stderr.isTTY : output.isTTY === true;
   const isText = format === 'text' || (format === 'auto' && isTerminal);
-  const lines = output ?? standardError();
+  const lines = output ?? stderrOutput();
   const colours = isTerminal && !process.env['NO_COLOR'] && process.env['TERM'] !== 'dumb';
   const logger = pino(
     {
@@ -34,20 +34,20 @@ export function pinoLogger(
       timestamp: pino.stdTimeFunctions.isoTime,
       formatters: { level: (label) => ({ level: label }) },
     },
-    isText ? { write: (line: string) => lines.write(textLine(line, colours)) } : lines,
+    isText ? { write: (line: string) => lines.write(formatTextLine(line, colours)) } : lines,
   );
   return {
-    debug: (message, facts) => {
-      if (logger.isLevelEnabled('debug')) logger.debug(plain(facts), redactedText(message));
+    debug: (message, fields) => {
+      if (logger.isLevelEnabled('debug')) logger.debug(serializeFields(fields), redactText(message));
     },
-    info: (message, facts) => {
-      if (logger.isLevelEnabled('info')) logger.info(plain(facts), redactedText(message));
+    info: (message, fields) => {
+      if (logger.isLevelEnabled('info')) logger.info(serializeFields(fields), redactText(message));
     },
-    warn: (message, facts) => {
-      if (logger.isLevelEnabled('warn')) logger.warn(plain(facts), redactedText(message));
+    warn: (message, fields) => {
+      if (logger.isLevelEnabled('warn')) logger.warn(serializeFields(fields), redactText(message));
     },
-    error: (message, facts) => {
-      if (logger.isLevelEnabled('error')) logger.error(plain(facts), redactedText(message));
+    error: (message, fields) => {
+      if (logger.isLevelEnabled('error')) logger.error(serializeFields(fields), redactText(message));
     },
   };
 }
@@ -56,7 +56,7 @@ export function pinoLogger(
  * Returns a stderr destination that does not wait for its reader, so that a stalled log cannot block the
  * node. Lines written during process exit are flushed synchronously.
  */
-function standardError(): LogOutput {
+function stderrOutput(): LogOutput {
   const stream = destination(2);
   return {
     write(line) {
@@ -68,13 +68,13 @@ function standardError(): LogOutput {
 }
 
 /** Converts errors to plain objects, keeping the code of a `KvError`, and redacts secrets. */
-function plain(facts: Facts = {}): Record<string, unknown> {
+function serializeFields(fields: LogFields = {}): Record<string, unknown> {
   const out: Record<string, unknown> = {};
-  for (const [name, value] of Object.entries(facts)) {
+  for (const [name, value] of Object.entries(fields)) {
     if (value instanceof KvError)
       out[name] = { code: value.code, message: value.message, details: value.details };
     else if (isError(value)) out[name] = { message: value.message, stack: value.stack };
     else out[name] = value;
   }
-  return redacted(out) as Record<string, unknown>;
+  return redactValue(out) as Record<string, unknown>;
 }

@@ -20,19 +20,19 @@ const MAX_ITEMS = 1_000;
 
 const PRIVATE_KEY = /-----BEGIN ([A-Z ]{0,32}PRIVATE KEY)-----[^-]{0,65536}(?:-----END \1-----)?/g;
 /** Matches assignments such as `password=x`, `"token": "x"` and `Authorization: Basic x`. */
-const NAMED =
+const SECRET_ASSIGNMENT =
   /(password|passwd|passphrase|secret|token|authorization|api[-_]?key|private[-_]?key)(["']?\s{0,4}[:=]\s{0,4})(?:(?:basic|bearer|digest)\s+)?(?:"(?:[^"\\\n]|\\.)*"?|'(?:[^'\\\n]|\\.)*'?|[^\s"',;&})\]]+)/gi;
-const SCHEME = /\b([Bb]earer|[Bb]asic)(\s+)(?=[\w+/=.~-]*[A-Z0-9=])[\w+/=.~-]{8,}/g;
+const AUTH_SCHEME_TOKEN = /\b([Bb]earer|[Bb]asic)(\s+)(?=[\w+/=.~-]*[A-Z0-9=])[\w+/=.~-]{8,}/g;
 const JWT = /\beyJ[\w-]{4,}\.[\w-]{4,}\.[\w-]*/g;
 /** Excludes `file:` URLs, because directory names may contain `@`. */
 const URL_CREDENTIALS = /\b(?!file:)([a-z][a-z0-9+.-]{0,31}:\/\/)(?:(?!:\/\/)\S)*@/gi;
 
-export function redactedText(text: string): string {
+export function redactText(text: string): string {
   const plain = text
     .replaceAll(PRIVATE_KEY, `-----BEGIN $1-----${HIDDEN}`)
     .replaceAll(JWT, HIDDEN)
-    .replaceAll(NAMED, `$1$2${HIDDEN}`)
-    .replaceAll(SCHEME, `$1$2${HIDDEN}`);
+    .replaceAll(SECRET_ASSIGNMENT, `$1$2${HIDDEN}`)
+    .replaceAll(AUTH_SCHEME_TOKEN, `$1$2${HIDDEN}`);
   if (!plain.includes('@') || !plain.includes('://')) return plain;
   return plain
     .split('\n')
@@ -44,16 +44,16 @@ export function redactedText(text: string): string {
 }
 
 /** Redacts a value of any type recursively. Objects are copied, not modified. */
-export function redacted(value: unknown, depth = 0): unknown {
-  if (typeof value === 'string') return redactedText(value);
+export function redactValue(value: unknown, depth = 0): unknown {
+  if (typeof value === 'string') return redactText(value);
   if (typeof value !== 'object' || value === null || value instanceof Date) return value;
   if (value instanceof Uint8Array) return `${value.length} bytes`;
   if (depth === MAX_DEPTH) return '...';
-  if (Array.isArray(value)) return value.slice(0, MAX_ITEMS).map((item) => redacted(item, depth + 1));
+  if (Array.isArray(value)) return value.slice(0, MAX_ITEMS).map((item) => redactValue(item, depth + 1));
   const out: Record<string, unknown> = {};
   for (const [name, part] of Object.entries(value).slice(0, MAX_ITEMS)) {
     const isHidden = SECRET_NAME.test(name) && (typeof part === 'string' || typeof part === 'object');
-    out[name] = isHidden && part !== null ? HIDDEN : redacted(part, depth + 1);
+    out[name] = isHidden && part !== null ? HIDDEN : redactValue(part, depth + 1);
   }
   return out;
 }

@@ -15,64 +15,64 @@ const COLOURS: Readonly<Record<string, string>> = {
   fatal: '\u001b[1;31m',
 };
 const FAINT = '\u001b[90m';
-const PLAIN = '\u001b[0m';
+const RESET = '\u001b[0m';
 const LEVEL_WIDTH = 5;
 
 /** Matches control, invisible and bidirectional formatting characters. */
-const UNSAFE =
+const UNSAFE_CHARS =
   // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
   /[\0-\x1f\x7f-\x9f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff]/g;
 /** Matches values that need no quoting. */
-const WORD = /^[^\s"=]+$/;
+const BARE_VALUE = /^[^\s"=]+$/;
 
 /** @param line One JSON log line from pino. */
-export function textLine(line: string, colours: boolean): string {
+export function formatTextLine(line: string, colours: boolean): string {
   let fields: Record<string, unknown>;
   try {
     fields = JSON.parse(line);
   } catch {
     // Not JSON: pass the line through, escaped.
-    return `${escaped(line.trimEnd())}\n`;
+    return `${escapeUnsafe(line.trimEnd())}\n`;
   }
   const { level, time, msg, ...facts } = fields;
   const label = String(level);
-  const paint = (text: string, colour: string): string => (colours ? `${colour}${text}${PLAIN}` : text);
+  const paint = (text: string, colour: string): string => (colours ? `${colour}${text}${RESET}` : text);
   const shownLevel = paint(label.toUpperCase().padEnd(LEVEL_WIDTH), COLOURS[label] ?? '');
-  const parts = [paint(escaped(String(time)), FAINT), shownLevel, escaped(String(msg ?? ''))];
+  const parts = [paint(escapeUnsafe(String(time)), FAINT), shownLevel, escapeUnsafe(String(msg ?? ''))];
   const stacks: string[] = [];
   for (const [name, value] of Object.entries(facts)) {
-    const { stack, shown } = withoutStack(value);
+    const { stack, shown } = splitStack(value);
     if (stack !== undefined) stacks.push(stack);
-    parts.push(`${paint(`${escaped(name)}=`, FAINT)}${shownFact(shown)}`);
+    parts.push(`${paint(`${escapeUnsafe(name)}=`, FAINT)}${formatValue(shown)}`);
   }
-  const below = stacks.flatMap((stack) =>
+  const stackLines = stacks.flatMap((stack) =>
     stack
       .split('\n')
       // Keep only the stack frames. The log line already contains the message.
       .filter((one) => /^\s+at /.test(one))
-      .map((one) => `\n    ${escaped(one.trim())}`),
+      .map((one) => `\n    ${escapeUnsafe(one.trim())}`),
   );
-  return `${parts.join(' ')}${below.join('')}\n`;
+  return `${parts.join(' ')}${stackLines.join('')}\n`;
 }
 
-const escaped = (text: string): string =>
-  text.replaceAll(UNSAFE, (sign) => {
-    const code = sign.charCodeAt(0);
+const escapeUnsafe = (text: string): string =>
+  text.replaceAll(UNSAFE_CHARS, (char) => {
+    const code = char.charCodeAt(0);
     return code < 0x100
       ? `\\x${code.toString(16).padStart(2, '0')}`
       : `\\u${code.toString(16).padStart(4, '0')}`;
   });
 
-function shownFact(value: unknown): string {
+function formatValue(value: unknown): string {
   const text = typeof value === 'string' ? value : JSON.stringify(value);
-  if (typeof value !== 'string') return escaped(text);
-  return WORD.test(text)
-    ? escaped(text)
-    : `"${escaped(text.replaceAll('\\', '\\\\').replaceAll('"', '\\"'))}"`;
+  if (typeof value !== 'string') return escapeUnsafe(text);
+  return BARE_VALUE.test(text)
+    ? escapeUnsafe(text)
+    : `"${escapeUnsafe(text.replaceAll('\\', '\\\\').replaceAll('"', '\\"'))}"`;
 }
 
 /** Splits an error into its stack and the text `message [code]`. Other values pass through. */
-function withoutStack(value: unknown): { readonly stack?: string; readonly shown: unknown } {
+function splitStack(value: unknown): { readonly stack?: string; readonly shown: unknown } {
   if (typeof value !== 'object' || value === null || !('message' in value)) return { shown: value };
   const { message, stack, code } = value as Readonly<Record<string, unknown>>;
   const shown = `${message}${code === undefined ? '' : ` [${code}]`}`;

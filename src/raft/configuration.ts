@@ -220,9 +220,9 @@ export function configurationProblem(configuration: Configuration): string | und
     if (!isAscending(ids)) return 'ids must be integers from 1, strictly ascending';
   }
   if (voters.length === 0 && members.length > 0) return 'no voters';
-  const named = new Set([...voters, ...votersOutgoing, ...learners]);
+  const listedIds = new Set([...voters, ...votersOutgoing, ...learners]);
   if (learners.some((id) => voters.includes(id) || votersOutgoing.includes(id))) return 'a learner votes';
-  if (named.size !== members.length || members.some((member) => !named.has(member.id))) {
+  if (listedIds.size !== members.length || members.some((member) => !listedIds.has(member.id))) {
     return 'members differ from the ids named in the lists';
   }
   if (!Number.isSafeInteger(lastId) || lastId < (members.at(-1)?.id ?? 0)) return 'lastId is below an id';
@@ -239,4 +239,13 @@ export function configurationProblem(configuration: Configuration): string | und
 
 function isAscending(ids: readonly NodeId[]): boolean {
   return ids.every((id, i) => Number.isSafeInteger(id) && id >= 1 && (i === 0 || id > ids[i - 1]!));
+}
+
+/**
+ * A joining node replays old configurations, so IDs above `lastId` count as not added yet, not as removed.
+ */
+export function removedMembers(before: Configuration, after: Configuration): Configuration['members'] {
+  return before.members.filter(
+    ({ id }) => id <= after.lastId && !after.members.some((member) => member.id === id),
+  );
 }

@@ -61,9 +61,9 @@ function startElection(state: RaftState, transfer: boolean): void {
   });
 }
 
-function forEachOtherVoter(state: RaftState, ask: (to: NodeId) => void): void {
+function forEachOtherVoter(state: RaftState, visit: (to: NodeId) => void): void {
   for (const { id } of state.configuration.members) {
-    if (id !== state.id && isVoter(state.configuration, id)) ask(id);
+    if (id !== state.id && isVoter(state.configuration, id)) visit(id);
   }
 }
 
@@ -95,7 +95,7 @@ export function onPreVoteRequest(state: RaftState, message: PreVoteRequest): voi
   state.send({ type: 'preVoteResponse', from: state.id, to: message.from, term, granted });
   // Yield to the stronger pre-candidate. Otherwise both would become candidates in the same term and split
   // the vote.
-  if (granted && state.role === 'preCandidate' && hasBetterClaim(state, message))
+  if (granted && state.role === 'preCandidate' && winsTieBreak(state, message))
     becomeFollower(state, state.term, 0);
 }
 
@@ -104,7 +104,7 @@ export function onPreVoteRequest(state: RaftState, message: PreVoteRequest): voi
  * id.
  * REQUIRES: its log is at least as up to date as this node's.
  */
-function hasBetterClaim({ id, view }: RaftState, { from, lastIndex, lastTerm }: PreVoteRequest): boolean {
+function winsTieBreak({ id, view }: RaftState, { from, lastIndex, lastTerm }: PreVoteRequest): boolean {
   const equal = lastIndex === view.lastIndex && lastTerm === view.lastTerm;
   return !equal || from < id;
 }
@@ -114,12 +114,12 @@ function hasBetterClaim({ id, view }: RaftState, { from, lastIndex, lastTerm }: 
  * if it retries.
  */
 export function onVoteRequest(state: RaftState, message: VoteRequest): void {
-  const free = state.vote === message.from || (state.vote === 0 && state.leader === 0);
-  const granted = free && state.view.isUpToDate(message.lastIndex, message.lastTerm);
+  const canVote = state.vote === message.from || (state.vote === 0 && state.leader === 0);
+  const granted = canVote && state.view.isUpToDate(message.lastIndex, message.lastTerm);
   if (granted) {
     state.vote = message.from;
     // Return to the normal election timeout, so that this election has time to finish.
-    state.hurryTicks = 0;
+    state.fastElectionTicks = 0;
     if (state.role === 'preCandidate') becomeFollower(state, state.term, 0);
     state.resetElectionTimer();
   }

@@ -29,7 +29,7 @@ import {
  * After a leader crash is detected, followers use shortened election timers for this many normal election
  * timeouts.
  */
-const HURRY_TIMEOUTS = 2;
+const FAST_ELECTION_TIMEOUTS = 2;
 
 export type LeaderMessage = AppendRequest | HeartbeatRequest | SnapshotChunkRequest;
 
@@ -76,14 +76,14 @@ export function stepFollower(state: RaftState, message: Message): void {
 function heardFromLeader(state: RaftState): void {
   state.electionElapsed = 0;
   state.leaderUnreachable = false;
-  state.hurryTicks = 0;
+  state.fastElectionTicks = 0;
 }
 
 /**
  * Called when part of a large message arrives from the leader, whose heartbeats are queued behind it. Sends a
  * heartbeat response, so that the leader does not fail its quorum check and step down.
  */
-export function onPartFromLeader(state: RaftState, from: NodeId): void {
+export function onPartialMessage(state: RaftState, from: NodeId): void {
   if (state.role !== 'follower' || state.leader !== from) return;
   heardFromLeader(state);
   state.send({ type: 'heartbeatResponse', from: state.id, to: from, term: state.term, readRound: 0 });
@@ -100,7 +100,7 @@ function onAppend(state: RaftState, message: AppendRequest): void {
     return;
   }
   if (prevIndex >= view.commitIndex && !view.matches(prevIndex, message.prevTerm)) {
-    refuse(state, message);
+    rejectAppend(state, message);
     return;
   }
   appendNew(state, message);
@@ -112,10 +112,10 @@ function onAppend(state: RaftState, message: AppendRequest): void {
  * Rejects an append that conflicts at `prevIndex`. The hint is the last index at which the logs may match,
  * skipping whole terms (Raft paper, end of section 5.3).
  */
-function refuse(state: RaftState, message: AppendRequest): void {
+function rejectAppend(state: RaftState, message: AppendRequest): void {
   const { view } = state;
-  const agree = view.lastIndexWithTermAtMost(message.prevIndex, message.prevTerm);
-  const hintIndex = Math.max(agree, view.commitIndex);
+  const lastPossibleMatch = view.lastIndexWithTermAtMost(message.prevIndex, message.prevTerm);
+  const hintIndex = Math.max(lastPossibleMatch, view.commitIndex);
   state.respondToAppend(message.from, true, message.prevIndex, hintIndex, view.term(hintIndex) ?? 0);
 }
 
@@ -229,7 +229,7 @@ export function onSnapshotInstalled(state: RaftState, snapshot: SnapshotMeta): v
 /** Advances the election timer. Runs on each tick in every role except leader. */
 export function tickFollower(state: RaftState): void {
   state.electionElapsed++;
-  if (state.hurryTicks > 0) state.hurryTicks--;
+  if (state.fastElectionTicks > 0) state.fastElectionTicks--;
   if (state.leaderUnreachable && state.electionElapsed > state.options.heartbeatTicks) onLeaderGone(state);
   if (state.electionElapsed < state.randomizedElectionTicks) return;
   if (isPromotable(state)) {
@@ -249,7 +249,7 @@ export function tickFollower(state: RaftState): void {
 function onLeaderGone(state: RaftState): void {
   state.leaderUnreachable = false;
   forgetLeader(state);
-  state.hurryTicks = HURRY_TIMEOUTS * state.options.electionTicks;
+  state.fastElectionTicks = FAST_ELECTION_TIMEOUTS * state.options.electionTicks;
   state.resetElectionTimer();
 }
 

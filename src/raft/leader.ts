@@ -12,8 +12,8 @@
  */
 import { isSoleVoter, quorumValue } from './configuration.ts';
 import { afterCommit, syncProgress, tickDeparting } from './membership.ts';
-import { appendOwn, onAppendResponse, recoverLostAppends, sendHeartbeats } from './replication.ts';
-import { answerRead, becomeFollower, enter } from './roles.ts';
+import { appendAsLeader, onAppendResponse, recoverLostAppends, sendHeartbeats } from './replication.ts';
+import { becomeFollower, enterRole, respondToRead } from './roles.ts';
 import { onSnapshotChunkResponse, tickSnapshot } from './snapshot_transfer.ts';
 import type { Progress } from './state/progress.ts';
 import type { RaftState } from './state/state.ts';
@@ -36,11 +36,11 @@ const NO_DATA = new Uint8Array(0);
 export function becomeLeader(state: RaftState): void {
   let otherVotes = false;
   for (const [id, granted] of state.votes) if (granted && id !== state.id) otherVotes = true;
-  enter(state, 'leader', state.id);
+  enterRole(state, 'leader', state.id);
   state.termDurable = otherVotes;
-  state.hurryTicks = 0;
+  state.fastElectionTicks = 0;
   syncProgress(state);
-  state.termStartIndex = appendOwn(state, ENTRY_NOOP, NO_DATA);
+  state.termStartIndex = appendAsLeader(state, ENTRY_NOOP, NO_DATA);
 }
 
 /**
@@ -57,7 +57,7 @@ export function propose(state: RaftState, data: readonly Uint8Array[]): ProposeR
     if (sizeBytes > state.options.maxUncommittedBytes) return { ok: false, reason: 'overloaded' };
   }
   const index = state.view.lastIndex + 1;
-  for (const command of data) appendOwn(state, ENTRY_COMMAND, command);
+  for (const command of data) appendAsLeader(state, ENTRY_COMMAND, command);
   return { ok: true, term: state.term, index };
 }
 
@@ -71,7 +71,7 @@ export function appendSingleNode(state: RaftState, data: Uint8Array): Entry | un
   const { view, configuration } = state;
   if (state.role !== 'leader' || !state.ownTermCommitted || state.transferee !== 0) return undefined;
   if (configuration.members.length !== 1 || state.followers.length > 0) return undefined;
-  if (!isSoleVoter(configuration, state.id) || !view.settled) return undefined;
+  if (!isSoleVoter(configuration, state.id) || !view.isQuiescent) return undefined;
   return { index: view.lastIndex + 1, term: state.term, kind: ENTRY_COMMAND, data };
 }
 
@@ -86,12 +86,12 @@ export function stepLeader(state: RaftState, message: Message): void {
   switch (message.type) {
     case 'appendResponse':
       progress.recentlyActive = true;
-      progress.heard = true;
-      if (onAppendResponse(state, progress, message)) onMatchMoved(state, progress);
+      progress.respondedSinceHeartbeat = true;
+      if (onAppendResponse(state, progress, message)) onMatchAdvanced(state, progress);
       break;
     case 'heartbeatResponse':
       progress.recentlyActive = true;
-      progress.heard = true;
+      progress.respondedSinceHeartbeat = true;
       if (message.readRound > progress.readRound) {
         progress.readRound = message.readRound;
         confirmReads(state);
@@ -106,7 +106,7 @@ export function stepLeader(state: RaftState, message: Message): void {
   }
 }
 
-function onMatchMoved(state: RaftState, progress: Progress): void {
+function onMatchAdvanced(state: RaftState, progress: Progress): void {
   maybeCommit(state);
   if (state.role !== 'leader') return;
   sendTimeoutNowIfReady(state, progress.id);
@@ -133,7 +133,7 @@ function maybeCommit(state: RaftState): void {
 
 /** Queues a ReadIndex request from this node or a follower. */
 export function addRead(state: RaftState, from: NodeId, context: number): void {
-  if (!state.reads.add(from, context)) answerRead(state, { from, context }, 0);
+  if (!state.reads.add(from, context)) respondToRead(state, { from, context }, 0);
 }
 
 /** Returns true if reads are waiting and `startReadRound` may be called. */
@@ -153,7 +153,7 @@ export function startReadRound(state: RaftState): void {
 
 function confirmReads(state: RaftState): void {
   const round = quorumValue(state.configuration, state.confirmedRoundOf, state.scratch);
-  state.reads.confirm(round, (read, index) => answerRead(state, read, index));
+  state.reads.confirm(round, (read, index) => respondToRead(state, read, index));
 }
 
 export function tickLeader(state: RaftState): void {

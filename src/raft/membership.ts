@@ -10,7 +10,7 @@
  * change bug of 2015).
  */
 import { configurationProblem, encodeConfiguration, isJoint } from './configuration.ts';
-import { appendOwn, replicate } from './replication.ts';
+import { appendAsLeader, replicate } from './replication.ts';
 import { becomeFollower } from './roles.ts';
 import { Progress, REPLICATE } from './state/progress.ts';
 import type { RaftState } from './state/state.ts';
@@ -27,7 +27,7 @@ import {
 /** A learner within this many entries of the leader's last index counts as caught up. */
 const READY_WITHIN_ENTRIES = 1024;
 
-type Refusal = ProposeResult & { readonly ok: false };
+type Rejection = ProposeResult & { readonly ok: false };
 
 export function proposeConfiguration(state: RaftState, change: ConfigurationChange): ProposeResult {
   if (state.role !== 'leader') return { ok: false, reason: 'notLeader' };
@@ -46,21 +46,21 @@ export function proposeConfiguration(state: RaftState, change: ConfigurationChan
   return { ok: true, term: state.term, index };
 }
 
-function invalid(message: string): Refusal {
+function invalid(message: string): Rejection {
   return { ok: false, reason: 'invalidChange', message };
 }
 
 /** Returns the configuration to append for a change. For a voter change, this is the joint configuration. */
-function changed(state: RaftState, change: ConfigurationChange): Configuration | Refusal {
+function changed(state: RaftState, change: ConfigurationChange): Configuration | Rejection {
   switch (change.type) {
     case 'addLearner':
       return withLearner(state.configuration, change.member);
     case 'promote':
-      return promoted(state, change.id);
+      return withPromotedLearner(state, change.id);
     case 'remove':
-      return removed(state.configuration, change.id);
+      return withoutMember(state.configuration, change.id);
     case 'replace':
-      return replaced(state, change);
+      return withReplacedVoter(state, change);
     case 'updateAddresses':
       return withAddresses(state.configuration, change.member);
   }
@@ -69,9 +69,10 @@ function changed(state: RaftState, change: ConfigurationChange): Configuration |
 function withLearner(
   old: Configuration,
   { peerAddress, clientAddress }: Omit<Member, 'id'>,
-): Configuration | Refusal {
-  const same = old.members.find((member) => member.peerAddress === peerAddress);
-  if (same !== undefined) return invalid(`exists: ${peerAddress} is the address of member ${same.id}`);
+): Configuration | Rejection {
+  const duplicate = old.members.find((member) => member.peerAddress === peerAddress);
+  if (duplicate !== undefined)
+    return invalid(`exists: ${peerAddress} is the address of member ${duplicate.id}`);
   const id = old.lastId + 1;
   return {
     ...old,
@@ -81,7 +82,7 @@ function withLearner(
   };
 }
 
-function promoted(state: RaftState, id: NodeId): Configuration | Refusal {
+function withPromotedLearner(state: RaftState, id: NodeId): Configuration | Rejection {
   const old = state.configuration;
   if (!old.learners.includes(id)) return invalid(`${id} is not a learner`);
   const progress = state.progress.get(id);
@@ -95,9 +96,12 @@ function promoted(state: RaftState, id: NodeId): Configuration | Refusal {
 }
 
 /** Replaces a voter with a learner in one joint change, so that the number of voters stays constant. */
-function replaced(state: RaftState, { id, by }: { id: NodeId; by: NodeId }): Configuration | Refusal {
+function withReplacedVoter(
+  state: RaftState,
+  { id, by }: { id: NodeId; by: NodeId },
+): Configuration | Rejection {
   if (!state.configuration.voters.includes(id)) return invalid(`${id} is not a voter`);
-  const next = promoted(state, by);
+  const next = withPromotedLearner(state, by);
   return 'ok' in next ? next : { ...next, voters: next.voters.filter((voter) => voter !== id) };
 }
 
@@ -112,35 +116,35 @@ function isCaughtUp(state: RaftState, progress: Progress): boolean {
   );
 }
 
-function removed(old: Configuration, id: NodeId): Configuration | Refusal {
+function withoutMember(old: Configuration, id: NodeId): Configuration | Rejection {
   if (old.learners.includes(id)) {
-    return withoutStrangers({ ...old, learners: old.learners.filter((learner) => learner !== id) });
+    return pruneMembers({ ...old, learners: old.learners.filter((learner) => learner !== id) });
   }
   if (!old.voters.includes(id)) return invalid(`${id} is not a member`);
   if (old.voters.length === 1) return invalid('the last voter cannot be removed');
   return { ...old, voters: old.voters.filter((voter) => voter !== id), votersOutgoing: old.voters };
 }
 
-function withAddresses(old: Configuration, changed: Member): Configuration | Refusal {
+function withAddresses(old: Configuration, changed: Member): Configuration | Rejection {
   if (!old.members.some((member) => member.id === changed.id))
     return invalid(`${changed.id} is not a member`);
-  const same = old.members.find(
+  const duplicate = old.members.find(
     (member) => member.id !== changed.id && member.peerAddress === changed.peerAddress,
   );
-  if (same !== undefined)
-    return invalid(`exists: ${changed.peerAddress} is the address of member ${same.id}`);
+  if (duplicate !== undefined)
+    return invalid(`exists: ${changed.peerAddress} is the address of member ${duplicate.id}`);
   return { ...old, members: old.members.map((member) => (member.id === changed.id ? changed : member)) };
 }
 
 /** Drops the `members` that are neither voters nor learners. */
-function withoutStrangers(configuration: Configuration): Configuration {
+function pruneMembers(configuration: Configuration): Configuration {
   const { voters, votersOutgoing, learners } = configuration;
-  const named = new Set([...voters, ...votersOutgoing, ...learners]);
-  return { ...configuration, members: configuration.members.filter((member) => named.has(member.id)) };
+  const listedIds = new Set([...voters, ...votersOutgoing, ...learners]);
+  return { ...configuration, members: configuration.members.filter((member) => listedIds.has(member.id)) };
 }
 
 function appendConfiguration(state: RaftState, configuration: Configuration): number {
-  const index = appendOwn(state, ENTRY_CONFIGURATION, encodeConfiguration(configuration));
+  const index = appendAsLeader(state, ENTRY_CONFIGURATION, encodeConfiguration(configuration));
   state.history.push(index, configuration);
   syncProgress(state);
   return index;
@@ -167,14 +171,14 @@ export function syncProgress(state: RaftState): void {
 
 /** Runs on each leader tick. Drops the `Progress` of removed members whose grace period has ended. */
 export function tickDeparting(state: RaftState): void {
-  let gone = false;
+  let anyDropped = false;
   for (const progress of state.followers) {
     if (progress.departingTicks > 0 && --progress.departingTicks === 0) {
       state.progress.delete(progress.id);
-      gone = true;
+      anyDropped = true;
     }
   }
-  if (gone) state.followers = [...state.progress.values()];
+  if (anyDropped) state.followers = [...state.progress.values()];
 }
 
 /**
@@ -185,11 +189,11 @@ export function afterCommit(state: RaftState): void {
   if (state.history.currentIndex > state.view.commitIndex) return;
   const { configuration } = state;
   if (isJoint(configuration)) {
-    appendConfiguration(state, withoutStrangers({ ...configuration, votersOutgoing: [] }));
+    appendConfiguration(state, pruneMembers({ ...configuration, votersOutgoing: [] }));
   } else if (!configuration.voters.includes(state.id)) {
     replicate(state);
-    const heir = bestHeir(state);
-    if (heir !== 0) sendTimeoutNow(state, heir);
+    const transferee = bestTransferee(state);
+    if (transferee !== 0) sendTimeoutNow(state, transferee);
     becomeFollower(state, state.term, 0);
   }
 }
@@ -198,11 +202,12 @@ export function afterCommit(state: RaftState): void {
  * Returns the recently active voter with the highest match index, or 0 if there is none. If any active voter
  * has all committed entries, this one does.
  */
-function bestHeir(state: RaftState): NodeId {
-  let heir = 0;
+function bestTransferee(state: RaftState): NodeId {
+  let transferee = 0;
   for (const id of state.configuration.voters) {
     const progress = state.progress.get(id);
-    if (progress?.recentlyActive && (heir === 0 || progress.match > state.matchOf(heir))) heir = id;
+    if (progress?.recentlyActive && (transferee === 0 || progress.match > state.matchOf(transferee)))
+      transferee = id;
   }
-  return heir;
+  return transferee;
 }

@@ -11,7 +11,7 @@ import { campaign, leaderIsAlive, onPreVoteRequest, onVoteRequest, respondToVote
 import {
   isLeaderMessage,
   onChunkStored,
-  onPartFromLeader,
+  onPartialMessage,
   onSnapshotInstalled,
   stepFollower,
   tickFollower,
@@ -112,8 +112,8 @@ export class Raft implements RaftCore {
       onPreVoteRequest(state, message);
       return;
     }
-    if (message.term < state.term) stepOlder(state, message);
-    else if (message.term === state.term || stepNewer(state, message)) stepCurrent(state, message);
+    if (message.term < state.term) stepOlderTerm(state, message);
+    else if (message.term === state.term || stepNewerTerm(state, message)) stepCurrentTerm(state, message);
   }
 
   propose(data: readonly Uint8Array[]): ProposeResult {
@@ -157,16 +157,16 @@ export class Raft implements RaftCore {
 
   hasReady(): boolean {
     const state = this.#state;
-    const { view, handedHardState } = state;
+    const { view, submittedHardState } = state;
     return (
       state.messages.length > 0 ||
       state.messagesAfterAppend.length > 0 ||
-      view.hasEntriesToHand() ||
+      view.hasEntriesToPersist() ||
       view.hasCommittedToDeliver() ||
       state.replicationPending ||
-      state.term !== handedHardState.term ||
-      state.vote !== handedHardState.vote ||
-      durableCommit(state) > handedHardState.commit ||
+      state.term !== submittedHardState.term ||
+      state.vote !== submittedHardState.vote ||
+      durableCommit(state) > submittedHardState.commit ||
       state.readStates.length > 0 ||
       state.snapshotChunks.length > 0 ||
       state.snapshotWanted > 0 ||
@@ -179,7 +179,7 @@ export class Raft implements RaftCore {
     if (canStartReadRound(state)) startReadRound(state);
     if (state.replicationPending) replicate(state);
     const { term, view, messages, messagesAfterAppend, readStates, snapshotChunks, snapshotWanted } = state;
-    const old = state.handedHardState;
+    const old = state.submittedHardState;
     const hardState = takeHardState(state);
     const entries = view.takeEntries(term);
     const mustSync =
@@ -196,11 +196,11 @@ export class Raft implements RaftCore {
       hardState,
       entries,
       appendTerm: term,
-      messages: messages.length > 0 ? messages : NOTHING,
-      messagesAfterAppend: messagesAfterAppend.length > 0 ? messagesAfterAppend : NOTHING,
+      messages: messages.length > 0 ? messages : EMPTY_LIST,
+      messagesAfterAppend: messagesAfterAppend.length > 0 ? messagesAfterAppend : EMPTY_LIST,
       committed,
-      readStates: readStates.length > 0 ? readStates : NOTHING,
-      snapshotChunks: snapshotChunks.length > 0 ? snapshotChunks : NOTHING,
+      readStates: readStates.length > 0 ? readStates : EMPTY_LIST,
+      snapshotChunks: snapshotChunks.length > 0 ? snapshotChunks : EMPTY_LIST,
       snapshotWanted,
     };
   }
@@ -231,7 +231,7 @@ export class Raft implements RaftCore {
     const state = this.#state;
     const progress = state.progress.get(id);
     if (progress !== undefined) progress.recentlyActive = true;
-    else onPartFromLeader(state, id);
+    else onPartialMessage(state, id);
   }
 
   /**
@@ -275,7 +275,7 @@ export class Raft implements RaftCore {
 }
 
 /** Shared by all empty lists in a `Ready`. Frozen, so that sharing is safe. */
-const NOTHING: readonly never[] = Object.freeze([]);
+const EMPTY_LIST: readonly never[] = Object.freeze([]);
 
 /** Returns the commit index to persist, capped at the last durable log index. */
 function durableCommit(state: RaftState): number {
@@ -283,29 +283,33 @@ function durableCommit(state: RaftState): number {
 }
 
 function takeHardState(state: RaftState): HardState | undefined {
-  const { term, vote, handedHardState } = state;
-  const commit = Math.max(durableCommit(state), handedHardState.commit);
-  if (term === handedHardState.term && vote === handedHardState.vote && commit === handedHardState.commit) {
+  const { term, vote, submittedHardState } = state;
+  const commit = Math.max(durableCommit(state), submittedHardState.commit);
+  if (
+    term === submittedHardState.term &&
+    vote === submittedHardState.vote &&
+    commit === submittedHardState.commit
+  ) {
     return undefined;
   }
-  state.handedHardState = { term, vote, commit };
-  return state.handedHardState;
+  state.submittedHardState = { term, vote, commit };
+  return state.submittedHardState;
 }
 
 /**
  * Handles a message from an older term. Sends a rejection where that helps the sender learn the current term.
  */
-function stepOlder(state: RaftState, message: Message): void {
+function stepOlderTerm(state: RaftState, message: Message): void {
   if (isLeaderMessage(message)) state.respondToAppend(message.from, true, 0, 0, 0);
   else if (message.type === 'voteRequest') respondToVote(state, message.from, false);
-  else if (message.type === 'readIndexRequest') refuseRead(state, message.from, message.context);
+  else if (message.type === 'readIndexRequest') rejectRead(state, message.from, message.context);
 }
 
 /**
  * Handles a message from a newer term by becoming a follower in that term, with the exceptions below. Returns
  * true if the message should be processed further.
  */
-function stepNewer(state: RaftState, message: Message): boolean {
+function stepNewerTerm(state: RaftState, message: Message): boolean {
   switch (message.type) {
     case 'voteRequest':
       // A possibly partitioned candidate must not depose a healthy leader (thesis 4.2.3).
@@ -320,21 +324,21 @@ function stepNewer(state: RaftState, message: Message): boolean {
     default:
       break;
   }
-  const isAnswer = message.type.endsWith('Response');
-  if (isAnswer && state.role === 'leader' && !state.progress.has(message.from)) return false;
+  const isResponse = message.type.endsWith('Response');
+  if (isResponse && state.role === 'leader' && !state.progress.has(message.from)) return false;
   becomeFollower(state, message.term, isLeaderMessage(message) ? message.from : 0);
   return true;
 }
 
-function stepCurrent(state: RaftState, message: Message): void {
+function stepCurrentTerm(state: RaftState, message: Message): void {
   if (message.type === 'voteRequest') onVoteRequest(state, message);
   else if (state.role === 'leader') stepLeader(state, message);
-  else if (message.type === 'readIndexRequest') refuseRead(state, message.from, message.context);
+  else if (message.type === 'readIndexRequest') rejectRead(state, message.from, message.context);
   else if (state.role === 'follower') stepFollower(state, message);
   else stepCandidate(state, message);
 }
 
 /** Rejects a ReadIndex request, so that the sender retries with the current leader. */
-function refuseRead(state: RaftState, from: NodeId, context: number): void {
+function rejectRead(state: RaftState, from: NodeId, context: number): void {
   state.send(readIndexResponse(state, from, context, 0));
 }

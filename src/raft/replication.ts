@@ -7,7 +7,7 @@
  * snapshot. A lost append is detected when the next one is rejected, or at a heartbeat if it was the last.
  */
 
-import { endSnapshotIfCaughtUp, onSnapshotRefused, startSnapshot } from './snapshot_transfer.ts';
+import { endSnapshotIfCaughtUp, onInstallProbeRejected, startSnapshot } from './snapshot_transfer.ts';
 import { PROBE, type Progress, REPLICATE } from './state/progress.ts';
 import type { RaftState } from './state/state.ts';
 import type { AppendResponse, Entry, EntryKind } from './types.ts';
@@ -18,7 +18,7 @@ const NO_ENTRIES: readonly Entry[] = Object.freeze([]);
  * Appends an entry of the current term to the leader's log and returns its index. The next `Ready` replicates
  * it.
  */
-export function appendOwn(state: RaftState, kind: EntryKind, data: Uint8Array): number {
+export function appendAsLeader(state: RaftState, kind: EntryKind, data: Uint8Array): number {
   const index = state.view.lastIndex + 1;
   state.view.append({ index, term: state.term, kind, data });
   state.replicationPending = true;
@@ -45,7 +45,7 @@ function sendAppends(state: RaftState, progress: Progress): void {
 }
 
 /** Returns true if there are entries, or a newer commit index, to send to a replicating follower. */
-function hasNews(state: RaftState, progress: Progress): boolean {
+function hasUnsentUpdates(state: RaftState, progress: Progress): boolean {
   const { lastIndex, commitIndex } = state.view;
   return progress.next <= lastIndex || progress.commitSent < Math.min(commitIndex, progress.next - 1);
 }
@@ -132,14 +132,14 @@ export function sendHeartbeats(state: RaftState): void {
  */
 export function recoverLostAppends(state: RaftState): void {
   for (const progress of state.followers) {
-    const stalled = progress.heard && progress.match === progress.matchAtHeartbeat;
+    const stalled = progress.respondedSinceHeartbeat && progress.match === progress.matchAtHeartbeat;
     if (stalled && progress.match < state.view.lastIndex) {
       // The follower may only be slow to persist. An empty append checks this cheaply, without resending
       // entries.
       if (progress.state === REPLICATE || progress.probeSent) sendEmptyAppend(state, progress);
       else if (progress.state === PROBE) state.replicationPending = true;
     }
-    progress.heard = false;
+    progress.respondedSinceHeartbeat = false;
     progress.matchAtHeartbeat = progress.match;
   }
 }
@@ -151,11 +151,11 @@ export function onAppendResponse(state: RaftState, progress: Progress, message: 
     return false;
   }
   if (message.index > state.view.lastIndex) return false;
-  const moved = progress.acknowledged(message.index);
+  const advanced = progress.updateMatch(message.index);
   if (progress.state === PROBE) progress.becomeReplicate();
   else if (progress.state !== REPLICATE) endSnapshotIfCaughtUp(state, progress);
-  if (progress.state === REPLICATE && hasNews(state, progress)) state.replicationPending = true;
-  return moved;
+  if (progress.state === REPLICATE && hasUnsentUpdates(state, progress)) state.replicationPending = true;
+  return advanced;
 }
 
 function onRejected(state: RaftState, progress: Progress, message: AppendResponse): void {
@@ -163,17 +163,18 @@ function onRejected(state: RaftState, progress: Progress, message: AppendRespons
     // Only the response to the current probe matters. Others are stale or duplicated.
     if (message.index !== progress.next - 1) return;
   } else if (progress.state !== REPLICATE) {
-    onSnapshotRefused(progress, message.index);
+    onInstallProbeRejected(progress, message.index);
     return;
   }
   // The rejection is stale, or the follower has lost acknowledged entries and would reject an immediate retry
   // too. Leave the append in flight, so that the follower is probed once per heartbeat interval until it is
   // repaired.
   if (message.index <= progress.match) return;
-  let agree = message.hintIndex;
+  let lastPossibleMatch = message.hintIndex;
   // Up to the hint, the follower has no term above `hintTerm`. Skip the leader's entries of higher terms,
   // which cannot match.
-  if (message.hintTerm > 0) agree = state.view.lastIndexWithTermAtMost(message.hintIndex, message.hintTerm);
-  progress.becomeProbe(Math.min(agree + 1, message.index));
+  if (message.hintTerm > 0)
+    lastPossibleMatch = state.view.lastIndexWithTermAtMost(message.hintIndex, message.hintTerm);
+  progress.becomeProbe(Math.min(lastPossibleMatch + 1, message.index));
   state.replicationPending = true;
 }

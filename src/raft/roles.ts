@@ -17,12 +17,12 @@ export function becomeFollower(state: RaftState, term: number, leader: NodeId): 
     state.term = term;
     state.vote = 0;
   }
-  enter(state, 'follower', leader);
+  enterRole(state, 'follower', leader);
 }
 
 /** Enters the pre-vote phase (thesis 9.6), which changes neither term nor vote. */
 export function becomePreCandidate(state: RaftState): void {
-  enter(state, 'preCandidate', 0);
+  enterRole(state, 'preCandidate', 0);
   state.votes.set(state.id, true);
 }
 
@@ -31,13 +31,13 @@ export function becomeCandidate(state: RaftState): void {
   state.term++;
   state.counts.elections++;
   state.vote = state.id;
-  enter(state, 'candidate', 0);
+  enterRole(state, 'candidate', 0);
   state.votes.set(state.id, true);
 }
 
 /** Sets the role and resets all per-role state. */
-export function enter(state: RaftState, role: Role, leader: NodeId): void {
-  if (state.role === 'leader') resignReads(state);
+export function enterRole(state: RaftState, role: Role, leader: NodeId): void {
+  if (state.role === 'leader') failPendingReads(state);
   if (state.leader !== leader)
     state.forwarded.clear((context) => state.readStates.push({ context, index: 0 }));
   state.role = role;
@@ -54,15 +54,15 @@ export function enter(state: RaftState, role: Role, leader: NodeId): void {
   state.resetElectionTimer();
 }
 
-function resignReads(state: RaftState): void {
-  state.reads.clear((read, index) => answerRead(state, read, index));
+function failPendingReads(state: RaftState): void {
+  state.reads.clear((read, index) => respondToRead(state, read, index));
 }
 
 /**
  * Delivers a read index: through `Ready` for a local read, or as a response to the follower that forwarded
  * it.
  */
-export function answerRead(state: RaftState, read: WaitingRead, index: number): void {
+export function respondToRead(state: RaftState, read: WaitingRead, index: number): void {
   if (read.from === state.id) state.readStates.push({ context: read.context, index });
   else state.send(readIndexResponse(state, read.from, read.context, index));
 }

@@ -31,7 +31,7 @@ export function sendChunk(state: RaftState, progress: Progress): void {
     return;
   }
   if (progress.snapshotOffset >= snapshot.sizeBytes && snapshot.sizeBytes > 0) {
-    askWhetherInstalled(state, progress, snapshot);
+    sendInstallProbe(state, progress, snapshot);
     return;
   }
   const offset = progress.snapshotOffset;
@@ -68,7 +68,7 @@ function chooseSnapshot(state: RaftState, progress: Progress): SnapshotMeta | un
 }
 
 /** Sends an empty append to check whether a follower that stored all chunks has installed the snapshot. */
-function askWhetherInstalled(state: RaftState, progress: Progress, snapshot: SnapshotMeta): void {
+function sendInstallProbe(state: RaftState, progress: Progress, snapshot: SnapshotMeta): void {
   state.sendAsLeader({
     type: 'appendRequest',
     from: state.id,
@@ -105,7 +105,7 @@ export function onSnapshotChunkResponse(
  * Restarts the transfer if the follower rejected the install probe, which means that it lost the stored
  * chunks.
  */
-export function onSnapshotRefused(progress: Progress, prevIndex: number): void {
+export function onInstallProbeRejected(progress: Progress, prevIndex: number): void {
   if (progress.snapshot?.index !== prevIndex) return;
   progress.snapshotOffset = 0;
   progress.snapshotWaitTicks = -1;

@@ -35,6 +35,6 @@ export function sendTimeoutNow(state: RaftState, to: NodeId): void {
 /** Runs on each leader tick. Aborts the transfer on timeout, or if the target is no longer a voter. */
 export function tickTransfer(state: RaftState): void {
   if (state.transferee === 0) return;
-  const gone = !state.configuration.voters.includes(state.transferee);
-  if (++state.transferElapsed >= state.options.electionTicks || gone) state.transferee = 0;
+  const isTargetRemoved = !state.configuration.voters.includes(state.transferee);
+  if (++state.transferElapsed >= state.options.electionTicks || isTargetRemoved) state.transferee = 0;
 }

@@ -36,7 +36,7 @@ export interface LockQueue {
 }
 
 /** @param name The user key, without the key space prefix byte. */
-export function lineOf(name: Uint8Array): LockQueue {
+export function queueOf(name: Uint8Array): LockQueue {
   const start = Uint8Array.of(...storedKey(name), SLASH);
   const end = Uint8Array.from(start);
   end[end.length - 1] = SLASH + 1;
@@ -44,7 +44,7 @@ export function lineOf(name: Uint8Array): LockQueue {
 }
 
 /** Returns the queue key for a lease. The lease id is in signed hexadecimal, as etcd clients write it. */
-export function placeKey({ start }: LockQueue, lease: bigint): Uint8Array {
+export function queueEntryKey({ start }: LockQueue, lease: bigint): Uint8Array {
   return Buffer.concat([start, Buffer.from(lease.toString(16))]);
 }
 
@@ -53,17 +53,17 @@ export function placeKey({ start }: LockQueue, lease: bigint): Uint8Array {
  * @returns the queue entry, and its existing value if it was already queued
  * @throws KvError LEASE_NOT_FOUND
  */
-export async function takePlace(
+export async function enqueue(
   store: RecipeStore,
-  line: LockQueue,
+  queue: LockQueue,
   lease: bigint,
   value: Uint8Array,
 ): Promise<{ readonly place: QueueEntry; readonly before: Uint8Array | undefined }> {
-  const key = placeKey(line, lease);
+  const key = queueEntryKey(queue, lease);
   const { succeeded, revision, results } = await store.txn({
-    compares: [createdAt(key, 0)],
+    compares: [createRevisionEquals(key, 0)],
     success: [leasedPut(key, value, lease)],
-    failure: [getOf(key)],
+    failure: [getOperation(key)],
   });
   if (succeeded) return { place: { key, createRevision: revision, lease }, before: undefined };
   const [got] = results;
@@ -79,28 +79,28 @@ export async function takePlace(
  */
 export async function waitForTurn(
   store: RecipeStore,
-  line: LockQueue,
+  queue: LockQueue,
   place: QueueEntry,
   signal: AbortSignal,
 ): Promise<number> {
   for (let waited = false; ; ) {
     checkSignal(signal);
     try {
-      const { records, revision } = await predecessors(store, line, place.createRevision);
-      const neighbour = records[0];
-      if (neighbour === undefined) {
+      const { records, revision } = await readPredecessor(store, queue, place.createRevision);
+      const predecessor = records[0];
+      if (predecessor === undefined) {
         if (!waited) return place.createRevision;
         // The lease may have expired during the wait, so check that the entry still exists.
-        return await position(store, place);
+        return await checkStillQueued(store, place);
       }
       waited = true;
-      await waitUntilGone(store, neighbour, revision + 1, signal);
+      await waitForDeletion(store, predecessor, revision + 1, signal);
     } catch (error) {
       checkSignal(signal);
       if (error instanceof KvError && error.code === 'LEASE_EXPIRED') throw error;
       // After a failed wait the state of the queue is unknown, so read it again.
       waited = true;
-      await store.goOn(error, signal);
+      await store.waitBeforeRetry(error, signal);
     }
   }
 }
@@ -109,7 +109,7 @@ export async function waitForTurn(
  * Resolves when the key is deleted or recreated. The key must have existed at `fromRevision - 1`.
  * @throws KvError from the store, or the signal's abort reason
  */
-export async function waitUntilGone(
+export async function waitForDeletion(
   store: RecipeStore,
   place: { readonly key: Uint8Array; readonly createRevision: number },
   fromRevision: number,
@@ -133,7 +133,7 @@ export async function waitUntilGone(
     }
     // The watch ended without a delete event: it was aborted, or its revision was compacted.
     checkSignal(signal);
-    const { records, revision } = await store.range(rangeOf(key, undefined));
+    const { records, revision } = await store.range(rangeRequest(key, undefined));
     if (records[0]?.createRevision !== place.createRevision) return;
     from = revision + 1;
   }
@@ -143,20 +143,20 @@ export async function waitUntilGone(
  * Checks that the entry still exists and returns the revision of that read.
  * @throws KvError LEASE_EXPIRED if the key was deleted or recreated
  */
-async function position(store: RecipeStore, { key, createRevision }: QueueEntry): Promise<number> {
-  const { records, revision } = await store.range(rangeOf(key, undefined));
-  if (records[0]?.createRevision !== createRevision) throw lost();
+async function checkStillQueued(store: RecipeStore, { key, createRevision }: QueueEntry): Promise<number> {
+  const { records, revision } = await store.range(rangeRequest(key, undefined));
+  if (records[0]?.createRevision !== createRevision) throw entryLostError();
   return revision;
 }
 
 /** Sets the value of a queue entry. `done` is false if the entry no longer exists. */
-export async function announce(
+export async function setEntryValue(
   store: RecipeStore,
   { key, createRevision, lease }: QueueEntry,
   value: Uint8Array,
 ): Promise<{ readonly done: boolean; readonly revision: number }> {
   const { succeeded, revision } = await store.txn({
-    compares: [createdAt(key, createRevision)],
+    compares: [createRevisionEquals(key, createRevision)],
     success: [leasedPut(key, value, lease)],
     failure: [],
   });
@@ -174,16 +174,16 @@ export async function updateValue(
   value: Uint8Array,
 ): Promise<void> {
   if (before === undefined || compareKeys(before, value) === 0) return;
-  if (!(await announce(store, place, value)).done) throw lost();
+  if (!(await setEntryValue(store, place, value)).done) throw entryLostError();
 }
 
 /** Deletes a queue entry if it still exists. */
-export async function leave(
+export async function dequeue(
   store: RecipeStore,
   { key, createRevision }: Pick<QueueEntry, 'key' | 'createRevision'>,
 ): Promise<{ readonly done: boolean; readonly revision: number }> {
   const { succeeded, revision } = await store.txn({
-    compares: [createdAt(key, createRevision)],
+    compares: [createRevisionEquals(key, createRevision)],
     success: [{ type: 'delete', key, end: undefined, prevKv: false }],
     failure: [],
   });
@@ -191,12 +191,12 @@ export async function leave(
 }
 
 /** Reads the first entry of the queue. */
-export async function firstOf(
+export async function readQueueHead(
   store: RecipeStore,
-  line: LockQueue,
+  queue: LockQueue,
 ): Promise<{ readonly record: StoredRecord | undefined; readonly revision: number }> {
   const { records, revision } = await store.range({
-    ...rangeOf(line.start, line.end),
+    ...rangeRequest(queue.start, queue.end),
     limit: 1,
     sortTarget: 'createRevision',
     sortOrder: 'ascend',
@@ -211,7 +211,7 @@ export function checkSignal(signal: AbortSignal): void {
   throw reason instanceof KvError ? reason : new KvError('CANCELLED', 'the call was cancelled by its signal');
 }
 
-export function lost(): KvError {
+export function entryLostError(): KvError {
   return new KvError(
     'LEASE_EXPIRED',
     'the place in the line is gone: its lease has ended, or it was deleted',
@@ -219,9 +219,13 @@ export function lost(): KvError {
 }
 
 /** Reads the entry immediately ahead of `createRevision` in the queue. */
-function predecessors(store: RecipeStore, line: LockQueue, createRevision: number): Promise<RangeResponse> {
+function readPredecessor(
+  store: RecipeStore,
+  queue: LockQueue,
+  createRevision: number,
+): Promise<RangeResponse> {
   return store.range({
-    ...rangeOf(line.start, line.end),
+    ...rangeRequest(queue.start, queue.end),
     limit: 1,
     keysOnly: true,
     sortTarget: 'createRevision',
@@ -230,20 +234,20 @@ function predecessors(store: RecipeStore, line: LockQueue, createRevision: numbe
   });
 }
 
-function rangeOf(key: Uint8Array, end: Uint8Array | undefined): RangeRequest {
+function rangeRequest(key: Uint8Array, end: Uint8Array | undefined): RangeRequest {
   return { ...PLAIN_SELECTION, key, end, level: 'linearizable', minRevision: 0, revision: 0, maxBytes: 0 };
 }
 
-function createdAt(key: Uint8Array, createRevision: number): Compare {
-  const none = { end: undefined, value: NO_BYTES, lease: 0n };
-  return { target: 'createRevision', result: '=', key, ...none, number: createRevision };
+function createRevisionEquals(key: Uint8Array, createRevision: number): Compare {
+  const defaults = { end: undefined, value: NO_BYTES, lease: 0n };
+  return { target: 'createRevision', result: '=', key, ...defaults, number: createRevision };
 }
 
 function leasedPut(key: Uint8Array, value: Uint8Array, lease: bigint): PutOp {
-  const none = { prevKv: false, ignoreValue: false, ignoreLease: false };
-  return { type: 'put', key, value, ttlMs: 0, lease, ...none };
+  const defaults = { prevKv: false, ignoreValue: false, ignoreLease: false };
+  return { type: 'put', key, value, ttlMs: 0, lease, ...defaults };
 }
 
-function getOf(key: Uint8Array): Operation {
+function getOperation(key: Uint8Array): Operation {
   return { type: 'range', key, end: undefined, revision: 0, ...PLAIN_SELECTION, limit: 1 };
 }

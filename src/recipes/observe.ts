@@ -11,32 +11,36 @@ import { KvError } from '../errors.ts';
 import type { KvEvent } from '../kv/model/command.ts';
 import { keyAfter, type StoredRecord } from '../record.ts';
 import type { WatchRequest } from '../wire/messages/messages.ts';
-import { checkSignal, firstOf, type LockQueue } from './lock_queue.ts';
+import { checkSignal, type LockQueue, readQueueHead } from './lock_queue.ts';
 import type { RecipeStore } from './recipe_store.ts';
 
 /**
  * Yields the leader's record, initially and on every change, until the signal aborts.
  * @throws KvError
  */
-export async function* observeLine(
+export async function* observeLeader(
   store: RecipeStore,
-  line: LockQueue,
+  queue: LockQueue,
   signal: AbortSignal,
 ): AsyncGenerator<StoredRecord, void, undefined> {
   let last: StoredRecord | undefined;
   while (!signal.aborted) {
     try {
-      const { record, revision } = await firstOf(store, line);
+      const { record, revision } = await readQueueHead(store, queue);
       if (record === undefined) {
         // There is no leader. Wait for any change to the queue, then read it again.
-        await firstEvent(store, watching(line.start, line.end, revision + 1), signal);
+        await firstEvent(store, rangeWatchRequest(queue.start, queue.end, revision + 1), signal);
         continue;
       }
       if (record.createRevision !== last?.createRevision || record.modRevision > last.modRevision) {
         last = record;
         yield record;
       }
-      for await (const { type, record: next } of eventsOf(store, ofKey(record.key, revision + 1), signal)) {
+      for await (const { type, record: next } of eventsOf(
+        store,
+        keyWatchRequest(record.key, revision + 1),
+        signal,
+      )) {
         if (type === 'delete') break;
         last = next;
         yield next;
@@ -44,7 +48,8 @@ export async function* observeLine(
     } catch (error) {
       if (signal.aborted) return;
       // If the watch revision was compacted, read the current leader again without a backoff.
-      if (!(error instanceof KvError && error.code === 'COMPACTED')) await store.goOn(error, signal);
+      if (!(error instanceof KvError && error.code === 'COMPACTED'))
+        await store.waitBeforeRetry(error, signal);
     }
   }
 }
@@ -62,10 +67,10 @@ async function firstEvent(store: RecipeStore, request: WatchRequest, signal: Abo
   for await (const _ of eventsOf(store, request, signal)) return;
 }
 
-function ofKey(key: Uint8Array, fromRevision: number): WatchRequest {
-  return watching(key, keyAfter(key), fromRevision);
+function keyWatchRequest(key: Uint8Array, fromRevision: number): WatchRequest {
+  return rangeWatchRequest(key, keyAfter(key), fromRevision);
 }
 
-function watching(start: Uint8Array, end: Uint8Array, fromRevision: number): WatchRequest {
+function rangeWatchRequest(start: Uint8Array, end: Uint8Array, fromRevision: number): WatchRequest {
   return { start, end, fromRevision, prevKv: false };
 }

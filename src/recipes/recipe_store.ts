@@ -12,5 +12,5 @@ export interface RecipeStore {
   /** The iterator ends or throws when the signal aborts. Otherwise it ends only by throwing. */
   watch(request: WatchRequest, signal: AbortSignal): AsyncIterable<WatchBatch>;
   /** Called after a wait fails. Resolves when the recipe should retry, or rethrows the error to give up. */
-  goOn(error: unknown, signal: AbortSignal): Promise<void>;
+  waitBeforeRetry(error: unknown, signal: AbortSignal): Promise<void>;
 }

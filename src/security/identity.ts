@@ -12,7 +12,7 @@ export interface Identity {
 }
 
 /** The generation used when a certificate's name matches no user. No real user has this generation. */
-export const NO_USER = 0;
+export const UNKNOWN_USER_GENERATION = 0;
 
 /** The identity of peer nodes and in-process callers. It has unrestricted access. */
-export const THE_CLUSTER: Identity = Object.freeze({ user: '', generation: 0, expiresAtMs: 0 });
+export const INTERNAL_IDENTITY: Identity = Object.freeze({ user: '', generation: 0, expiresAtMs: 0 });

@@ -61,37 +61,38 @@ export class ScryptPasswords implements Passwords {
   readonly #cost: Cost;
   readonly #onThisThread: boolean;
   /** The hash checked for unknown users, so that timing does not reveal whether a user exists. */
-  readonly #nobody: Uint8Array;
+  readonly #dummyHash: Uint8Array;
   #running = 0;
   readonly #waiting: (() => void)[] = [];
 
   constructor({ logN = LOG_N, onThisThread = false }: ScryptOptions = {}) {
     this.#cost = { logN, r: R, p: P };
     this.#onThisThread = onThisThread;
-    this.#nobody = joined(this.#cost, new Uint8Array(SALT_BYTES), new Uint8Array(KEY_BYTES));
+    this.#dummyHash = encodeHash(this.#cost, new Uint8Array(SALT_BYTES), new Uint8Array(KEY_BYTES));
   }
 
   async hash(password: string, salt: Uint8Array): Promise<Uint8Array> {
-    if (isNone(password)) {
+    if (isInvalidPassword(password)) {
       const allowed = `up to ${MAX_PASSWORD_BYTES} bytes, and no zero at the end`;
       throw new KvError('INVALID_ARGUMENT', `a password may have ${allowed}`);
     }
     if (salt.length !== SALT_BYTES) throw new RangeError(`a salt of ${salt.length} bytes`);
-    return joined(this.#cost, salt, await this.#derive(password, salt, this.#cost));
+    return encodeHash(this.#cost, salt, await this.#derive(password, salt, this.#cost));
   }
 
   async verify(password: string, hash: Uint8Array | undefined): Promise<boolean> {
-    const known = hash === undefined ? undefined : parsed(hash);
-    const of = known === undefined || isNone(password) ? this.#nobody : (hash as Uint8Array);
-    const { cost, salt, key } = parsed(of) as Parsed;
-    const derived = await this.#derive(isNone(password) ? '' : password, salt, cost);
-    return timingSafeEqual(derived, key) && of !== this.#nobody;
+    const known = hash === undefined ? undefined : parseHash(hash);
+    const targetHash =
+      known === undefined || isInvalidPassword(password) ? this.#dummyHash : (hash as Uint8Array);
+    const { cost, salt, key } = parseHash(targetHash) as ParsedHash;
+    const derived = await this.#derive(isInvalidPassword(password) ? '' : password, salt, cost);
+    return timingSafeEqual(derived, key) && targetHash !== this.#dummyHash;
   }
 
   async #derive(password: string, salt: Uint8Array, cost: Cost): Promise<Uint8Array> {
     const options = { N: 2 ** cost.logN, r: cost.r, p: cost.p, maxmem: MAX_MEMORY_BYTES };
     if (this.#onThisThread) return scryptSync(password, salt, KEY_BYTES, options);
-    await this.#turn();
+    await this.#acquireSlot();
     try {
       return await new Promise<Uint8Array>((resolve, reject) => {
         scrypt(password, salt, KEY_BYTES, options, (error, key) =>
@@ -104,7 +105,7 @@ export class ScryptPasswords implements Passwords {
     }
   }
 
-  async #turn(): Promise<void> {
+  async #acquireSlot(): Promise<void> {
     if (this.#running >= MAX_RUNNING) {
       if (this.#waiting.length >= MAX_WAITING)
         throw new KvError('OVERLOADED', `${MAX_WAITING} passwords wait to be checked already; try again`);
@@ -114,14 +115,14 @@ export class ScryptPasswords implements Passwords {
   }
 }
 
-interface Parsed {
+interface ParsedHash {
   readonly cost: Cost;
   readonly salt: Uint8Array;
   readonly key: Uint8Array;
 }
 
 /** Returns undefined if the hash is malformed or its parameters are out of range. */
-function parsed(hash: Uint8Array): Parsed | undefined {
+function parseHash(hash: Uint8Array): ParsedHash | undefined {
   const [version, logN = 0, r = 0, p = 0] = hash;
   if (hash.length !== HASH_BYTES || version !== VERSION) return undefined;
   if (logN < 1 || logN > MAX_LOG_N || r < 1 || r > MAX_R || p < 1 || p > MAX_P) return undefined;
@@ -129,7 +130,7 @@ function parsed(hash: Uint8Array): Parsed | undefined {
   return { cost: { logN, r, p }, salt, key: hash.subarray(HEADER_BYTES + SALT_BYTES) };
 }
 
-function joined({ logN, r, p }: Cost, salt: Uint8Array, key: Uint8Array): Uint8Array {
+function encodeHash({ logN, r, p }: Cost, salt: Uint8Array, key: Uint8Array): Uint8Array {
   const hash = new Uint8Array(HASH_BYTES);
   hash.set([VERSION, logN, r, p]);
   hash.set(salt, HEADER_BYTES);
@@ -141,6 +142,6 @@ function joined({ logN, r, p }: Cost, salt: Uint8Array, key: Uint8Array): Uint8A
  * A password may not end in NUL: scrypt pads short passwords with zeros, so it would match the same password
  * without the NUL.
  */
-function isNone(password: string): boolean {
+function isInvalidPassword(password: string): boolean {
   return password.endsWith('\0') || Buffer.byteLength(password) > MAX_PASSWORD_BYTES;
 }

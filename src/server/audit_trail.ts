@@ -6,9 +6,9 @@ import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { AuditLog } from '../audit/audit_log.ts';
 import { AuditMiddleware } from '../audit/audit_middleware.ts';
+import { jsonText, toAuditText } from '../audit/audit_text.ts';
 import { HeadSigner } from '../audit/head_keys.ts';
 import { withRecordedWatches } from '../audit/recorded_watches.ts';
-import { jsonText, shownText } from '../audit/shown_text.ts';
 import { KvError, messageOf } from '../errors.ts';
 import { checkPrivateFile } from '../foundation/private_file.ts';
 import { VERSION } from '../foundation/version.ts';
@@ -26,10 +26,10 @@ export interface AuditTrail {
   /** Must come before any middleware that can reject a call, so that rejections are recorded too. */
   readonly middleware: readonly Middleware[];
   /** Wraps the service for the doors, so that the end of each watch is recorded. */
-  around(service: Service): Service;
+  wrapService(service: Service): Service;
   addMetrics(metrics: Metrics): void;
   /** Records an automatic member replacement, which has no client call to audit. */
-  replaced(change: MemberReplaced): void;
+  recordReplacement(change: MemberReplaced): void;
   /** Call after the doors are closed. Never throws. */
   close(): Promise<void>;
 }
@@ -43,9 +43,9 @@ export interface AuditTrailOptions {
 
 const NO_AUDIT_TRAIL: AuditTrail = {
   middleware: [],
-  around: (service) => service,
+  wrapService: (service) => service,
   addMetrics: () => undefined,
-  replaced: () => undefined,
+  recordReplacement: () => undefined,
   close: async () => undefined,
 };
 
@@ -55,7 +55,7 @@ export async function openAuditTrail(
   { ports, logger, nodeId, clusterId }: AuditTrailOptions,
 ): Promise<AuditTrail> {
   if (settings.directory === undefined) return NO_AUDIT_TRAIL;
-  const signer = signerOf(settings.signKeyFile);
+  const signer = loadSigner(settings.signKeyFile);
   // Resolve the path now, because the application may change its working directory.
   const directory = resolve(settings.directory);
   const log = await AuditLog.open({ directory, settings, disk: new NodeDisk(), ports, logger, signer });
@@ -66,7 +66,7 @@ export async function openAuditTrail(
     required: settings.required === 'yes',
   };
   const { reads, required } = options;
-  const about = {
+  const startFields = {
     node: nodeId,
     cluster: clusterId,
     version: VERSION,
@@ -74,19 +74,19 @@ export async function openAuditTrail(
     required,
     signed: signer !== undefined,
   };
-  log.add('start', `"event":"start",${JSON.stringify(about).slice(1, -1)}`);
+  log.add('start', `"event":"start",${JSON.stringify(startFields).slice(1, -1)}`);
   const middleware = new AuditMiddleware({ ...options, afterAnswers: (run) => ports.timers.afterIo(run) });
   return {
     middleware: [middleware],
-    around: (service) => withRecordedWatches(service, options),
+    wrapService: (service) => withRecordedWatches(service, options),
     addMetrics: (metrics) => addAuditMetrics(metrics, log),
-    replaced({ member, by, silentMs, error }) {
-      const address = jsonText(shownText(member.peerAddress));
-      const facts = `"member":${member.id},"peerAddress":${address},"replacement":${by.id}`;
+    recordReplacement({ member, by, silentMs, error }) {
+      const address = jsonText(toAuditText(member.peerAddress));
+      const memberFields = `"member":${member.id},"peerAddress":${address},"replacement":${by.id}`;
       const silentSeconds = Math.round(silentMs / 1_000);
       log.add(
         'memberReplace',
-        `"event":"cluster","operation":"memberReplace",${facts},"silentSeconds":${silentSeconds},"outcome":"${error?.code ?? 'OK'}"`,
+        `"event":"cluster","operation":"memberReplace",${memberFields},"silentSeconds":${silentSeconds},"outcome":"${error?.code ?? 'OK'}"`,
       );
     },
     async close() {
@@ -97,7 +97,7 @@ export async function openAuditTrail(
   };
 }
 
-function signerOf(file: string | undefined): HeadSigner | undefined {
+function loadSigner(file: string | undefined): HeadSigner | undefined {
   if (file === undefined) return undefined;
   checkPrivateFile(file);
   try {

@@ -1,12 +1,13 @@
 /** Opens a server's doors: the shared client port, the dedicated etcd port, and the NATS subjects. */
-import { AnswerBudget } from '../api/answer_budget.ts';
+
 import { ClientTraffic } from '../api/client_traffic.ts';
 import { ConnectionCounts } from '../api/connection_counts.ts';
 import { EtcdDoor } from '../api/grpc/door.ts';
 import type { HttpHandler } from '../api/http/exchange.ts';
 import { http1Server } from '../api/http/http1.ts';
 import { startNatsDoor } from '../api/nats/door.ts';
-import type { NodeLife } from '../api/probes/node_life.ts';
+import type { NodeLifecycle } from '../api/probes/node_lifecycle.ts';
+import { ResponseBudget } from '../api/response_budget.ts';
 import { restDoor } from '../api/rest/rest_door.ts';
 import { sharePort } from '../api/shared_port.ts';
 import { startTcpDoor } from '../api/tcp/door.ts';
@@ -17,7 +18,7 @@ import { prometheusText } from '../observability/metrics/text_format.ts';
 import type { Service } from '../service/service.ts';
 import { addClientMetrics } from './metrics/client_metrics.ts';
 import { addGrpcMetrics } from './metrics/etcd_metrics.ts';
-import type { WaysOptions } from './peer_ways.ts';
+import type { NetworkOptions } from './peer_ways.ts';
 import type { ClientTls } from './security/client_tls.ts';
 
 export interface DoorOptions {
@@ -34,7 +35,7 @@ export interface DoorParts {
   /** The registry served at `/metrics`. The doors add their own families to it. */
   readonly metrics: MetricsRegistry;
   readonly tls: ClientTls;
-  readonly life: NodeLife;
+  readonly life: NodeLifecycle;
   /** True if a tracer is configured. */
   readonly traces: boolean;
 }
@@ -49,7 +50,7 @@ export interface Doors {
 /** @throws KvError UNAVAILABLE if an address is in use; no door is left open */
 export async function openDoors(
   options: DoorOptions,
-  { config, addresses, bus, ports }: WaysOptions,
+  { config, addresses, bus, ports }: NetworkOptions,
   { service, metrics, tls, life, traces }: DoorParts,
 ): Promise<Doors> {
   const { limits } = config;
@@ -60,7 +61,7 @@ export async function openDoors(
     logger.warn(message, { ...details });
   const { bounds } = tls;
   const traffic = new ClientTraffic();
-  const answers = new AnswerBudget({ limitBytes: config.server.maxQueuedBytes, ports, log });
+  const answers = new ResponseBudget({ limitBytes: config.server.maxQueuedBytes, ports, log });
   const etcd = new EtcdDoor({
     service,
     config: config.server,
@@ -70,14 +71,14 @@ export async function openDoors(
     addresses: counts,
     bounds,
     answers,
-    listen: traffic.counted('http', tls.listen),
+    listen: traffic.wrapListen('http', tls.listen),
     life,
     metrics: () => prometheusText(metrics.collect()),
     http1: http1Server,
     moreHttp: (others) =>
       restDoor({
         ...{ service, limits, ports, others },
-        failed: (error, requestId) => log('a request failed', { error, requestId }),
+        onError: (error, requestId) => log('a request failed', { error, requestId }),
       }),
   });
   addClientMetrics(metrics, { traffic, answers, bounds });
@@ -108,7 +109,7 @@ export async function openDoors(
       addresses: new ConnectionCounts(maxConnectionsPerAddress),
       bounds,
     });
-    const tcp = await startTcpDoor({ ...protocol, listen: traffic.counted('kvorum', listen) });
+    const tcp = await startTcpDoor({ ...protocol, listen: traffic.wrapListen('kvorum', listen) });
     doors.push(tcp);
     if (bus !== undefined)
       doors.push(await startNatsDoor({ ...protocol, bus, traffic, cluster: config.nats.cluster }));
@@ -117,7 +118,7 @@ export async function openDoors(
       etcd.recheckCertificates();
       tcp.recheckCertificates();
     });
-    return { etcdAddress, pages: etcd.pages, close };
+    return { etcdAddress, pages: etcd.httpHandler, close };
   } catch (error) {
     await close();
     throw error;

@@ -2,10 +2,16 @@
 
 import { isAddress } from '../config.ts';
 import { KvError } from '../errors.ts';
-import { isPeerAddress, isSameAddress, isWildcard, parseAddress, peerPlaces } from '../foundation/address.ts';
+import {
+  isPeerAddress,
+  isSameAddress,
+  isWildcard,
+  parseAddress,
+  splitPeerAddress,
+} from '../foundation/address.ts';
 import type { Member } from '../raft/types.ts';
 
-const ALLOWED = 'HOST:PORT, an IPv6 host in brackets';
+const ADDRESS_FORMAT = 'HOST:PORT, an IPv6 host in brackets';
 
 /**
  * Checks that the founding members can connect to each listed address.
@@ -14,8 +20,9 @@ const ALLOWED = 'HOST:PORT, an IPv6 host in brackets';
 export function checkFounders(members: readonly Member[]): void {
   for (const { id, peerAddress, clientAddress } of members) {
     if (!isAddress(clientAddress) || parseAddress(clientAddress).port === 0)
-      throw wrongAddress(id, clientAddress, ALLOWED);
-    if (!isPeerAddress(peerAddress)) throw wrongAddress(id, peerAddress, `${ALLOWED}, or nats://NAME`);
+      throw invalidAddressError(id, clientAddress, ADDRESS_FORMAT);
+    if (!isPeerAddress(peerAddress))
+      throw invalidAddressError(id, peerAddress, `${ADDRESS_FORMAT}, or nats://NAME`);
     for (const address of [peerAddress, clientAddress]) {
       if (members.length > 1 && isWildcard(address))
         throw new KvError(
@@ -41,15 +48,15 @@ export function withOwnId(
   peerAddress: string | undefined,
 ): Founders | undefined {
   if (founders === undefined || founders.id !== undefined || peerAddress === undefined) return founders;
-  const own = peerPlaces(peerAddress);
+  const own = splitPeerAddress(peerAddress);
   const isOwn = (member: Member): boolean =>
-    peerPlaces(member.peerAddress).some((place) => own.some((one) => isSameAddress(one, place)));
+    splitPeerAddress(member.peerAddress).some((place) => own.some((one) => isSameAddress(one, place)));
   const found = founders.members.filter(isOwn);
   return found.length === 1 ? { ...founders, id: found[0]!.id } : founders;
 }
 
 /** @throws KvError CONFIG_INVALID if this node is not in the list */
-export function ownIdIn({ id, members }: Founders): number {
+export function requireOwnId({ id, members }: Founders): number {
   if (id === undefined) {
     throw new KvError(
       'CONFIG_INVALID',
@@ -61,7 +68,7 @@ export function ownIdIn({ id, members }: Founders): number {
   return id;
 }
 
-function wrongAddress(id: number, address: string, allowed: string): KvError {
+function invalidAddressError(id: number, address: string, allowed: string): KvError {
   const message = `node ${id} is listed at ${JSON.stringify(address)}, allowed: ${allowed}`;
   return new KvError('CONFIG_INVALID', message);
 }

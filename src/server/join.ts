@@ -5,13 +5,14 @@
  * responds to the leader's. If either address is unusable from the other machine, the join fails with an
  * error that names it.
  */
+
+import type { PeerConnector } from '../../transports/connector.ts';
 import { type ProbedRoute, probePeer } from '../../transports/probe.ts';
-import type { PeerWay } from '../../transports/way.ts';
 import { type AdminClient, connectAdmin } from '../client/cluster/admin.ts';
 import type { ConnectOptions } from '../client/connect.ts';
-import { wayTo } from '../connect.ts';
+import { resolveTransport } from '../connect.ts';
 import { KvError, messageOf } from '../errors.ts';
-import { formatAddress, isLoopback, reachedBy } from '../foundation/address.ts';
+import { formatAddress, isLoopback, resolveWildcard } from '../foundation/address.ts';
 import type { Logger } from '../observability/logger.ts';
 import type { Ports } from '../ports.ts';
 import type {
@@ -23,7 +24,7 @@ import type {
 
 const PROBE_TIMEOUT_MS = 2_000;
 /** How long to keep trying to reach the leader, which may have just changed or be restarting. */
-const REACH_LEADER_MS = 6_000;
+const LEADER_TIMEOUT_MS = 6_000;
 const RETRY_MS = 500;
 
 export interface JoinOptions {
@@ -36,7 +37,7 @@ export interface JoinOptions {
   /** The new node's addresses. A wildcard host is replaced by the host that the members see. */
   readonly own: MemberAddRequest;
   /** The transports over which this node connects to peers. */
-  readonly ways: readonly PeerWay[];
+  readonly ways: readonly PeerConnector[];
   readonly ports: Ports;
   readonly logger: Logger;
 }
@@ -48,10 +49,10 @@ export interface JoinOptions {
 export async function joinCluster(options: JoinOptions): Promise<MemberAddResponse> {
   const { endpoint, joinAs, ports } = options;
   const { tls, ...who } = joinAs ?? {};
-  const admin = connectAdmin({ ...(await wayTo({ endpoints: [endpoint], tls })), ports, ...who });
+  const admin = connectAdmin({ ...(await resolveTransport({ endpoints: [endpoint], tls })), ports, ...who });
   try {
     const routes = await routesToMembers(admin, options);
-    return await admin.memberAdd(addressesFor(routes, options));
+    return await admin.memberAdd(advertisedAddresses(routes, options));
   } finally {
     await admin.close();
   }
@@ -63,17 +64,17 @@ export async function joinCluster(options: JoinOptions): Promise<MemberAddRespon
 async function routesToMembers(admin: AdminClient, options: JoinOptions): Promise<ProbedRoute[]> {
   const { own, ports } = options;
   const { clock, timers } = ports;
-  const deadlineMs = clock.monotonicMs() + REACH_LEADER_MS;
+  const deadlineMs = clock.monotonicMs() + LEADER_TIMEOUT_MS;
   for (;;) {
     const cluster = await admin.members();
     // Skip this node, which may have been added as a member before it started.
     const members = cluster.members.filter(({ peerAddress }) => peerAddress !== own.peerAddress);
     const probes = await Promise.allSettled(members.map((member) => probe(cluster, member, options)));
     const leader = members.findIndex((member) => member.leader);
-    const toLeader = probes[leader];
-    if (toLeader?.status === 'fulfilled')
+    const leaderProbe = probes[leader];
+    if (leaderProbe?.status === 'fulfilled')
       return probes.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []));
-    if (clock.monotonicMs() >= deadlineMs) throw notReached(members[leader], toLeader?.reason);
+    if (clock.monotonicMs() >= deadlineMs) throw leaderUnreachableError(members[leader], leaderProbe?.reason);
     await new Promise<void>((resolve) => timers.after(RETRY_MS, resolve));
   }
 }
@@ -87,7 +88,7 @@ function probe(
   return probePeer({ clusterId, id, address, ports, ways, timeoutMs: PROBE_TIMEOUT_MS });
 }
 
-function notReached(leader: MemberInfo | undefined, cause: unknown): KvError {
+function leaderUnreachableError(leader: MemberInfo | undefined, cause: unknown): KvError {
   if (leader === undefined) return new KvError('UNAVAILABLE', 'the cluster to join has no leader');
   const { id, peerAddress } = leader;
   const why = messageOf(cause);
@@ -103,24 +104,24 @@ function notReached(leader: MemberInfo | undefined, cause: unknown): KvError {
  * Resolves the new node's addresses to ones that the members can reach.
  * @throws KvError CONFIG_INVALID
  */
-export function addressesFor(
+export function advertisedAddresses(
   routes: readonly ProbedRoute[],
   { own, logger }: Pick<JoinOptions, 'own' | 'logger'>,
 ): MemberAddRequest {
-  const toOtherMachine = routes.find(
+  const remoteRoute = routes.find(
     ({ localHost, remoteHost }) =>
       remoteHost !== undefined && localHost !== remoteHost && !isLoopback(formatAddress(remoteHost, 0)),
   );
-  const { localHost } = toOtherMachine ?? routes[0]!;
-  const peerAddress = reachedBy(own.peerAddress, localHost);
-  const clientAddress = reachedBy(own.clientAddress, localHost);
-  if (toOtherMachine !== undefined && isLoopback(peerAddress)) {
+  const { localHost } = remoteRoute ?? routes[0]!;
+  const peerAddress = resolveWildcard(own.peerAddress, localHost);
+  const clientAddress = resolveWildcard(own.clientAddress, localHost);
+  if (remoteRoute !== undefined && isLoopback(peerAddress)) {
     throw new KvError(
       'CONFIG_INVALID',
       `the cluster has members on other machines, which cannot connect to ${peerAddress}: start this node with --peer-listen HOST:PORT, an address of this machine (they see it as ${localHost}), or with --peer-advertise HOST:PORT`,
     );
   }
-  if (toOtherMachine !== undefined && isLoopback(clientAddress))
+  if (remoteRoute !== undefined && isLoopback(clientAddress))
     logger.warn(
       `clients are told to find this node at ${clientAddress}, where only those on this machine do: --listen or --advertise gives another address`,
     );

@@ -1,12 +1,12 @@
 /** Sets up a server's peer transports (TCP, NATS) and the addresses that it advertises on them. */
 
-import { NatsWay } from '../../transports/nats.ts';
+import type { PeerConnector } from '../../transports/connector.ts';
+import { NatsConnector } from '../../transports/nats.ts';
 import type { ServerAddresses } from '../../transports/server_addresses.ts';
-import { TcpWay } from '../../transports/tcp.ts';
-import type { PeerWay } from '../../transports/way.ts';
+import { TcpConnector } from '../../transports/tcp.ts';
 import type { Config } from '../config.ts';
 import { messageOf } from '../errors.ts';
-import { natsAddress, natsNameOf, peerPlaces } from '../foundation/address.ts';
+import { natsAddress, natsNameOf, splitPeerAddress } from '../foundation/address.ts';
 import { checkPrivateFile } from '../foundation/private_file.ts';
 import { VERSION } from '../foundation/version.ts';
 import type { Bus } from '../nats/bus.ts';
@@ -44,7 +44,7 @@ function warnIfShared(file: string | undefined, logger: Logger): void {
   }
 }
 
-export interface WaysOptions {
+export interface NetworkOptions {
   readonly config: Config;
   readonly addresses: ServerAddresses;
   readonly bus: Bus | undefined;
@@ -55,30 +55,31 @@ export interface WaysOptions {
 
 /** @param natsName This node's name in NATS subjects. */
 export function peerWays(
-  { config, addresses, bus, peerTls, ports }: WaysOptions,
+  { config, addresses, bus, peerTls, ports }: NetworkOptions,
   natsName: string,
-): PeerWay[] {
-  const ways: PeerWay[] = [];
+): PeerConnector[] {
+  const ways: PeerConnector[] = [];
   const { peerListen } = addresses;
-  if (peerListen !== undefined) ways.push(new TcpWay({ listen: peerListen, sockets: peerTls?.sockets() }));
+  if (peerListen !== undefined)
+    ways.push(new TcpConnector({ listen: peerListen, sockets: peerTls?.sockets() }));
   const { cluster } = config.nats;
-  if (bus !== undefined) ways.push(new NatsWay({ bus, cluster, name: natsName, ports }));
+  if (bus !== undefined) ways.push(new NatsConnector({ bus, cluster, name: natsName, ports }));
   return ways;
 }
 
 /** Returns this node's configured peer addresses, comma-separated, in order of preference. */
-export function ownPlaces(
+export function ownPeerAddresses(
   { peerAdvertise, peerListen }: ServerAddresses,
   natsName: string | undefined,
 ): string {
   if (peerAdvertise !== undefined) return peerAdvertise;
-  const places = peerListen === undefined ? [] : [peerListen];
-  return [...places, ...(natsName === undefined ? [] : [natsAddress(natsName)])].join(',');
+  const tcpAddresses = peerListen === undefined ? [] : [peerListen];
+  return [...tcpAddresses, ...(natsName === undefined ? [] : [natsAddress(natsName)])].join(',');
 }
 
 /** Extracts the NATS node name from a peer address, if it has one. */
 export function natsNameIn(peerAddress: string | undefined): string | undefined {
-  return peerPlaces(peerAddress ?? '')
+  return splitPeerAddress(peerAddress ?? '')
     .map(natsNameOf)
     .find((name) => name !== undefined);
 }

@@ -6,25 +6,25 @@
  * authentication, because a kubelet has no client certificate.
  */
 
-import { AnswerBudget } from '../api/answer_budget.ts';
-import type { HttpAnswer, HttpHandler, HttpRequest } from '../api/http/exchange.ts';
+import type { HttpHandler, HttpRequest, HttpResponse } from '../api/http/exchange.ts';
 import { http1Server } from '../api/http/http1.ts';
-import { NodeLife } from '../api/probes/node_life.ts';
+import { NodeLifecycle } from '../api/probes/node_lifecycle.ts';
 import { probePage } from '../api/probes/probe_pages.ts';
 import { PROBED_KEY } from '../api/probes/read_check.ts';
 import { RequestIds } from '../api/request_contexts.ts';
+import { ResponseBudget } from '../api/response_budget.ts';
 import { KvError } from '../errors.ts';
 import type { KvorumNode } from '../node/node.ts';
 import type { Logger } from '../observability/logger.ts';
 import type { Ports } from '../ports.ts';
-import { THE_CLUSTER } from '../security/identity.ts';
+import { INTERNAL_IDENTITY } from '../security/identity.ts';
 import type { Service } from '../service/service.ts';
 import { type ProbeSettings, probeAddress } from '../settings/probe_settings.ts';
 import type { ByteStream } from '../streams/byte_stream.ts';
 import { listenTcp } from '../streams/net_streams.ts';
 
 const MAX_CONNECTIONS = 256;
-const MAX_ANSWER_BYTES = 16 * 1024 * 1024;
+const MAX_RESPONSE_BYTES = 16 * 1024 * 1024;
 const MAX_BODY_BYTES = 1024;
 /**
  * If no leader appears within this time, startup counts as complete and `/readyz` reports what is missing.
@@ -32,13 +32,13 @@ const MAX_BODY_BYTES = 1024;
 const LEADER_WAIT_MS = 10_000;
 const POLL_MS = 100;
 const READ_TIMEOUT_MS = 5_000;
-const HAND_OVER_MS = 3_000;
+const TRANSFER_TIMEOUT_MS = 3_000;
 /** The doors' non-sensitive endpoints, which the probe port also serves. */
 const PUBLIC_PAGES = new Set(['/health', '/version', '/metrics']);
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 
 export interface Probes {
-  readonly life: NodeLife;
+  readonly life: NodeLifecycle;
   /** Called once the node is running. It may still have to catch up. */
   opened(node: KvorumNode): void;
   /** Called once the doors are open, to serve their public endpoints on the probe port too. */
@@ -58,13 +58,13 @@ export async function openProbes(
   ports: Ports,
   logger: Logger,
 ): Promise<Probes> {
-  const life = new NodeLife();
+  const life = new NodeLifecycle();
   let pages: HttpHandler | undefined;
   const port =
     listen === 'none'
       ? undefined
-      : await openPort(probeAddress(listen), ports, logger, (request, answer) =>
-          respond(life, pages, request, answer),
+      : await openPort(probeAddress(listen), ports, logger, (request, response) =>
+          respond(life, pages, request, response),
         );
   return {
     life,
@@ -79,7 +79,7 @@ export async function openProbes(
       life.stopping();
       if (life.failure !== undefined) return;
       if (drainMs > 0) await new Promise<void>((resolve) => ports.timers.after(drainMs, resolve));
-      await handOver(node, logger);
+      await transferLeadership(node, logger);
     },
     async close() {
       life.stopping();
@@ -94,21 +94,21 @@ export async function openProbes(
  */
 async function untilCaughtUp(
   { service }: KvorumNode,
-  life: NodeLife,
+  life: NodeLifecycle,
   { clock, timers }: Ports,
 ): Promise<void> {
-  const leaderDueMs = clock.monotonicMs() + LEADER_WAIT_MS;
+  const leaderDeadlineMs = clock.monotonicMs() + LEADER_WAIT_MS;
   while (!life.isStopping && life.failure === undefined) {
     if (service.summary().leader !== 0) {
-      if (await answersReads(service)) return;
-    } else if (clock.monotonicMs() >= leaderDueMs) return;
+      if (await canServeReads(service)) return;
+    } else if (clock.monotonicMs() >= leaderDeadlineMs) return;
     await new Promise<void>((resolve) => timers.after(POLL_MS, resolve));
   }
 }
 
-async function answersReads(service: Service): Promise<boolean> {
+async function canServeReads(service: Service): Promise<boolean> {
   try {
-    const call = { identity: THE_CLUSTER, timeoutMs: READ_TIMEOUT_MS };
+    const call = { identity: INTERNAL_IDENTITY, timeoutMs: READ_TIMEOUT_MS };
     await service.get({ key: PROBED_KEY, level: 'linearizable', minRevision: 0, revision: 0 }, call);
     return true;
   } catch (error) {
@@ -121,29 +121,29 @@ async function answersReads(service: Service): Promise<boolean> {
  * Transfers leadership before the doors close, so that calls during shutdown find a leader. If the node is
  * re-elected, it transfers again when it stops.
  */
-async function handOver({ service }: KvorumNode, logger: Logger): Promise<void> {
+async function transferLeadership({ service }: KvorumNode, logger: Logger): Promise<void> {
   const { nodeId, leader } = service.summary();
   if (leader !== nodeId || service.knownMembers().length < 2) return;
   try {
-    await service.moveLeader(0, { identity: THE_CLUSTER, timeoutMs: HAND_OVER_MS });
+    await service.moveLeader(0, { identity: INTERNAL_IDENTITY, timeoutMs: TRANSFER_TIMEOUT_MS });
   } catch (error) {
     logger.warn('leadership was not handed over before the doors closed', { error });
   }
 }
 
 function respond(
-  life: NodeLife,
+  life: NodeLifecycle,
   pages: HttpHandler | undefined,
   request: HttpRequest,
-  answer: HttpAnswer,
+  response: HttpResponse,
 ): void {
   const { method, path, query } = request;
-  if (method !== 'GET' && method !== 'HEAD') return answer.send(405, TEXT_TYPE, 'Method Not Allowed\n');
+  if (method !== 'GET' && method !== 'HEAD') return response.send(405, TEXT_TYPE, 'Method Not Allowed\n');
   const page = probePage(life, path, query);
-  if (page !== undefined) void page.then(({ status, type, body }) => answer.send(status, type, body));
-  else if (!PUBLIC_PAGES.has(path)) answer.send(404, TEXT_TYPE, 'Not Found\n');
-  else if (pages === undefined) answer.send(503, TEXT_TYPE, 'the node is starting\n');
-  else pages(request, answer);
+  if (page !== undefined) void page.then(({ status, type, body }) => response.send(status, type, body));
+  else if (!PUBLIC_PAGES.has(path)) response.send(404, TEXT_TYPE, 'Not Found\n');
+  else if (pages === undefined) response.send(503, TEXT_TYPE, 'the node is starting\n');
+  else pages(request, response);
 }
 
 async function openPort(
@@ -152,7 +152,7 @@ async function openPort(
   logger: Logger,
   handler: HttpHandler,
 ): Promise<{ close(): Promise<void> }> {
-  const answers = new AnswerBudget({ limitBytes: MAX_ANSWER_BYTES, ports });
+  const answers = new ResponseBudget({ limitBytes: MAX_RESPONSE_BYTES, ports });
   const ids = new RequestIds(ports.random);
   const http = http1Server({ handler, maxBodyBytes: MAX_BODY_BYTES, answers, ids, timers: ports.timers });
   const open = new Set<ByteStream>();
@@ -161,7 +161,7 @@ async function openPort(
     if (open.size >= MAX_CONNECTIONS) return void stream.destroy();
     open.add(stream);
     stream.on('close', () => open.delete(stream));
-    http.take(stream);
+    http.accept(stream);
   };
   const failed = (error: unknown): void => logger.warn('the port for probes failed', { error });
   const listener = await listenTcp(address, { accept, failed });

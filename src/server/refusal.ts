@@ -12,19 +12,19 @@ import { encodeError } from '../wire/error_codec.ts';
 
 /** The number of initial bytes needed to detect a connection's protocol. */
 export const HEAD_BYTES = 4;
-const HTTP2_BEGINS = 'PRI ';
-const HTTP_BEGINS = /^[A-Z]{3}/;
+const HTTP2_PREFIX = 'PRI ';
+const HTTP_METHOD_PATTERN = /^[A-Z]{3}/;
 
 /** @param head the first bytes that the client has sent */
-export function refusalOf(head: Uint8Array, error: KvError): Uint8Array {
+export function encodeRejection(head: Uint8Array, error: KvError): Uint8Array {
   const text = Buffer.from(head).toString('latin1');
-  if (text.startsWith(HTTP2_BEGINS)) {
+  if (text.startsWith(HTTP2_PREFIX)) {
     const out = new ByteOutput();
     writeSettings(out, []);
     writeGoAway(out, 0, REASON.INADEQUATE_SECURITY, error.message);
     return out.view();
   }
-  if (HTTP_BEGINS.test(text)) {
+  if (HTTP_METHOD_PATTERN.test(text)) {
     const body = `${error.message}\n`;
     return Buffer.from(
       `HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-type: text/plain\r\ncontent-length: ${body.length}\r\n\r\n${body}`,

@@ -31,7 +31,7 @@ export class SlowCalls implements Middleware {
     this.#options.warnings.warn('a call was slow', {
       operation,
       tookMs: Math.round(tookMs),
-      ...this.#whereTimeWent(call, tookMs),
+      ...this.#timeBreakdown(call, tookMs),
       ...(error === undefined ? {} : { result: error instanceof KvError ? error.code : 'INTERNAL' }),
       ...(context?.id === undefined ? {} : { requestId: context.id }),
       ...(context?.trace === undefined ? {} : { traceId: context.trace.traceparent.split('-')[1] }),
@@ -40,7 +40,7 @@ export class SlowCalls implements Middleware {
     });
   }
 
-  #whereTimeWent({ operation, startedMs, stages }: ServiceCall, tookMs: number): Record<string, number> {
+  #timeBreakdown({ operation, startedMs, stages }: ServiceCall, tookMs: number): Record<string, number> {
     if (stages === undefined) {
       const { leader, nodeId } = this.#options.summary();
       // For a forwarded write, name the leader, whose log has the stage timings.

@@ -13,11 +13,11 @@ import { traceStages } from '../service/trace_stages.ts';
 
 export class TraceCalls implements Middleware {
   readonly #tracer: Tracer;
-  readonly #node: Attributes;
+  readonly #nodeAttributes: Attributes;
 
   constructor(tracer: Tracer, nodeId: number) {
     this.#tracer = tracer;
-    this.#node = { 'db.system.name': 'kvorum', 'kvorum.node.id': nodeId };
+    this.#nodeAttributes = { 'db.system.name': 'kvorum', 'kvorum.node.id': nodeId };
   }
 
   begin(call: ServiceCall): void {
@@ -30,7 +30,7 @@ export class TraceCalls implements Middleware {
       parent: context.trace,
       startMs: startedMs,
       attributes: {
-        ...this.#node,
+        ...this.#nodeAttributes,
         'db.operation.name': operation,
         'rpc.system.name': rpc,
         'rpc.method': `kvorum/${operation}`,
@@ -46,7 +46,7 @@ export class TraceCalls implements Middleware {
     const { span, stages, startedMs } = call;
     if (span === undefined) return;
     const endMs = startedMs + tookMs;
-    if (stages !== undefined) traceStages(this.#tracer, span, stages, endMs, this.#node);
+    if (stages !== undefined) traceStages(this.#tracer, span, stages, endMs, this.#nodeAttributes);
     const code = outcomeCode(error, answer);
     span.end(code === 'OK' ? undefined : code, endMs);
   }

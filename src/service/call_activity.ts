@@ -32,28 +32,31 @@ const WINDOW_MS = 10_000;
  * Each bucket is about 20% wider than the previous one. The first ends at 10 µs, and the last collects calls
  * that take minutes.
  */
-const PER_DOUBLING = 4;
-const FIRST_MS = 0.01;
+const BUCKETS_PER_DOUBLING = 4;
+const FIRST_BUCKET_MS = 0.01;
 const BUCKETS = 96;
 
-const countName = (kind: ActivityKind): string => `activity{kind="${kind}"}`;
-const timeName = (kind: TimedKind, quantile: Quantile): string =>
+const countMetricName = (kind: ActivityKind): string => `activity{kind="${kind}"}`;
+const latencyMetricName = (kind: TimedKind, quantile: Quantile): string =>
   `activity_ms{kind="${kind}",quantile="${quantile}"}`;
 
 /** Returns a count since the node started, or undefined if the node does not report it. */
-export const countedBy = ({ metrics }: NodeStatus, kind: ActivityKind): number | undefined =>
-  metrics[countName(kind)];
+export const activityCount = ({ metrics }: NodeStatus, kind: ActivityKind): number | undefined =>
+  metrics[countMetricName(kind)];
 
 /** Returns a recent latency quantile in milliseconds, or undefined if there were no such calls. */
-export const timeOf = ({ metrics }: NodeStatus, kind: TimedKind, quantile: Quantile): number | undefined =>
-  metrics[timeName(kind, quantile)];
+export const activityLatencyMs = (
+  { metrics }: NodeStatus,
+  kind: TimedKind,
+  quantile: Quantile,
+): number | undefined => metrics[latencyMetricName(kind, quantile)];
 
 export class CallActivity implements Middleware {
   readonly #counts: Record<ActivityKind, number> = { reads: 0, writes: 0, watchEvents: 0, failures: 0 };
-  readonly #times: Readonly<Record<TimedKind, RecentTimes>>;
+  readonly #latencies: Readonly<Record<TimedKind, LatencyWindow>>;
 
   constructor(clock: Clock) {
-    this.#times = { reads: new RecentTimes(clock), writes: new RecentTimes(clock) };
+    this.#latencies = { reads: new LatencyWindow(clock), writes: new LatencyWindow(clock) };
   }
 
   end({ operation }: ServiceCall, tookMs: number, error: unknown): void {
@@ -64,11 +67,11 @@ export class CallActivity implements Middleware {
     const kind = KINDS.get(operation);
     if (kind === undefined) return;
     this.#counts[kind]++;
-    this.#times[kind].add(tookMs);
+    this.#latencies[kind].add(tookMs);
   }
 
   /** Wraps the service to count delivered watch events. */
-  around(service: Service): Service {
+  wrapService(service: Service): Service {
     const counts = this.#counts;
     return {
       ...service,
@@ -87,21 +90,21 @@ export class CallActivity implements Middleware {
 
   readonly metrics = (): Readonly<Record<string, number>> => {
     const metrics: Record<string, number> = {};
-    for (const kind of ACTIVITIES) metrics[countName(kind)] = this.#counts[kind];
+    for (const kind of ACTIVITIES) metrics[countMetricName(kind)] = this.#counts[kind];
     for (const kind of ['reads', 'writes'] as const)
       for (const quantile of QUANTILES) {
-        const ms = this.#times[kind].quantile(quantile);
-        if (ms !== undefined) metrics[timeName(kind, quantile)] = ms;
+        const ms = this.#latencies[kind].quantile(quantile);
+        if (ms !== undefined) metrics[latencyMetricName(kind, quantile)] = ms;
       }
     return metrics;
   };
 }
 
 /** A sliding-window latency histogram, made of the current window and the previous one. */
-class RecentTimes {
+class LatencyWindow {
   readonly #clock: Clock;
-  #now = new Float64Array(BUCKETS);
-  #before = new Float64Array(BUCKETS);
+  #current = new Float64Array(BUCKETS);
+  #previous = new Float64Array(BUCKETS);
   #sinceMs = 0;
 
   constructor(clock: Clock) {
@@ -109,33 +112,33 @@ class RecentTimes {
   }
 
   add(tookMs: number): void {
-    this.#turn();
-    const bucket = Math.ceil(PER_DOUBLING * Math.log2(tookMs / FIRST_MS));
+    this.#rotate();
+    const bucket = Math.ceil(BUCKETS_PER_DOUBLING * Math.log2(tookMs / FIRST_BUCKET_MS));
     const at = Math.max(0, Math.min(BUCKETS - 1, bucket));
-    this.#now[at] = this.#now[at]! + 1;
+    this.#current[at] = this.#current[at]! + 1;
   }
 
   /** Returns the upper bound of the bucket that contains the quantile, or undefined without samples. */
   quantile(share: Quantile): number | undefined {
-    this.#turn();
+    this.#rotate();
     let total = 0;
-    for (let at = 0; at < BUCKETS; at++) total += this.#now[at]! + this.#before[at]!;
+    for (let at = 0; at < BUCKETS; at++) total += this.#current[at]! + this.#previous[at]!;
     if (total === 0) return undefined;
     let at = 0;
     for (let left = share * total; at < BUCKETS - 1; at++) {
-      left -= this.#now[at]! + this.#before[at]!;
+      left -= this.#current[at]! + this.#previous[at]!;
       if (left <= 0) break;
     }
-    return Math.round(FIRST_MS * 2 ** (at / PER_DOUBLING) * 1_000) / 1_000;
+    return Math.round(FIRST_BUCKET_MS * 2 ** (at / BUCKETS_PER_DOUBLING) * 1_000) / 1_000;
   }
 
-  #turn(): void {
+  #rotate(): void {
     const nowMs = this.#clock.monotonicMs();
     const ageMs = nowMs - this.#sinceMs;
     if (ageMs < WINDOW_MS) return;
-    [this.#now, this.#before] = [this.#before, this.#now];
-    this.#now.fill(0);
-    if (ageMs >= 2 * WINDOW_MS) this.#before.fill(0);
+    [this.#current, this.#previous] = [this.#previous, this.#current];
+    this.#current.fill(0);
+    if (ageMs >= 2 * WINDOW_MS) this.#previous.fill(0);
     this.#sinceMs = nowMs;
   }
 }

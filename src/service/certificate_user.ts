@@ -1,6 +1,6 @@
 /** Authenticates a call that has neither token nor password as the user named in the client certificate. */
 import { KvError } from '../errors.ts';
-import { type Identity, NO_USER } from '../security/identity.ts';
+import { type Identity, UNKNOWN_USER_GENERATION } from '../security/identity.ts';
 import type { Caller } from './caller.ts';
 import type { Service } from './service.ts';
 
@@ -19,6 +19,6 @@ export function certificateUser(
     return auth.identifyCertificate(user);
   } catch (error) {
     if (!(error instanceof KvError && error.code === 'UNAUTHENTICATED')) throw error;
-    return { user, generation: NO_USER, expiresAtMs: 0 };
+    return { user, generation: UNKNOWN_USER_GENERATION, expiresAtMs: 0 };
   }
 }

@@ -10,15 +10,15 @@
 import type { NodeStatus } from '../wire/messages/messages.ts';
 
 /** The default of `membership.priority`. Also assumed for older releases, which report none. */
-export const USUAL_PRIORITY = 1;
+export const DEFAULT_PRIORITY = 1;
 
-const SILENT = 'member_silent_seconds';
-const REPLACED_IN = 'member_replaced_in_seconds';
-const SPARE = 'member_spare';
-const PRIORITY = 'leader_priority';
+const SILENT_METRIC = 'member_silent_seconds';
+const REPLACED_IN_METRIC = 'member_replaced_in_seconds';
+const SPARE_METRIC = 'member_spare';
+const PRIORITY_METRIC = 'leader_priority';
 
 /** A member's health as seen by the leader. */
-export interface MemberCondition {
+export interface MemberHealth {
   readonly id: number;
   readonly silentMs?: number | undefined;
   readonly replacedInMs?: number | undefined;
@@ -27,36 +27,36 @@ export interface MemberCondition {
 
 type Metrics = Readonly<Record<string, number>>;
 
-export const priorityMetrics = (priority: number): Metrics => ({ [PRIORITY]: priority });
+export const priorityMetrics = (priority: number): Metrics => ({ [PRIORITY_METRIC]: priority });
 
 export const priorityOf = ({ metrics }: Pick<NodeStatus, 'metrics'>): number =>
-  metrics[PRIORITY] ?? USUAL_PRIORITY;
+  metrics[PRIORITY_METRIC] ?? DEFAULT_PRIORITY;
 
-const nameFor = (name: string, id: number): string => `${name}{member="${id}"}`;
+const memberMetricName = (name: string, id: number): string => `${name}{member="${id}"}`;
 
-export function conditionMetrics(conditions: readonly MemberCondition[]): Metrics {
+export function memberHealthMetrics(conditions: readonly MemberHealth[]): Metrics {
   const metrics: Record<string, number> = {};
   for (const { id, silentMs, replacedInMs, isSpare } of conditions) {
-    if (silentMs !== undefined) metrics[nameFor(SILENT, id)] = silentMs / 1_000;
-    if (replacedInMs !== undefined) metrics[nameFor(REPLACED_IN, id)] = replacedInMs / 1_000;
-    if (isSpare === true) metrics[nameFor(SPARE, id)] = 1;
+    if (silentMs !== undefined) metrics[memberMetricName(SILENT_METRIC, id)] = silentMs / 1_000;
+    if (replacedInMs !== undefined) metrics[memberMetricName(REPLACED_IN_METRIC, id)] = replacedInMs / 1_000;
+    if (isSpare === true) metrics[memberMetricName(SPARE_METRIC, id)] = 1;
   }
   return metrics;
 }
 
 /** Reads a member's health from the status of the highest-term leader in `nodes`. */
-export function conditionOf(nodes: readonly NodeStatus[], id: number): MemberCondition {
+export function memberHealthOf(nodes: readonly NodeStatus[], id: number): MemberHealth {
   const leader = nodes
     .filter(({ role }) => role === 'leader')
     .toSorted((a, b) => b.term - a.term)
     .at(0);
-  const told = (name: string): number | undefined => leader?.metrics[nameFor(name, id)];
+  const readMetric = (name: string): number | undefined => leader?.metrics[memberMetricName(name, id)];
   const ms = (seconds: number | undefined): number | undefined =>
     seconds === undefined ? undefined : Math.round(seconds * 1_000);
   return {
     id,
-    silentMs: ms(told(SILENT)),
-    replacedInMs: ms(told(REPLACED_IN)),
-    isSpare: told(SPARE) === undefined ? undefined : true,
+    silentMs: ms(readMetric(SILENT_METRIC)),
+    replacedInMs: ms(readMetric(REPLACED_IN_METRIC)),
+    isSpare: readMetric(SPARE_METRIC) === undefined ? undefined : true,
   };
 }

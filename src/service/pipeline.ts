@@ -58,19 +58,19 @@ export interface Middleware {
 type CallOptionsOf<Args extends readonly unknown[]> = (...args: Args) => CallOptions | undefined;
 
 /** Selectors that pick the `CallOptions` out of a method's arguments, by position. */
-const none = (_?: unknown): undefined => undefined;
-const first = (options?: CallOptions): CallOptions | undefined => options;
-const second = (_: unknown, options?: CallOptions): CallOptions | undefined => options;
-const third = (_: unknown, __: unknown, options?: CallOptions): CallOptions | undefined => options;
+const noOptions = (_?: unknown): undefined => undefined;
+const firstArg = (options?: CallOptions): CallOptions | undefined => options;
+const secondArg = (_: unknown, options?: CallOptions): CallOptions | undefined => options;
+const thirdArg = (_: unknown, __: unknown, options?: CallOptions): CallOptions | undefined => options;
 
 /**
  * Wraps each service method in the middleware, the first being outermost. Cheap lookups that doors make for
  * their own use bypass it: `knownMembers`, `summary`, `quotas.inForce` and `auth.identifyCertificate`.
  */
-export function throughPipeline(service: Service, clock: Clock, around: readonly Middleware[]): Service {
-  if (around.length === 0) return service;
-  const pipeline = new Pipeline(clock, around);
-  const told =
+export function withMiddleware(service: Service, clock: Clock, middleware: readonly Middleware[]): Service {
+  if (middleware.length === 0) return service;
+  const pipeline = new Pipeline(clock, middleware);
+  const intercepted =
     <Args extends readonly unknown[], Answer>(
       operation: string,
       method: (...args: Args) => Answer,
@@ -82,62 +82,62 @@ export function throughPipeline(service: Service, clock: Clock, around: readonly
   const write = service.write.bind(service);
   return {
     auth: {
-      authenticate: told('auth.authenticate', auth.authenticate.bind(auth), third),
-      renew: told('auth.renew', auth.renew.bind(auth), second),
-      identify: told('auth.identify', auth.identify.bind(auth), second),
+      authenticate: intercepted('auth.authenticate', auth.authenticate.bind(auth), thirdArg),
+      renew: intercepted('auth.renew', auth.renew.bind(auth), secondArg),
+      identify: intercepted('auth.identify', auth.identify.bind(auth), secondArg),
       identifyCertificate: (commonName) => auth.identifyCertificate(commonName),
-      change: told('auth.change', auth.change.bind(auth), second),
-      status: told('auth.status', auth.status.bind(auth), first),
-      user: told('auth.user', auth.user.bind(auth), second),
-      users: told('auth.users', auth.users.bind(auth), first),
-      role: told('auth.role', auth.role.bind(auth), second),
-      roles: told('auth.roles', auth.roles.bind(auth), first),
+      change: intercepted('auth.change', auth.change.bind(auth), secondArg),
+      status: intercepted('auth.status', auth.status.bind(auth), firstArg),
+      user: intercepted('auth.user', auth.user.bind(auth), secondArg),
+      users: intercepted('auth.users', auth.users.bind(auth), firstArg),
+      role: intercepted('auth.role', auth.role.bind(auth), secondArg),
+      roles: intercepted('auth.roles', auth.roles.bind(auth), firstArg),
     },
     leases: {
-      keepAlive: told('leases.keepAlive', leases.keepAlive.bind(leases), second),
-      timeToLive: told('leases.timeToLive', leases.timeToLive.bind(leases), third),
-      list: told('leases.list', leases.list.bind(leases), first),
+      keepAlive: intercepted('leases.keepAlive', leases.keepAlive.bind(leases), secondArg),
+      timeToLive: intercepted('leases.timeToLive', leases.timeToLive.bind(leases), thirdArg),
+      list: intercepted('leases.list', leases.list.bind(leases), firstArg),
     },
     quotas: {
-      set: told('quotas.set', quotas.set.bind(quotas), third),
-      remove: told('quotas.remove', quotas.remove.bind(quotas), second),
-      list: told('quotas.list', quotas.list.bind(quotas), first),
+      set: intercepted('quotas.set', quotas.set.bind(quotas), thirdArg),
+      remove: intercepted('quotas.remove', quotas.remove.bind(quotas), secondArg),
+      list: intercepted('quotas.list', quotas.list.bind(quotas), firstArg),
       inForce: () => quotas.inForce(),
     },
     upgrade: {
-      status: told('upgrade.status', upgrade.status.bind(upgrade), first),
-      finish: told('upgrade.finish', upgrade.finish.bind(upgrade), first),
+      status: intercepted('upgrade.status', upgrade.status.bind(upgrade), firstArg),
+      finish: intercepted('upgrade.finish', upgrade.finish.bind(upgrade), firstArg),
     },
     write: (bytes, options, command = tryDecodeCommand(bytes)) =>
       pipeline.run<Parameters<Service['write']>, ReturnType<Service['write']>>(
         'write',
         write,
         [bytes, options, command],
-        second,
+        secondArg,
         command,
       ),
-    get: told('get', service.get.bind(service), second),
-    scan: told('scan', service.scan.bind(service), second),
-    range: told('range', service.range.bind(service), second),
-    rangePage: told('rangePage', service.rangePage.bind(service), second),
-    watch: told('watch', service.watch.bind(service), third),
-    status: told('status', service.status.bind(service), none),
+    get: intercepted('get', service.get.bind(service), secondArg),
+    scan: intercepted('scan', service.scan.bind(service), secondArg),
+    range: intercepted('range', service.range.bind(service), secondArg),
+    rangePage: intercepted('rangePage', service.rangePage.bind(service), secondArg),
+    watch: intercepted('watch', service.watch.bind(service), thirdArg),
+    status: intercepted('status', service.status.bind(service), noOptions),
     knownMembers: () => service.knownMembers(),
     summary: () => service.summary(),
-    clusterStatus: told('clusterStatus', service.clusterStatus.bind(service), first),
-    members: told('members', service.members.bind(service), first),
-    memberAdd: told('memberAdd', service.memberAdd.bind(service), second),
-    memberPromote: told('memberPromote', service.memberPromote.bind(service), second),
-    memberUpdate: told('memberUpdate', service.memberUpdate.bind(service), third),
-    memberRemove: told('memberRemove', service.memberRemove.bind(service), second),
-    moveLeader: told('moveLeader', service.moveLeader.bind(service), second),
-    compact: told('compact', service.compact.bind(service), second),
-    hash: told('hash', service.hash.bind(service), second),
-    clusterHash: told('clusterHash', service.clusterHash.bind(service), first),
-    snapshot: told('snapshot', service.snapshot.bind(service), first),
-    archiveLog: told('archiveLog', service.archiveLog.bind(service), second),
-    alarms: told('alarms', service.alarms.bind(service), first),
-    changeAlarm: told('changeAlarm', service.changeAlarm.bind(service), third),
+    clusterStatus: intercepted('clusterStatus', service.clusterStatus.bind(service), firstArg),
+    members: intercepted('members', service.members.bind(service), firstArg),
+    memberAdd: intercepted('memberAdd', service.memberAdd.bind(service), secondArg),
+    memberPromote: intercepted('memberPromote', service.memberPromote.bind(service), secondArg),
+    memberUpdate: intercepted('memberUpdate', service.memberUpdate.bind(service), thirdArg),
+    memberRemove: intercepted('memberRemove', service.memberRemove.bind(service), secondArg),
+    moveLeader: intercepted('moveLeader', service.moveLeader.bind(service), secondArg),
+    compact: intercepted('compact', service.compact.bind(service), secondArg),
+    hash: intercepted('hash', service.hash.bind(service), secondArg),
+    clusterHash: intercepted('clusterHash', service.clusterHash.bind(service), firstArg),
+    snapshot: intercepted('snapshot', service.snapshot.bind(service), firstArg),
+    archiveLog: intercepted('archiveLog', service.archiveLog.bind(service), secondArg),
+    alarms: intercepted('alarms', service.alarms.bind(service), firstArg),
+    changeAlarm: intercepted('changeAlarm', service.changeAlarm.bind(service), thirdArg),
   };
 }
 
@@ -177,11 +177,11 @@ class Call<Args extends readonly unknown[]> implements ServiceCall {
 
 class Pipeline {
   readonly #clock: Clock;
-  readonly #around: readonly Middleware[];
+  readonly #middleware: readonly Middleware[];
 
-  constructor(clock: Clock, around: readonly Middleware[]) {
+  constructor(clock: Clock, middleware: readonly Middleware[]) {
     this.#clock = clock;
-    this.#around = around;
+    this.#middleware = middleware;
   }
 
   run<Args extends readonly unknown[], Answer>(
@@ -191,31 +191,31 @@ class Pipeline {
     optionsOf: CallOptionsOf<Args>,
     command?: Command,
   ): Answer {
-    const told = new Call(operation, args, optionsOf, this.#clock.monotonicMs());
-    told.command = command;
-    let begun = 0;
+    const intercepted = new Call(operation, args, optionsOf, this.#clock.monotonicMs());
+    intercepted.command = command;
+    let begunCount = 0;
     let answer: Answer;
     try {
-      for (const one of this.#around) {
-        one.begin?.(told);
-        begun++;
+      for (const hook of this.#middleware) {
+        hook.begin?.(intercepted);
+        begunCount++;
       }
       answer = method(...args);
     } catch (error) {
-      this.#end(told, begun, error, undefined);
+      this.#end(intercepted, begunCount, error, undefined);
       throw error;
     }
     if (!(answer instanceof Promise)) {
-      this.#end(told, begun, undefined, answer);
+      this.#end(intercepted, begunCount, undefined, answer);
       return answer;
     }
     const ended = answer.then(
       (value: unknown) => {
-        this.#end(told, begun, undefined, value);
+        this.#end(intercepted, begunCount, undefined, value);
         return value;
       },
       (error: unknown) => {
-        this.#end(told, begun, error, undefined);
+        this.#end(intercepted, begunCount, error, undefined);
         throw error;
       },
     );
@@ -223,8 +223,8 @@ class Pipeline {
     return ended as Answer;
   }
 
-  #end(call: ServiceCall, begun: number, error: unknown, answer: unknown): void {
+  #end(call: ServiceCall, begunCount: number, error: unknown, answer: unknown): void {
     const tookMs = this.#clock.monotonicMs() - call.startedMs;
-    for (let at = begun - 1; at >= 0; at--) this.#around[at]?.end?.(call, tookMs, error, answer);
+    for (let at = begunCount - 1; at >= 0; at--) this.#middleware[at]?.end?.(call, tookMs, error, answer);
   }
 }

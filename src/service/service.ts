@@ -48,13 +48,13 @@ import type { RequestContext } from './request_context.ts';
 import type { WriteStages } from './write_stages.ts';
 
 /** The memory budget for responses, shared by all clients. */
-export interface AnswerRoom {
+export interface ResponseMemory {
   /** Opens a reservation for a response that is about to be built. */
-  begin(): AnswerHold;
+  begin(): ResponseReservation;
 }
 
 /** The memory reserved for one response while it is being built. */
-export interface AnswerHold {
+export interface ResponseReservation {
   /**
    * Call before the response grows to a total of `bytes`. Returns undefined if the memory is granted.
    * Otherwise the caller must discard the partial response and rebuild it when the returned promise resolves.
@@ -75,7 +75,7 @@ export interface CallOptions {
   /** The local host address of the caller's connection, if known. */
   readonly reachedAt?: string | undefined;
   /** The memory budget for large responses. Unlimited if absent. */
-  readonly room?: AnswerRoom | undefined;
+  readonly room?: ResponseMemory | undefined;
   /** The request id and trace context, if any. */
   readonly request?: RequestContext | undefined;
   /** More writes follow in this turn: a single node queues this one, so that all share one log append. */
@@ -108,21 +108,21 @@ export interface LeaseService {
   list(options?: CallOptions): Promise<LeasesResponse>;
 }
 
-export interface SignedIn {
+export interface LoginResult {
   /** Empty if the node only verifies tokens and does not issue them. */
   readonly token: string;
   readonly identity: Identity;
 }
 
-/** Manages users, roles and permissions. call_rights.ts lists the permission that each call requires. */
+/** Manages users, roles and permissions. call_permissions.ts lists the permission that each call requires. */
 export interface AuthService {
   /** @throws KvError AUTH_FAILED, AUTH_NOT_ENABLED, OVERLOADED */
-  authenticate(name: string, password: string, options?: CallOptions): Promise<SignedIn>;
+  authenticate(name: string, password: string, options?: CallOptions): Promise<LoginResult>;
   /**
    * Exchanges a valid token for one that expires later. An external issuer's token is returned unchanged.
    * @throws KvError AUTH_NOT_ENABLED, and as `identify`
    */
-  renew(token: string, options?: CallOptions): Promise<SignedIn>;
+  renew(token: string, options?: CallOptions): Promise<LoginResult>;
   /**
    * Returns a token's identity, or undefined while authentication is disabled. The first use of a JWT returns
    * a promise; later uses are synchronous.

@@ -15,8 +15,8 @@ export function traceStages(
 ): void {
   const { queuedMs, proposedMs, loggedMs, committedMs, appliedMs, index, acknowledged = [] } = stages;
   const attributes = index === 0 ? node : { ...node, 'kvorum.log.index': index };
-  const add = (name: string, startMs: number, untilMs: number, below = parent): Span | undefined => {
-    const span = tracer.start(name, { kind: 'internal', parent: below, startMs, attributes });
+  const add = (name: string, startMs: number, untilMs: number, parentContext = parent): Span | undefined => {
+    const span = tracer.start(name, { kind: 'internal', parent: parentContext, startMs, attributes });
     span?.end(undefined, untilMs === 0 ? endMs : untilMs);
     return span;
   };

@@ -49,15 +49,15 @@ export function stagesOf(stages: WriteStages, endedMs: number): readonly Stage[]
     ['majority', committedMs],
     ['apply', appliedMs],
   ];
-  const passed: Stage[] = [];
+  const intervals: Stage[] = [];
   let startMs = queuedMs;
   for (const [name, atMs] of ends) {
     const endMs = atMs === 0 ? endedMs : atMs;
-    passed.push({ name, startMs, endMs });
+    intervals.push({ name, startMs, endMs });
     if (atMs === 0) break;
     startMs = endMs;
   }
-  return passed;
+  return intervals;
 }
 
 /** Returns log fields with the duration of each stage in milliseconds and the entry's index. */

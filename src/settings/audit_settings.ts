@@ -5,9 +5,9 @@ const KIB = 1024;
 const MIB = 1024 * KIB;
 const GIB = 1024 * MIB;
 
-const whole = (from: number, to: number, usual: number, effect: string) =>
-  z.number().int().min(from).max(to).describe(effect).default(usual);
-const switched = (effect: string) => z.enum(['no', 'yes']).default('no').describe(effect);
+const integerSetting = (from: number, to: number, defaultValue: number, description: string) =>
+  z.number().int().min(from).max(to).describe(description).default(defaultValue);
+const yesNoSetting = (description: string) => z.enum(['no', 'yes']).default('no').describe(description);
 
 export const auditSettings = z.strictObject({
   directory: z
@@ -15,10 +15,10 @@ export const auditSettings = z.strictObject({
     .min(1)
     .optional()
     .describe('Folder of the audit log, of this node alone. Without it there is no audit log.'),
-  reads: switched(
+  reads: yesNoSetting(
     'Whether reads and watches are recorded as well. Writes, logins, administration and denials always are.',
   ),
-  required: switched(
+  required: yesNoSetting(
     'Whether calls fail with `UNAVAILABLE` while the audit log cannot be written. With `no` they go on, and the log says later how many it lacks.',
   ),
   signKeyFile: z
@@ -28,16 +28,21 @@ export const auditSettings = z.strictObject({
     .describe(
       'Private key in PEM, EC or Ed25519, that signs the log now and then: whoever does not have it cannot make the log anew.',
     ),
-  bufferBytes: whole(64 * KIB, GIB, 16 * MIB, 'Records that wait in memory for a slow or full disk.'),
-  fileSizeBytes: whole(
+  bufferBytes: integerSetting(
+    64 * KIB,
+    GIB,
+    16 * MIB,
+    'Records that wait in memory for a slow or full disk.',
+  ),
+  fileSizeBytes: integerSetting(
     64 * KIB,
     16 * GIB,
     64 * MIB,
     'A file that has grown to this size is followed by another; each day (UTC) begins one, too.',
   ),
-  maxFiles: whole(0, 1_000_000, 0, 'Files that are kept; older ones are removed. 0: any number.'),
-  maxDays: whole(0, 36_600, 0, 'Days after which a file is removed. 0: never.'),
-  maxTotalBytes: whole(
+  maxFiles: integerSetting(0, 1_000_000, 0, 'Files that are kept; older ones are removed. 0: any number.'),
+  maxDays: integerSetting(0, 36_600, 0, 'Days after which a file is removed. 0: never.'),
+  maxTotalBytes: integerSetting(
     0,
     Number.MAX_SAFE_INTEGER,
     16 * GIB,

@@ -4,25 +4,25 @@ import * as z from 'zod';
 import { isError } from '../errors.ts';
 import { optionalText } from './optional_text.ts';
 import { secret } from './secret_text.ts';
-import { PUBLIC_KEY_METHODS, readTokenWords } from './token_words.ts';
+import { PUBLIC_KEY_METHODS, parseTokenSetting } from './token_setting.ts';
 
 const LOOPBACK = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/;
 
 /** Splits a comma-separated list, trimming the items and dropping empty ones. */
-export const listIn = (text: string): string[] =>
+export const splitCommaList = (text: string): string[] =>
   text
     .split(',')
     .map((word) => word.trim())
     .filter((word) => word !== '');
 
 /** Returns whether a key location is a URL rather than a file path. */
-export const isUrl = (place: string): boolean => /^[a-z][a-z0-9+.-]+:\/\//i.test(place);
+export const isUrl = (location: string): boolean => /^[a-z][a-z0-9+.-]+:\/\//i.test(location);
 
 export const auth = z
   .strictObject({
     token: z
       .string()
-      .superRefine((value, context) => refuse(context, () => readTokenWords(value)))
+      .superRefine((value, context) => addIssueOnError(context, () => parseTokenSetting(value)))
       .default('simple')
       .describe(
         'Tokens that a node issues, in the words of etcd: `simple`, which only Kvorum can read, or `jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=10m`. With `pub-key` alone it verifies and issues none.',
@@ -38,7 +38,7 @@ export const auth = z
     audience: optionalText('What they must be for (`aud`): one of these, separated by commas.'),
     algorithms: z
       .string()
-      .refine((value) => areMethods(listIn(value)), {
+      .refine((value) => arePublicKeyMethods(splitCommaList(value)), {
         error: `must be some of ${PUBLIC_KEY_METHODS.join(', ')}, separated by commas`,
       })
       .default('RS256,ES256')
@@ -55,13 +55,13 @@ export const auth = z
   .superRefine(({ jwks, issuer, audience }, context) => {
     if (jwks === undefined) return;
     for (const [name, value] of Object.entries({ issuer, audience }))
-      if (value === undefined || listIn(value).length === 0)
+      if (value === undefined || splitCommaList(value).length === 0)
         context.addIssue({ code: 'custom', path: [name], message: 'must be set where auth.jwks is' });
   });
 
 export type AuthSettings = z.infer<typeof auth>;
 
-function refuse(context: z.RefinementCtx, read: () => unknown): void {
+function addIssueOnError(context: z.RefinementCtx, read: () => unknown): void {
   try {
     read();
   } catch (error) {
@@ -77,5 +77,5 @@ function isFetchable(text: string): boolean {
   return protocol === 'https:' || (protocol === 'http:' && LOOPBACK.test(hostname));
 }
 
-const areMethods = (words: readonly string[]): boolean =>
+const arePublicKeyMethods = (words: readonly string[]): boolean =>
   words.length > 0 && words.every((word) => (PUBLIC_KEY_METHODS as readonly string[]).includes(word));

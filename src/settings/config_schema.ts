@@ -26,10 +26,10 @@ const SECOND = 1_000;
 const HOUR = 3_600 * SECOND;
 const DAY = 24 * HOUR;
 
-const whole = (from: number, to: number, effect: string) =>
-  z.number().int().min(from).max(to).describe(effect);
-const number = (from: number, to: number, usual: number, effect: string) =>
-  whole(from, to, effect).default(usual);
+const integer = (from: number, to: number, description: string) =>
+  z.number().int().min(from).max(to).describe(description);
+const number = (from: number, to: number, defaultValue: number, description: string) =>
+  integer(from, to, description).default(defaultValue);
 
 const ADDRESS = /^(\[[0-9a-fA-F:.]+\]|[^\s:[\]]+):\d{1,5}$/;
 const PORT_RANGE = 'the port must be 0 to 65535';
@@ -37,14 +37,14 @@ export const addressSchema = z
   .string()
   .regex(ADDRESS, 'must be HOST:PORT')
   .refine((value) => Number(value.slice(value.lastIndexOf(':') + 1)) <= 65535, PORT_RANGE);
-const address = (effect: string) => addressSchema.describe(effect);
-const addressOrNone = (effect: string) =>
+const address = (description: string) => addressSchema.describe(description);
+const addressOrNone = (description: string) =>
   z
     .string()
     .refine((value) => value === 'none' || addressSchema.safeParse(value).success, {
       error: ({ input }) => (ADDRESS.test(String(input)) ? PORT_RANGE : 'must be HOST:PORT, or none'),
     })
-    .describe(effect);
+    .describe(description);
 
 /**
  * These limits are checked by the receiving node and the leader, never when an entry is applied. No maximum
@@ -150,7 +150,7 @@ const storage = z.strictObject({
     'Tables: a block, the smallest thing that is read and cached. Larger ones need less memory for their index.',
   ),
   tableSizeBytes: number(MIB, GIB, 64 * MIB, 'Tables: files are cut near this.'),
-  blockCacheBytes: whole(
+  blockCacheBytes: integer(
     0,
     1536 * MIB,
     'Tables: the most memory for cached blocks; the cache grows only as blocks are read. Without this setting: a quarter of the memory that the process may use, and no growth while memory is short.',
@@ -159,7 +159,7 @@ const storage = z.strictObject({
     .enum(['none', 'lz4'])
     .default('none')
     .describe('Tables: whether blocks are compressed where that saves something.'),
-  compactionRateBytes: whole(
+  compactionRateBytes: integer(
     MIB,
     16 * GIB,
     'Tables: bytes a second of compaction while nothing presses; it goes faster the more waits.',
@@ -270,8 +270,8 @@ const server = z.strictObject({
   ),
 });
 
-const natsName = (effect: string) =>
-  z.string().refine(isNatsName, 'must be up to 64 letters, digits, - and _').describe(effect);
+const natsName = (description: string) =>
+  z.string().refine(isNatsName, 'must be up to 64 letters, digits, - and _').describe(description);
 
 const nats = z.strictObject({
   servers: z
@@ -324,7 +324,7 @@ const node = z.strictObject({
     0,
     'Hours of history kept instead, whatever the number of revisions. 0: by `historyRevisions`.',
   ),
-  historyBytes: whole(
+  historyBytes: integer(
     0,
     Number.MAX_SAFE_INTEGER,
     'History kept at most, whatever its revisions or hours. Without it: as much as the live data take, at least 128 MiB.',

@@ -7,13 +7,13 @@ const URL_CREDENTIALS = /([a-z][\w+.-]*:\/\/)(?:(?!:\/\/)\S)*@/gi;
 const ADDRESS_CREDENTIALS = /(^|,\s*)(?:(?!:\/\/).)*@/g;
 
 /** Hides names and passwords in the URLs of a text. A password may hold an `@` or a comma. */
-export const withoutCredentials = (text: string): string => hidden(text, URL_CREDENTIALS);
+export const withoutCredentials = (text: string): string => redactMatches(text, URL_CREDENTIALS);
 
 /** Redacts credentials in a list of addresses, which may lack a URL scheme. */
 export const addressesWithoutCredentials = (text: string): string =>
-  hidden(withoutCredentials(text), ADDRESS_CREDENTIALS);
+  redactMatches(withoutCredentials(text), ADDRESS_CREDENTIALS);
 
-function hidden(text: string, credentials: RegExp): string {
+function redactMatches(text: string, credentials: RegExp): string {
   if (!text.includes('@')) return text;
   return text.length > MAX_LENGTH ? HIDDEN : text.replaceAll(credentials, `$1${HIDDEN}@`);
 }

@@ -7,7 +7,7 @@ import * as z from 'zod';
 const MINUTE = 60_000;
 const DAY = 24 * 60 * MINUTE;
 /** The minimum is long enough for a restarting node to come back. */
-const LEAST_REPLACE_AFTER_MS = 10_000;
+const MIN_REPLACE_AFTER_MS = 10_000;
 
 export const membership = z.strictObject({
   replaceAfterMs: z
@@ -15,7 +15,7 @@ export const membership = z.strictObject({
     .int()
     .min(0)
     .max(30 * DAY)
-    .refine((value) => value === 0 || value >= LEAST_REPLACE_AFTER_MS, 'must be 0, or 10s or more')
+    .refine((value) => value === 0 || value >= MIN_REPLACE_AFTER_MS, 'must be 0, or 10s or more')
     .default(0)
     .describe(
       'A voter that has not answered the leader for so long is replaced by a learner that has caught up. 0: never.',

@@ -4,8 +4,8 @@
  */
 import * as z from 'zod';
 
-const limit = (usual: number, effect: string) =>
-  z.number().int().min(0).max(10_000_000).default(usual).describe(effect);
+const limit = (defaultValue: number, description: string) =>
+  z.number().int().min(0).max(10_000_000).default(defaultValue).describe(description);
 
 export const rates = z.strictObject({
   userRequestsPerSecond: limit(0, 'Requests a second of one user at this node. 0: any number.'),

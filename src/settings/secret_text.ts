@@ -1,5 +1,5 @@
 /**
- * Marks secret settings in the schema. All code that displays settings honours the mark (shown_config.ts).
+ * Marks secret settings in the schema. All code that displays settings honours the mark (redacted_config.ts).
  *
  * `value` redacts the whole setting. `credentials` redacts only the part before the `@` in its addresses.
  */
@@ -8,12 +8,12 @@ import * as z from 'zod';
 export type Secrecy = 'value' | 'credentials';
 
 /** Returns the schema of a string setting whose whole value is secret. */
-export const secretText = (effect: string) =>
+export const secretText = (description: string) =>
   z
     .string()
     .min(1)
     .optional()
-    .meta({ description: effect, ...secret('value') });
+    .meta({ description, ...secret('value') });
 
 /** Returns the secrecy mark to pass to a schema's `meta`. */
 export const secret = (secrecy: Secrecy): { readonly secrecy: Secrecy } => ({ secrecy });

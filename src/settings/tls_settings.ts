@@ -2,7 +2,7 @@
 import * as z from 'zod';
 import { isNatsName } from '../foundation/address.ts';
 
-const file = (effect: string) => z.string().min(1).optional().describe(effect);
+const file = (description: string) => z.string().min(1).optional().describe(description);
 
 const MODES = ['off', 'both', 'require'] as const;
 

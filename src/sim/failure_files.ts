@@ -12,7 +12,7 @@ import { htmlTimeline } from './timeline/timeline_html.ts';
 import { textTimeline } from './timeline/timeline_text.ts';
 
 /** The part of `RunResult` that the shrinker and the timelines need. */
-export interface RunSeen {
+export interface RunOutcome {
   readonly failure?: FailureSeen | undefined;
   readonly trace?: readonly TraceEvent[] | undefined;
 }
@@ -20,7 +20,7 @@ export interface RunSeen {
 export interface FailureFilesOptions {
   readonly run: FailingRun;
   readonly failure: FailureSeen | undefined;
-  readonly rerun: (run: FailingRun, record: boolean) => Promise<RunSeen>;
+  readonly rerun: (run: FailingRun, record: boolean) => Promise<RunOutcome>;
   /** Output paths for the text and HTML timelines. */
   readonly timeline?: string | undefined;
   readonly html?: string | undefined;
@@ -40,7 +40,7 @@ export interface FailureFilesOptions {
  */
 export async function writeFailureFiles(options: FailureFilesOptions): Promise<string> {
   const { timeline, html, shrunkPlan, write } = options;
-  let told = '';
+  let report = '';
   let { run, failure } = options;
   if (shrunkPlan !== undefined && failure !== undefined) {
     const { rerun, maxRuns, maxMs, nowMs, onSmaller } = options;
@@ -48,28 +48,28 @@ export async function writeFailureFiles(options: FailureFilesOptions): Promise<s
     const runner = async (candidate: FailingRun): Promise<FailureSeen | undefined> =>
       (await rerun(candidate, false)).failure;
     const result = await shrink({ run, runner, invariant, maxRuns, maxMs, nowMs, onSmaller });
-    told += describeShrink(result, shrunkPlan);
+    report += describeShrink(result, shrunkPlan);
     if (result.reproduced) {
       write(shrunkPlan, formatFaultPlan(result.run.plan));
       ({ run } = result);
       failure = result.failure;
     }
   }
-  if (timeline === undefined && html === undefined) return told;
-  const seen = await options.rerun(run, true);
-  const events = seen.trace ?? [];
-  if (seen.failure?.invariant !== failure?.invariant) {
-    told += `When recorded the run ended otherwise: ${seen.failure?.message ?? 'nothing was violated'}\n`;
+  if (timeline === undefined && html === undefined) return report;
+  const recorded = await options.rerun(run, true);
+  const events = recorded.trace ?? [];
+  if (recorded.failure?.invariant !== failure?.invariant) {
+    report += `When recorded the run ended otherwise: ${recorded.failure?.message ?? 'nothing was violated'}\n`;
   }
   const header = headerOf(run, shrunkPlan);
-  const shown = { failure: seen.failure, header };
-  if (timeline !== undefined) write(timeline, textTimeline(events, shown));
+  const timelineOptions = { failure: recorded.failure, header };
+  if (timeline !== undefined) write(timeline, textTimeline(events, timelineOptions));
   if (html !== undefined) {
-    const title = `Seed ${run.seed}: ${seen.failure?.invariant ?? 'nothing was violated'}`;
-    write(html, htmlTimeline(events, { title, notes: header, failure: seen.failure }));
+    const title = `Seed ${run.seed}: ${recorded.failure?.invariant ?? 'nothing was violated'}`;
+    write(html, htmlTimeline(events, { title, notes: header, failure: recorded.failure }));
   }
-  for (const file of [timeline, html]) if (file !== undefined) told += `written: ${file}\n`;
-  return told;
+  for (const file of [timeline, html]) if (file !== undefined) report += `written: ${file}\n`;
+  return report;
 }
 
 function headerOf(run: FailingRun, planFile = 'PLAN.json'): string[] {

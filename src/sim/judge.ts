@@ -10,13 +10,18 @@ import { EventHistory } from '../history/events/event_history.ts';
 import type { Violation } from '../history/events/observations.ts';
 import { checkCompactions } from '../history/guarantees/compaction_check.ts';
 import { checkContention } from '../history/guarantees/contention_check.ts';
-import { checkLives, checkStoreTime, type Disturbance, ttlLives } from '../history/guarantees/lease_check.ts';
+import {
+  checkStoreTime,
+  checkTtlPeriods,
+  type Disturbance,
+  keyTtlPeriods,
+} from '../history/guarantees/lease_check.ts';
 import { LeaseHistory } from '../history/guarantees/lease_history.ts';
 import { checkMaintenance, timesWithoutExpiry } from '../history/guarantees/maintenance_check.ts';
 import { checkNested } from '../history/guarantees/nested_check.ts';
+import { checkPermissions } from '../history/guarantees/permission_check.ts';
 import { checkReadLevels } from '../history/guarantees/read_level_check.ts';
 import { checkRevisions } from '../history/guarantees/revision_check.ts';
-import { checkRights } from '../history/guarantees/rights_check.ts';
 import { checkSessions } from '../history/guarantees/session_check.ts';
 import { checkWatches } from '../history/guarantees/watch_check.ts';
 import { checkHistory } from '../history/linearizability.ts';
@@ -59,32 +64,32 @@ export function judge(recorder: Recorder, options: JudgeOptions): readonly Viola
         : [...options.disturbances, ...timesWithoutExpiry(maintenance)],
     starts: options.starts ?? [],
   };
-  const kept = 'keptRevisions' in options ? options.keptRevisions : 0;
+  const retainedRevisions = 'keptRevisions' in options ? options.keptRevisions : 0;
   const maybeRefused = (name: string): boolean =>
     rights?.userOf.has(name.slice(0, name.indexOf('/'))) === true;
   return [
-    ...strangeErrors(recorder),
+    ...unexpectedErrorViolations(recorder),
     ...history.violations,
     ...checkRevisions(operations, watchers, history),
     ...checkReadLevels(operations, history),
     ...checkSessions(operations, history),
     ...checkWatches(watchers, history, { mustReach: options.mustReach, maybeRefused }),
     ...checkStoreTime(history),
-    ...checkLives(ttlLives(operations, watchers, history), clocks),
-    ...leases.violations(clocks.clocks.right),
-    ...checkLives(leases.lives(), clocks),
+    ...checkTtlPeriods(keyTtlPeriods(operations, watchers, history), clocks),
+    ...leases.violations(clocks.clocks.alwaysAccurate),
+    ...checkTtlPeriods(leases.ttlPeriods(), clocks),
     ...checkNested(operations, history).violations,
-    ...checkCompactions(operations, history, kept),
-    ...(rights === undefined ? [] : checkRights(operations, watchers, history, rights).violations),
+    ...checkCompactions(operations, history, retainedRevisions),
+    ...(rights === undefined ? [] : checkPermissions(operations, watchers, history, rights).violations),
     ...(contention === undefined
       ? []
-      : checkContention(operations, watchers, history, contention, clocks.clocks.right).violations),
+      : checkContention(operations, watchers, history, contention, clocks.clocks.alwaysAccurate).violations),
     ...(maintenance === undefined ? [] : checkMaintenance(operations, maintenance)),
-    ...linearizable(recorder, options.maxSteps),
+    ...checkLinearizability(recorder, options.maxSteps),
   ];
 }
 
-function strangeErrors({ strangeErrors }: Recorder): Violation[] {
+function unexpectedErrorViolations({ strangeErrors }: Recorder): Violation[] {
   return strangeErrors.map(({ operation, error }) => ({
     check: 'errors',
     message: `${operation} ended with ${isError(error) ? `${error.name}: ${error.message}` : String(error)}`,
@@ -93,7 +98,7 @@ function strangeErrors({ strangeErrors }: Recorder): Violation[] {
 }
 
 /** An "undecided" verdict also fails, because the workload keeps its histories decidable. */
-function linearizable({ journal }: Recorder, maxSteps: number | undefined): Violation[] {
+function checkLinearizability({ journal }: Recorder, maxSteps: number | undefined): Violation[] {
   const events = registerEvents(journal);
   if (events.length === 0) return [];
   const result = checkHistory(events, { model: 'kv', ...(maxSteps === undefined ? {} : { maxSteps }) });

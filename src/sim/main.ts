@@ -40,9 +40,9 @@ Example: npm run sim -- --seed 1 --seeds 100 --jobs 2`;
 /** A worker forces garbage collection after this many seeds to free the memory of their nodes. */
 const SEEDS_BETWEEN_COLLECTIONS = 4;
 /** Time limit for shrinking. */
-const SHRINK_MS = 600_000;
+const SHRINK_TIMEOUT_MS = 600_000;
 
-export interface Words {
+export interface SimArgs {
   readonly seed: number;
   readonly seeds: number;
   readonly jobs: number;
@@ -62,7 +62,7 @@ export interface Words {
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-export function readWords(args: readonly string[]): Words {
+export function parseSimArgs(args: readonly string[]): SimArgs {
   const text = { type: 'string' } as const;
   const flag = { type: 'boolean', default: false } as const;
   let values: Record<string, string | boolean | undefined>;
@@ -96,16 +96,16 @@ export function readWords(args: readonly string[]): Words {
       throw new KvError('INVALID_ARGUMENT', `--${name} is ${given}, allowed: a whole number from ${from}`);
     return value;
   };
-  const word = (name: string): string | undefined => {
+  const stringOption = (name: string): string | undefined => {
     const given = values[name];
     return typeof given === 'string' ? given : undefined;
   };
   const seeds = number('seeds', 1, 1);
-  const one = ['shrink', 'timeline', 'html'].find(
+  const singleSeedOption = ['shrink', 'timeline', 'html'].find(
     (name) => values[name] !== undefined && values[name] !== false,
   );
-  if (one !== undefined && seeds > 1)
-    throw new KvError('INVALID_ARGUMENT', `--${one} is for one seed, and --seeds is ${seeds}`);
+  if (singleSeedOption !== undefined && seeds > 1)
+    throw new KvError('INVALID_ARGUMENT', `--${singleSeedOption} is for one seed, and --seeds is ${seeds}`);
   return {
     seed: number('seed', 1, 0),
     seeds,
@@ -114,11 +114,11 @@ export function readWords(args: readonly string[]): Words {
     within: values['within'] === undefined ? undefined : number('within', 1, 1),
     ops: number('ops', 2_000, 1),
     nodes: values['nodes'] === undefined ? undefined : number('nodes', 3, 1),
-    plan: word('plan'),
-    kinds: word('kinds')?.split(',').map(kindOf),
+    plan: stringOption('plan'),
+    kinds: stringOption('kinds')?.split(',').map(kindOf),
     shrink: values['shrink'] === true,
-    timeline: word('timeline'),
-    html: word('html'),
+    timeline: stringOption('timeline'),
+    html: stringOption('html'),
     worker: values['worker'] === true,
   };
 }
@@ -132,21 +132,21 @@ function kindOf(name: string): FaultKind {
 
 /** Runs one seed with the command-line options. With `--twice`, also fails if the two traces differ. */
 export async function runOne(
-  words: Words,
+  simArgs: SimArgs,
   seed: number,
   faults: FaultPlan | undefined,
   record = false,
 ): Promise<RunResult> {
   const options: RunOptions = {
     seed,
-    ops: words.ops,
-    nodes: words.nodes,
-    kinds: words.kinds,
+    ops: simArgs.ops,
+    nodes: simArgs.nodes,
+    kinds: simArgs.kinds,
     faults,
     record,
   };
   const result = await runSeed(options);
-  if (!words.twice) return result;
+  if (!simArgs.twice) return result;
   // Violations are part of the trace, so the second run needs the checkers if the first one failed.
   const again = await runSeed({ ...options, judged: !result.ok });
   if (again.hash === result.hash) return result;
@@ -156,7 +156,7 @@ export async function runOne(
 }
 
 /** Formats a failure with everything needed to understand and reproduce it. */
-export function describeFailure(result: RunResult, words: Words): string {
+export function describeFailure(result: RunResult, simArgs: SimArgs): string {
   const { failure, stats, plan } = result;
   if (failure === undefined) return '';
   const { stack } = failure.details;
@@ -164,16 +164,16 @@ export function describeFailure(result: RunResult, words: Words): string {
     `seed ${result.seed} FAILED: ${failure.invariant}: ${failure.message}`,
     `  commit ${commit()}, ${result.nodes} nodes, ${stats.ops} operations, at ${Math.round(failure.atMs)} ms, trace ${result.hash}`,
     ...(typeof stack === 'string' ? stack.split('\n').map((line) => `  ${line}`) : []),
-    `  again: ${replay(result, words)}`,
+    `  again: ${replay(result, simArgs)}`,
     '  fault plan:',
     formatFaultPlan(plan).trimEnd(),
   ].join('\n');
 }
 
-function replay({ seed, nodes }: RunResult, words: Words): string {
-  const plan = words.plan === undefined ? '' : ` --plan ${words.plan}`;
-  const kinds = words.kinds === undefined ? '' : ` --kinds ${words.kinds.join(',')}`;
-  return `npm run sim -- --seed ${seed} --ops ${words.ops} --nodes ${nodes}${plan}${kinds}`;
+function replay({ seed, nodes }: RunResult, simArgs: SimArgs): string {
+  const plan = simArgs.plan === undefined ? '' : ` --plan ${simArgs.plan}`;
+  const kinds = simArgs.kinds === undefined ? '' : ` --kinds ${simArgs.kinds.join(',')}`;
+  return `npm run sim -- --seed ${seed} --ops ${simArgs.ops} --nodes ${nodes}${plan}${kinds}`;
 }
 
 function commit(): string {
@@ -183,16 +183,16 @@ function commit(): string {
 }
 
 /** Shrinks the run and writes its timelines if the options request it. Returns the text to print. */
-export function showRun(words: Words, seed: number, result: RunResult): Promise<string> {
-  const { ops, shrink, timeline, html } = words;
+export function showRun(simArgs: SimArgs, seed: number, result: RunResult): Promise<string> {
+  const { ops, shrink, timeline, html } = simArgs;
   return writeFailureFiles({
     run: { seed, ops, nodes: result.nodes, plan: result.plan },
     failure: result.failure,
-    rerun: (run, record) => runOne({ ...words, ops: run.ops, nodes: run.nodes }, seed, run.plan, record),
+    rerun: (run, record) => runOne({ ...simArgs, ops: run.ops, nodes: run.nodes }, seed, run.plan, record),
     timeline,
     html,
     shrunkPlan: shrink ? `shrunk-${seed}.json` : undefined,
-    maxMs: SHRINK_MS,
+    maxMs: SHRINK_TIMEOUT_MS,
     nowMs: () => performance.now(),
     onSmaller: (run, runs) =>
       console.error(`${runs} runs: ${run.ops} calls, ${run.nodes} nodes, ${run.plan.steps.length} faults`),
@@ -201,43 +201,47 @@ export function showRun(words: Words, seed: number, result: RunResult): Promise<
 }
 
 async function main(args: readonly string[]): Promise<number> {
-  const words = readWords(args);
-  const faults = words.plan === undefined ? undefined : parseFaultPlan(readFileSync(words.plan, 'utf8'));
+  const simArgs = parseSimArgs(args);
+  const faults = simArgs.plan === undefined ? undefined : parseFaultPlan(readFileSync(simArgs.plan, 'utf8'));
   // The parent process enforces the time limit for a worker.
-  const withinSeconds = words.worker ? undefined : words.within;
+  const withinSeconds = simArgs.worker ? undefined : simArgs.within;
   const untilMs = performance.now() + (withinSeconds ?? Number.POSITIVE_INFINITY) * 1_000;
-  if (words.worker || words.jobs === 1 || words.seeds === 1) {
+  if (simArgs.worker || simArgs.jobs === 1 || simArgs.seeds === 1) {
     let failed = 0;
     const totals = new Totals();
-    for (let seed = words.seed; seed < words.seed + words.seeds && performance.now() < untilMs; seed++) {
-      const result = await runOne(words, seed, faults);
+    for (
+      let seed = simArgs.seed;
+      seed < simArgs.seed + simArgs.seeds && performance.now() < untilMs;
+      seed++
+    ) {
+      const result = await runOne(simArgs, seed, faults);
       const report: SeedReport = {
         seed,
         ok: result.ok,
         stats: result.stats,
-        text: describeFailure(result, words),
+        text: describeFailure(result, simArgs),
       };
       if (!result.ok) failed++;
-      if (words.worker) console.log(JSON.stringify(report));
+      if (simArgs.worker) console.log(JSON.stringify(report));
       else totals.add(report);
-      const shown = await showRun(words, seed, result);
+      const shown = await showRun(simArgs, seed, result);
       if (shown !== '') console.log(shown.trimEnd());
-      if ((seed - words.seed + 1) % SEEDS_BETWEEN_COLLECTIONS === 0) globalThis.gc?.();
+      if ((seed - simArgs.seed + 1) % SEEDS_BETWEEN_COLLECTIONS === 0) globalThis.gc?.();
     }
-    if (!words.worker) totals.print(words.twice, words.seeds);
+    if (!simArgs.worker) totals.print(simArgs.twice, simArgs.seeds);
     return failed > 0 ? 1 : 0;
   }
   const totals = new Totals();
   await runMany({
     args,
-    seed: words.seed,
-    seeds: words.seeds,
-    jobs: words.jobs,
+    seed: simArgs.seed,
+    seeds: simArgs.seeds,
+    jobs: simArgs.jobs,
     untilMs,
     nowMs: () => performance.now(),
-    report: (one) => totals.add(one),
+    report: (singleSeedOption) => totals.add(singleSeedOption),
   });
-  totals.print(words.twice, words.seeds);
+  totals.print(simArgs.twice, simArgs.seeds);
   return totals.failed > 0 ? 1 : 0;
 }
 
@@ -247,7 +251,7 @@ class Totals {
   #ops = 0;
   #events = 0;
   #simulatedMs = 0;
-  readonly #beganMs = performance.now();
+  readonly #startMs = performance.now();
 
   add({ seed, ok, stats, text }: SeedReport): void {
     this.#runs++;
@@ -263,7 +267,7 @@ class Totals {
   print(twice: boolean, wanted: number): void {
     if (this.#runs < wanted)
       console.log(`${wanted - this.#runs} of ${wanted} seeds were not begun: the time was up`);
-    const seconds = (performance.now() - this.#beganMs) / 1_000;
+    const seconds = (performance.now() - this.#startMs) / 1_000;
     const rate = ((twice ? 2 : 1) * this.#simulatedMs) / 1_000 / seconds;
     console.log(
       `${this.#runs} seeds${twice ? ', each twice' : ''}: ${this.#runs - this.failed} passed, ${this.failed} failed; ${this.#ops} operations, ${this.#events} events, ${Math.round(this.#simulatedMs / 1_000)} simulated seconds in ${seconds.toFixed(1)} s (${rate.toFixed(0)} a second)`,

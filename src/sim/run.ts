@@ -13,7 +13,7 @@ import { asError, isError } from '../errors.ts';
 import type { Violation } from '../history/events/observations.ts';
 import { SimulationError } from './core/scheduler.ts';
 import { SeededRandom } from './core/seeded_random.ts';
-import { WORLD_BEGINS_MS } from './core/sim_process.ts';
+import { SIM_EPOCH_MS } from './core/sim_process.ts';
 import type { TraceEvent } from './core/trace.ts';
 import { BROKER_KINDS } from './faults/broker_faults.ts';
 import { Disturbances } from './faults/disturbances.ts';
@@ -23,11 +23,11 @@ import { Hazards } from './faults/hazards.ts';
 import { InvariantViolated } from './invariants/checks.ts';
 import { compareHashes } from './invariants/cluster_hash.ts';
 import { judge } from './judge.ts';
-import type { LoadPart } from './load/model_choices.ts';
+import type { LoadPart } from './load/model_call_generator.ts';
+import { ROOT_LOGIN } from './load/permissions_load.ts';
 import type { Recorder } from './load/recorder.ts';
-import { ROOT_LOGIN } from './load/rights_load.ts';
 import { Workload } from './load/workload.ts';
-import { overridden } from './machines/sim_config.ts';
+import { mergeSettings } from './machines/sim_config.ts';
 import { drawBroker, drawConfig, drawNodes, drawPace, drawParts } from './run_config.ts';
 import { World } from './world.ts';
 
@@ -113,21 +113,21 @@ const DEFAULT_OPS = 2_000;
  * Approximate number of faults in a run with idle periods. It matches a dense run of 1,000 to 2,000 calls, so
  * each fault can last longer.
  */
-const STEPS_OF_LONG_RUNS = 20;
+const FAULTS_PER_LONG_RUN = 20;
 /** Virtual time budget per call, allowing for idle periods and slow calls. */
-const WORK_MS = 240;
+const BUDGET_PER_CALL_MS = 240;
 /**
  * Virtual time budget for healing, recovery and convergence after the workload. liveness.ts enforces tighter
  * bounds.
  */
-const EPILOGUE_MS = 600_000;
+const RECOVERY_BUDGET_MS = 600_000;
 /** Maximum delay between an expiry time and the leader's next expiry check. */
-const EXPIRY_LOOK_MS = 500;
+const EXPIRY_CHECK_MS = 500;
 
 /** Simulates one seed and returns the result. */
 export async function runSeed(options: RunOptions): Promise<RunResult> {
   const run = new Run(options);
-  const failure = await run.live();
+  const failure = await run.execute();
   return run.result(failure);
 }
 
@@ -139,20 +139,20 @@ class Run {
   readonly #hazards: Hazards;
   readonly #workload: Workload;
   readonly #disturbances: Disturbances;
-  readonly #chance: SeededRandom;
-  #mustReach = 0;
+  readonly #random: SeededRandom;
+  #watchTargetRevision = 0;
   #violations: readonly Violation[] = [];
 
   constructor(options: RunOptions) {
     const { seed, ops = DEFAULT_OPS } = options;
     this.#options = options;
-    const chance = new SeededRandom(seed).fork('run');
-    this.#chance = chance;
-    this.#nodes = options.nodes ?? drawNodes(chance.fork('nodes'));
+    const random = new SeededRandom(seed).fork('run');
+    this.#random = random;
+    this.#nodes = options.nodes ?? drawNodes(random.fork('nodes'));
     const wantsBroker = options.broker ?? options.kinds?.some((kind) => BROKER_KINDS.includes(kind));
     // A single node has no peers and needs no broker.
-    const broker = drawBroker(chance.fork('broker'), this.#nodes > 1 ? wantsBroker : false);
-    const pace = drawPace(chance.fork('spread'));
+    const broker = drawBroker(random.fork('broker'), this.#nodes > 1 ? wantsBroker : false);
+    const pace = drawPace(random.fork('spread'));
     const spreadMs = ops * pace.busyMs;
     // A run with explicit kinds targets those faults, so it skips idle periods.
     const lullMs = options.kinds === undefined ? ops * pace.lullMs : 0;
@@ -161,26 +161,26 @@ class Run {
       drawFaultPlan({
         nodes: this.#nodes,
         horizonMs: spreadMs + lullMs,
-        meanGapMs: lullMs === 0 ? undefined : (spreadMs + lullMs) / STEPS_OF_LONG_RUNS,
-        random: chance.fork('plan'),
+        meanGapMs: lullMs === 0 ? undefined : (spreadMs + lullMs) / FAULTS_PER_LONG_RUN,
+        random: random.fork('plan'),
         broker: broker !== undefined,
         ...(options.kinds === undefined ? {} : { kinds: options.kinds }),
       });
-    const config = overridden(drawConfig(chance.fork('config')), options.config);
+    const config = mergeSettings(drawConfig(random.fork('config')), options.config);
     const parts = new Set(
-      options.parts ?? (options.kinds === undefined ? drawParts(chance.fork('parts')) : []),
+      options.parts ?? (options.kinds === undefined ? drawParts(random.fork('parts')) : []),
     );
     const admin = parts.has('rights') ? ROOT_LOGIN : undefined;
     const world = new World({ seed, nodes: this.#nodes, config, broker, record: options.record, admin });
     this.#world = world;
     this.#hazards = new Hazards(world);
-    const nowMs = (): number => WORLD_BEGINS_MS + world.nowMs;
+    const nowMs = (): number => SIM_EPOCH_MS + world.nowMs;
     this.#disturbances = new Disturbances(world, nowMs);
     this.#workload = new Workload({
       ops,
       spreadMs,
       lullMs,
-      random: chance.fork('workload'),
+      random: random.fork('workload'),
       nowMs,
       sleep: (delayMs) => world.sleep(delayMs),
       connect: (name, overhear, login) => world.client(name, { overhear, ...login }),
@@ -191,13 +191,13 @@ class Run {
   }
 
   /** Runs the simulation and returns its first failure, if any. */
-  async live(): Promise<RunFailure | undefined> {
+  async execute(): Promise<RunFailure | undefined> {
     const { ops = DEFAULT_OPS } = this.#options;
     const maxEvents = this.#options.maxEvents ?? 3_000_000 + 500 * ops;
     try {
-      const deadlineMs = ops * WORK_MS + EPILOGUE_MS;
+      const deadlineMs = ops * BUDGET_PER_CALL_MS + RECOVERY_BUDGET_MS;
       await this.#world.run(() => this.#script(), { maxEvents, deadlineMs });
-      if (this.#options.judged !== false) this.#violations = this.#judge();
+      if (this.#options.judged !== false) this.#violations = this.#checkHistory();
     } catch (error) {
       return this.#failureOf(error);
     }
@@ -216,36 +216,38 @@ class Run {
     this.#disturbances.start(this.#plan);
     workload.start();
     await workload.done;
-    const quiet = this.#disturbances.begin();
+    const endDisturbance = this.#disturbances.begin();
     await hazards.end({
-      majorityFirst: this.#chance.fork('majority').chance(0.5),
+      majorityFirst: this.#random.fork('majority').chance(0.5),
       pending: () => workload.pending(),
       probe: () => workload.probe(),
     });
-    quiet();
-    this.#mustReach = await workload.settle();
+    endDisturbance();
+    this.#watchTargetRevision = await workload.settle();
     // A run with explicit kinds targets those faults, so it skips the hash comparison.
     if (this.#options.kinds === undefined) await compareHashes(this.#world, hazards.checks.report);
   }
 
-  #judge(): readonly Violation[] {
+  #checkHistory(): readonly Violation[] {
     const world = this.#world;
     const electionMs = Math.max(...world.configs.map(({ raft }) => raft.tickMs * raft.electionTicks));
-    const histories = world.configs.map(({ node }) => node.historyRevisions).filter((kept) => kept > 0);
+    const histories = world.configs
+      .map(({ node }) => node.historyRevisions)
+      .filter((revisions) => revisions > 0);
     const { counts } = this.#hazards.faults;
     // A node that is low on disk space compacts as much history as it can.
-    const isShort = counts['noSpace'] !== undefined || counts['roomTaken'] !== undefined;
+    const lowOnSpace = counts['noSpace'] !== undefined || counts['roomTaken'] !== undefined;
     return judge(this.#workload.recorder, {
-      mustReach: this.#mustReach,
+      mustReach: this.#watchTargetRevision,
       nodes: [...world.nodes.keys()],
       clocks: world.clockSettings.map((setting) => ({
         ...setting,
-        fromMs: setting.fromMs + WORLD_BEGINS_MS,
+        fromMs: setting.fromMs + SIM_EPOCH_MS,
       })),
-      graceMs: 2 * electionMs + EXPIRY_LOOK_MS,
+      graceMs: 2 * electionMs + EXPIRY_CHECK_MS,
       disturbances: this.#disturbances.list,
-      starts: world.starts.map((atMs) => atMs + WORLD_BEGINS_MS),
-      keptRevisions: histories.length === 0 ? undefined : isShort ? 0 : Math.min(...histories),
+      starts: world.starts.map((atMs) => atMs + SIM_EPOCH_MS),
+      keptRevisions: histories.length === 0 ? undefined : lowOnSpace ? 0 : Math.min(...histories),
     });
   }
 
@@ -255,10 +257,10 @@ class Run {
       const { invariant, message, details } = error.violation;
       return { invariant, message, atMs, details };
     }
-    const told = asError(error);
-    const cause = isError(told.cause) ? told.cause : told;
+    const thrown = asError(error);
+    const cause = isError(thrown.cause) ? thrown.cause : thrown;
     const invariant = error instanceof SimulationError ? 'simulation' : 'error';
-    return { invariant, message: told.message, atMs, details: { stack: cause.stack ?? '' } };
+    return { invariant, message: thrown.message, atMs, details: { stack: cause.stack ?? '' } };
   }
 
   result(failure: RunFailure | undefined): RunResult {
@@ -268,14 +270,14 @@ class Run {
     // Copy the events now, before closing the world adds more.
     const trace = recording ? [...world.trace.events] : undefined;
     const { operations } = recorder;
-    const ended = (outcome: string): number =>
+    const countOutcome = (outcome: string): number =>
       operations.filter((operation) => operation.outcome === outcome).length;
     const starts = [...world.nodes.values()].reduce((sum, { lives }) => sum + lives, 0);
     const stats: RunStats = {
       ops: operations.length,
-      ok: ended('ok'),
-      failed: ended('fail'),
-      unknown: ended('info'),
+      ok: countOutcome('ok'),
+      failed: countOutcome('fail'),
+      unknown: countOutcome('info'),
       events: world.scheduler.events,
       simulatedMs: Math.round(world.nowMs),
       starts,

@@ -4,7 +4,8 @@
  *
  * Invariants:
  * - Every seed that runs within the time limit is reported exactly once.
- * - A worker that reports nothing for `SILENCE_MS` is killed, and its current seed is reported as failed.
+ * - A worker that reports nothing for `WORKER_TIMEOUT_MS` is killed, and its current seed is reported as
+ *   failed.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
@@ -19,7 +20,7 @@ export interface SeedReport {
   readonly text: string;
 }
 
-export interface ManyOptions {
+export interface RunManyOptions {
   /** Command-line arguments for the workers, in addition to their seed range. */
   readonly args: readonly string[];
   readonly seed: number;
@@ -36,26 +37,26 @@ const MAIN = fileURLToPath(new URL('./main.js', import.meta.url));
  * Maximum seeds per worker. Large enough to amortize JIT warm-up, and small enough that losing a worker is
  * cheap.
  */
-const SEEDS_AT_ONCE = 125;
-const SILENCE_MS = 180_000;
+const MAX_SEEDS_PER_WORKER = 125;
+const WORKER_TIMEOUT_MS = 180_000;
 /**
  * Runs allocate many short-lived objects. A larger nursery lets them die before they are copied. A larger old
  * space needs one major GC every few runs instead of several per run. main.ts calls `gc` periodically to free
  * WebAssembly memories, which V8 does not count.
  */
 const NODE_FLAGS = ['--max-semi-space-size=32', '--initial-old-space-size=256', '--expose-gc'];
-const NOTHING = { ops: 0, events: 0, simulatedMs: 0 };
+const EMPTY_STATS = { ops: 0, events: 0, simulatedMs: 0 };
 
-export async function runMany(options: ManyOptions): Promise<void> {
+export async function runMany(options: RunManyOptions): Promise<void> {
   const end = options.seed + options.seeds;
   // Use batches of about equal size, so that the workers finish at about the same time.
-  const rounds = Math.ceil(options.seeds / (options.jobs * SEEDS_AT_ONCE));
-  const share = Math.ceil(options.seeds / (options.jobs * rounds));
+  const rounds = Math.ceil(options.seeds / (options.jobs * MAX_SEEDS_PER_WORKER));
+  const batchSize = Math.ceil(options.seeds / (options.jobs * rounds));
   let next = options.seed;
   const work = async (): Promise<void> => {
     while (next < end && options.nowMs() < options.untilMs) {
       const from = next;
-      next = Math.min(end, from + share);
+      next = Math.min(end, from + batchSize);
       await runRange(options, from, next);
     }
   };
@@ -63,39 +64,39 @@ export async function runMany(options: ManyOptions): Promise<void> {
 }
 
 /** Runs the seeds in [from, to). If a seed kills its worker, continues with the next seed. */
-async function runRange(options: ManyOptions, from: number, to: number): Promise<void> {
+async function runRange(options: RunManyOptions, from: number, to: number): Promise<void> {
   let at = from;
   while (at < to) {
     const { reported, problem } = await runProcess(options, at, to);
     at += reported;
     if (at >= to || problem === undefined) return;
-    options.report({ seed: at, ok: false, stats: NOTHING, text: `seed ${at} FAILED: ${problem}` });
+    options.report({ seed: at, ok: false, stats: EMPTY_STATS, text: `seed ${at} FAILED: ${problem}` });
     at++;
   }
 }
 
 async function runProcess(
-  options: ManyOptions,
+  options: RunManyOptions,
   from: number,
   to: number,
 ): Promise<{ reported: number; problem: string | undefined }> {
-  const words = ['--seed', String(from), '--seeds', String(to - from), '--worker'];
-  const child = spawn(process.execPath, [...NODE_FLAGS, MAIN, ...options.args, ...words], {
+  const workerArgs = ['--seed', String(from), '--seeds', String(to - from), '--worker'];
+  const child = spawn(process.execPath, [...NODE_FLAGS, MAIN, ...options.args, ...workerArgs], {
     stdio: ['ignore', 'pipe', 'inherit'],
   });
   let reported = 0;
   let hangs = false;
   let timeIsUp = false;
-  const silence = (): NodeJS.Timeout =>
+  const startWatchdog = (): NodeJS.Timeout =>
     setTimeout(() => {
       hangs = true;
       child.kill('SIGKILL');
-    }, SILENCE_MS);
-  let timer = silence();
+    }, WORKER_TIMEOUT_MS);
+  let timer = startWatchdog();
   const lines = createInterface({ input: child.stdout });
   lines.on('line', (line) => {
     clearTimeout(timer);
-    timer = silence();
+    timer = startWatchdog();
     reported++;
     options.report(JSON.parse(line) as SeedReport);
     if (options.nowMs() < options.untilMs) return;
@@ -103,13 +104,16 @@ async function runProcess(
     lines.close();
     child.kill('SIGKILL');
   });
-  const how = await ended(child);
+  const exitReason = await waitForExit(child);
   clearTimeout(timer);
   if (timeIsUp) return { reported, problem: undefined };
-  return { reported, problem: hangs ? `nothing was heard of it for ${SILENCE_MS / 1_000} s` : how };
+  return {
+    reported,
+    problem: hangs ? `nothing was heard of it for ${WORKER_TIMEOUT_MS / 1_000} s` : exitReason,
+  };
 }
 
-function ended(child: ChildProcess): Promise<string> {
+function waitForExit(child: ChildProcess): Promise<string> {
   return new Promise((resolve, reject) => {
     child.once('error', reject);
     // 'close' fires only after all output has been read.

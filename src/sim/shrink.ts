@@ -113,12 +113,12 @@ class Shrinker {
   readonly #maxRuns: number;
   readonly #startMs: number;
   readonly #seen = new Map<string, boolean>();
-  readonly #others = new Map<string, { failure: FailureSeen; run: FailingRun; times: number }>();
+  readonly #otherFailures = new Map<string, { failure: FailureSeen; run: FailingRun; times: number }>();
   #best: FailingRun;
   #failure: FailureSeen | undefined;
   #invariant: string | undefined;
   #runs = 0;
-  #ended: ShrinkResult['ended'] = 'smallest';
+  #stopReason: ShrinkResult['ended'] = 'smallest';
 
   constructor(options: ShrinkOptions) {
     this.#options = options;
@@ -130,11 +130,11 @@ class Shrinker {
 
   async shrink(): Promise<ShrinkResult> {
     if (!(await this.#fails(this.#options.run))) {
-      if (this.#ended === 'smallest') this.#ended = 'not reproduced';
+      if (this.#stopReason === 'smallest') this.#stopReason = 'not reproduced';
       return this.#result(false);
     }
     // One reduction can enable another, so repeat all passes until none makes progress.
-    for (let before = ''; before !== keyOf(this.#best) && !this.#over(); ) {
+    for (let before = ''; before !== keyOf(this.#best) && !this.#budgetExhausted(); ) {
       before = keyOf(this.#best);
       // Reduce calls first. That makes later runs cheaper and ends them before some fault steps start.
       await this.#fewerOps();
@@ -146,11 +146,11 @@ class Shrinker {
     return this.#result(true);
   }
 
-  #over(): boolean {
+  #budgetExhausted(): boolean {
     const { nowMs, maxMs } = this.#options;
-    if (this.#runs >= this.#maxRuns) this.#ended = 'runs';
+    if (this.#runs >= this.#maxRuns) this.#stopReason = 'runs';
     else if (nowMs !== undefined && maxMs !== undefined && nowMs() - this.#startMs >= maxMs)
-      this.#ended = 'time';
+      this.#stopReason = 'time';
     else return false;
     return true;
   }
@@ -161,7 +161,7 @@ class Shrinker {
     const known = this.#seen.get(key);
     // A candidate that failed earlier is either the current best or larger than it.
     if (known !== undefined) return known && key === keyOf(this.#best);
-    if (this.#over()) return false;
+    if (this.#budgetExhausted()) return false;
     this.#runs++;
     const failure = await this.#options.runner(candidate);
     this.#invariant ??= failure?.invariant;
@@ -171,13 +171,13 @@ class Shrinker {
       this.#best = candidate;
       this.#failure = failure;
       this.#options.onSmaller?.(candidate, this.#runs);
-    } else if (failure !== undefined) this.#sawOther(failure, candidate);
+    } else if (failure !== undefined) this.#recordOtherFailure(failure, candidate);
     return same;
   }
 
-  #sawOther(failure: FailureSeen, run: FailingRun): void {
-    const other = this.#others.get(failure.invariant);
-    if (other === undefined) this.#others.set(failure.invariant, { failure, run, times: 1 });
+  #recordOtherFailure(failure: FailureSeen, run: FailingRun): void {
+    const other = this.#otherFailures.get(failure.invariant);
+    if (other === undefined) this.#otherFailures.set(failure.invariant, { failure, run, times: 1 });
     else other.times++;
   }
 
@@ -203,7 +203,7 @@ class Shrinker {
     let parts = 2;
     for (;;) {
       const { steps } = this.#best.plan;
-      if (steps.length < 2 || this.#over()) return;
+      if (steps.length < 2 || this.#budgetExhausted()) return;
       parts = Math.min(parts, steps.length);
       const chunks = chunksOf(steps, parts);
       if (await this.#firstFailing(chunks)) {
@@ -231,7 +231,7 @@ class Shrinker {
   async #fewerOps(): Promise<void> {
     const tryOps = (ops: number): Promise<boolean> => this.#fails({ ...this.#best, ops });
     let passes = 0;
-    while (this.#best.ops - passes > 1 && !this.#over()) {
+    while (this.#best.ops - passes > 1 && !this.#budgetExhausted()) {
       const middle = Math.floor((passes + this.#best.ops) / 2);
       if (!(await tryOps(middle))) passes = middle;
     }
@@ -263,8 +263,8 @@ class Shrinker {
       return this.#fails(this.#withSteps(shorter));
     };
     const all = new Set(this.#best.plan.steps.map(({ id }) => id));
-    while (!this.#over() && (await shorten(all)));
-    for (const id of all) while (!this.#over() && (await shorten(new Set([id]))));
+    while (!this.#budgetExhausted() && (await shorten(all)));
+    for (const id of all) while (!this.#budgetExhausted() && (await shorten(new Set([id]))));
   }
 
   #result(reproduced: boolean): ShrinkResult {
@@ -285,8 +285,8 @@ class Shrinker {
         shortened: shortened.map(({ id }) => id),
       },
       runs: this.#runs,
-      others: [...this.#others.values()],
-      ended: this.#ended,
+      others: [...this.#otherFailures.values()],
+      ended: this.#stopReason,
     };
   }
 }

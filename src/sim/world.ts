@@ -24,7 +24,7 @@ import type { Store } from '../client/types/store_types.ts';
 import type { Config, ConfigInput } from '../config.ts';
 import { natsAddress } from '../foundation/address.ts';
 import type { ClockSetting } from '../history/events/clock_bounds.ts';
-import { foundTogether } from '../node/directory/founding.ts';
+import { initialMemberIdentity } from '../node/directory/founding.ts';
 import type { Identity } from '../node/directory/identity.ts';
 import { joinedConfiguration } from '../node/directory/joining.ts';
 import type { KvorumNode } from '../node/node.ts';
@@ -38,11 +38,11 @@ import { MachineClock, SimProcess } from './core/sim_process.ts';
 import { Trace } from './core/trace.ts';
 import { DirectCalls } from './load/direct_calls.ts';
 import { BusNetwork } from './machines/bus_network.ts';
-import { leasesAsked } from './machines/lease_keeper.ts';
+import { createLeaseClient } from './machines/lease_client.ts';
 import { type BrokerLimits, MessageBroker } from './machines/message_broker.ts';
 import type { LinkFault, NodeNetwork } from './machines/node_network.ts';
 import { PeerNetwork } from './machines/peer_network.ts';
-import { overridden, simConfig } from './machines/sim_config.ts';
+import { mergeSettings, simConfig } from './machines/sim_config.ts';
 import type { SimDisk } from './machines/sim_disk.ts';
 import { SimNode } from './machines/sim_node.ts';
 import { type StreamFault, StreamNetwork } from './machines/streams.ts';
@@ -114,7 +114,7 @@ export class World {
   readonly random: SeededRandom;
   /** The test's own process. */
   readonly process: SimProcess;
-  readonly #founders: Member[];
+  readonly #initialMembers: Member[];
   readonly #settings: ConfigInput;
   readonly #adminLogin: WorldOptions['admin'];
   #admin: AdminClient | undefined;
@@ -141,8 +141,8 @@ export class World {
         : new BusNetwork(this.broker, trace);
     this.streams = new StreamNetwork(this.scheduler, this.trace, this.random.fork('streams'));
     this.process = this.#newProcess('world');
-    this.#founders = Array.from({ length: options.nodes ?? 3 }, (_, i) => this.#memberOf(i + 1));
-    for (const member of this.#founders) this.#addMachine(member);
+    this.#initialMembers = Array.from({ length: options.nodes ?? 3 }, (_, i) => this.#memberOf(i + 1));
+    for (const member of this.#initialMembers) this.#addMachine(member);
   }
 
   /** The test's own clock, timers and randomness. */
@@ -169,7 +169,7 @@ export class World {
 
   /** Starts all founding members and waits for a leader. */
   async start(): Promise<void> {
-    await Promise.all(this.#founders.map(({ id }) => this.startNode(id)));
+    await Promise.all(this.#initialMembers.map(({ id }) => this.startNode(id)));
     await this.untilLeader();
   }
 
@@ -213,14 +213,14 @@ export class World {
 
   /** Overrides the world's settings for a node from its next start on. */
   changeSettings(id: NodeId, settings: ConfigInput): void {
-    const config = simConfig(overridden(this.#settings, settings));
+    const config = simConfig(mergeSettings(this.#settings, settings));
     this.configs.push(config);
     this.node(id).config = config;
   }
 
   /** Returns true if the node is one of the cluster's initial members. */
   isFounder(id: NodeId): boolean {
-    return this.#founders.some((member) => member.id === id);
+    return this.#initialMembers.some((member) => member.id === id);
   }
 
   disk(id: NodeId): SimDisk {
@@ -318,24 +318,24 @@ export class World {
     const { limits } = this.config;
     const traced = new TracedChannel(new TcpChannel(cluster), this.trace, name);
     const channel = options.overhear === undefined ? traced : options.overhear(traced);
-    const over = {
+    const storeOptions = {
       channel,
       limits,
       ports: process.ports,
       maxSessionResults: limits.maxSessionResults,
       timeoutMs,
     };
-    const store = createStore(over);
-    const chance = this.random.fork(`nodes of ${name}`);
-    const leases = leasesAsked(
+    const store = createStore(storeOptions);
+    const nodeRandom = this.random.fork(`nodes of ${name}`);
+    const leases = createLeaseClient(
       () => {
         const up = this.running();
-        return up.length === 0 ? undefined : chance.pick(up);
+        return up.length === 0 ? undefined : nodeRandom.pick(up);
       },
       process,
       { user, password },
     );
-    const direct = new DirectCalls({ core: new StoreCore(over), channel, leases });
+    const direct = new DirectCalls({ core: new StoreCore(storeOptions), channel, leases });
     const crash = (): void => {
       process.kill();
       this.streams.processEnded(process, false);
@@ -432,7 +432,8 @@ export class World {
       network: this.network,
       trace: this.trace,
       random: this.random.fork(`machine ${id}`),
-      create: async () => this.#joined.get(id) ?? foundTogether(id, this.#founders, this.config.storage.tree),
+      create: async () =>
+        this.#joined.get(id) ?? initialMemberIdentity(id, this.#initialMembers, this.config.storage.tree),
       streams: this.streams,
     });
     this.nodes.set(id, node);

@@ -11,21 +11,21 @@ export interface FormatVersion {
   readonly found: number;
   readonly known: number;
   /** Returns true if the file's checksum matches when its version field is set to `version`. */
-  readonly holdsWith: (version: number) => boolean;
+  readonly checksumMatches: (version: number) => boolean;
 }
 
 /** Versions increase by one, so a larger jump than this indicates corruption. */
-const MAX_AHEAD = 100;
+const MAX_VERSION_JUMP = 100;
 
 /** Returns true if a newer release wrote the file. Any other unknown version is corruption. */
-export function isNewer({ found, known, holdsWith }: FormatVersion): boolean {
+export function isNewer({ found, known, checksumMatches }: FormatVersion): boolean {
   if (found <= known) return false;
   // A newer format may compute its checksum differently.
-  return holdsWith(found) || (found <= known + MAX_AHEAD && !holdsWith(known));
+  return checksumMatches(found) || (found <= known + MAX_VERSION_JUMP && !checksumMatches(known));
 }
 
 /** Builds the UNSUPPORTED_VERSION error. `offset` is the position of the version field. */
-export function newerFormat(file: string, offset: number, found: number, known: number): KvError {
+export function newerFormatError(file: string, offset: number, found: number, known: number): KvError {
   return new KvError(
     'UNSUPPORTED_VERSION',
     `${file} has format version ${found}, and this release reads up to ${known}: a later release wrote it, and its data was not touched`,

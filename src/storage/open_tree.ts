@@ -26,7 +26,7 @@ export async function openTree(
     const runner =
       disk instanceof NodeDisk
         ? new WorkerRunner({ mergesKeepProcessAlive: ports.background !== true })
-        : InlineRunner.inSlices(disk, ports);
+        : InlineRunner.timeSliced(disk, ports);
     return TablesTree.open({ disk, path, ports, settings: tablesSettings(config), runner });
   }
   const { RocksDbTree } = await import('./rocksdb/rocksdb_tree.ts');

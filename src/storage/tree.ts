@@ -52,7 +52,7 @@ export interface TreeStats {
   /** Size of the largest file. Compaction may need to write this much before it frees any space. */
   readonly largestFileBytes?: number;
   /** Disk space that running compactions use temporarily and release when they finish. */
-  readonly borrowedBytes?: number;
+  readonly compactionTempBytes?: number;
   /** Time to durably commit a tree change after its files are written. */
   readonly commitSeconds?: Histogram;
   /** Implementation-specific metrics. Names are snake_case and end with the unit. */
@@ -60,7 +60,7 @@ export interface TreeStats {
 }
 
 /** A reader thread's slot in the tree's shared memory. It is posted to that thread as a message. */
-export interface SharedTreePlace {
+export interface SharedTreeSlot {
   readonly memory: WasmMemory;
   readonly reader: number;
   readonly scratch: number;
@@ -70,9 +70,9 @@ export interface SharedTreePlace {
 
 export interface SharedTree {
   /** @throws KvError UNAVAILABLE if there are too many readers or memory is exhausted. */
-  addReader(): SharedTreePlace;
+  addReader(): SharedTreeSlot;
   /** REQUIRES: the reader thread has exited or stopped reading. */
-  removeReader(place: SharedTreePlace): void;
+  removeReader(slot: SharedTreeSlot): void;
 }
 
 export interface Tree {

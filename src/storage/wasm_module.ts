@@ -251,10 +251,10 @@ const EXPORT_NAMES: readonly (keyof WasmExports)[] = [
 const compiled = new Map<WasmBuild, WebAssembly.Module>();
 
 function compile(build: WasmBuild): WebAssembly.Module {
-  const known = compiled.get(build);
-  if (known !== undefined) return known;
+  const cached = compiled.get(build);
+  if (cached !== undefined) return cached;
   const module = new WebAssembly.Module(
-    build === 'release' ? Buffer.from(code, 'base64') : readFileSync(debugBuild()),
+    build === 'release' ? Buffer.from(code, 'base64') : readFileSync(debugBuildPath()),
   );
   compiled.set(build, module);
   return module;
@@ -264,7 +264,7 @@ function compile(build: WasmBuild): WebAssembly.Module {
  * Path of the test-only debug build, computed at run time so that bundlers ignore it. This file runs as
  * build/src/storage/wasm_module.js.
  */
-const debugBuild = (): string =>
+const debugBuildPath = (): string =>
   join(dirname(fileURLToPath(import.meta.url)), '..', '..', 'wasm', 'kvorum.debug.wasm');
 
 /**
@@ -279,9 +279,9 @@ export function createWasmMemory(initialBytes: number, maximumBytes: number): Wa
     return new WebAssembly.Memory({ initial, maximum, shared: true });
   } catch (cause) {
     // V8 reserves far more address space than the memory can ever use.
-    const wayOut =
+    const hint =
       'if the address space of the process is limited (ulimit -v), raise the limit or start Node with --disable-wasm-trap-handler';
-    throw new KvError('UNAVAILABLE', `no memory for ${initialBytes} bytes of engine data: ${wayOut}`, {
+    throw new KvError('UNAVAILABLE', `no memory for ${initialBytes} bytes of engine data: ${hint}`, {
       cause,
     });
   }

@@ -26,8 +26,8 @@ export interface ByteStream {
    */
   on(event: 'drain' | 'end' | 'close', listener: () => void): unknown;
   write(bytes: Uint8Array): unknown;
-  /** Half-closes the connection after pending writes. Calls `passedOn` once they are flushed. */
-  end(passedOn?: () => void): unknown;
+  /** Half-closes the connection after pending writes. Calls `onFlushed` once they are flushed. */
+  end(onFlushed?: () => void): unknown;
   destroy(): unknown;
   /** Stops reading until `resume`. */
   pause(): unknown;

@@ -10,18 +10,18 @@ import type { ByteStream, ListenEvents, StreamListener } from './byte_stream.ts'
 export const SOCKET_OPTIONS = { noDelay: true, keepAlive: true, keepAliveInitialDelay: 30_000 } as const;
 
 export function dialTcp(address: string): ByteStream {
-  const { host, port } = partsOf(address);
+  const { host, port } = splitHostPort(address);
   return connect({ host, port, ...SOCKET_OPTIONS });
 }
 
 /** Like `dialTcp`, but the connection does not keep the process alive. */
 export function dialTcpUnref(address: string): ByteStream {
-  const { host, port } = partsOf(address);
+  const { host, port } = splitHostPort(address);
   return connect({ host, port, ...SOCKET_OPTIONS }).unref();
 }
 
 export function listenTcp(address: string, events: ListenEvents): Promise<StreamListener> {
-  const { host, port } = partsOf(address);
+  const { host, port } = splitHostPort(address);
   const server = createServer(SOCKET_OPTIONS, (socket) => events.accept(socket));
   return new Promise((resolve, reject) => {
     server.once('error', (cause) => {
@@ -31,7 +31,7 @@ export function listenTcp(address: string, events: ListenEvents): Promise<Stream
       server.removeAllListeners('error');
       server.on('error', (error) => events.failed(error));
       resolve({
-        address: addressOf(server.address()),
+        address: formatAddress(server.address()),
         close: () => new Promise((closed) => server.close(() => closed())),
       });
     });
@@ -43,38 +43,38 @@ export function listenTcp(address: string, events: ListenEvents): Promise<Stream
  * the stream is not a socket, the callback immediately gets an empty array. It is not called if the
  * connection closes first.
  */
-export function peek(stream: ByteStream, count: number, then: (head: Uint8Array) => void): void {
+export function peek(stream: ByteStream, count: number, onHead: (head: Uint8Array) => void): void {
   if (!(stream instanceof Socket)) {
-    then(new Uint8Array(0));
+    onHead(new Uint8Array(0));
     return;
   }
   const socket = stream;
   let head: Buffer = Buffer.alloc(0);
-  const look = (): void => {
+  const onReadable = (): void => {
     for (let chunk: unknown = socket.read(); Buffer.isBuffer(chunk); chunk = socket.read()) {
       head = head.length === 0 ? chunk : Buffer.concat([head, chunk]);
     }
     if (head.length < count && !socket.readableEnded) return;
-    socket.removeListener('readable', look);
+    socket.removeListener('readable', onReadable);
     if (head.length === 0) {
       socket.destroy();
       return;
     }
     socket.unshift(head);
-    then(head);
+    onHead(head);
   };
-  socket.on('readable', look);
+  socket.on('readable', onReadable);
   socket.once('end', () => {
     if (head.length < count) socket.destroy();
   });
 }
 
-function partsOf(address: string): { host: string; port: number } {
+function splitHostPort(address: string): { host: string; port: number } {
   const colon = address.lastIndexOf(':');
   return { host: address.slice(0, colon).replace(/^\[|\]$/g, ''), port: Number(address.slice(colon + 1)) };
 }
 
-function addressOf(address: ReturnType<ReturnType<typeof createServer>['address']>): string {
+function formatAddress(address: ReturnType<ReturnType<typeof createServer>['address']>): string {
   if (address === null || typeof address === 'string') {
     throw new KvError('INTERNAL', `listening on an unexpected address ${address}`);
   }

@@ -17,7 +17,7 @@
 import { KvError } from '../errors.ts';
 
 /** Two cache lines: head and tail. */
-export const RING_WORDS_BYTES = 128;
+export const RING_COUNTERS_BYTES = 128;
 /** Keeps payloads 8-aligned: V8 copies unaligned shared memory byte by byte. */
 const FRAME_HEADER_BYTES = 16;
 const SKIP = -1;
@@ -44,7 +44,7 @@ export class ByteRing {
    */
   constructor(buffer: SharedArrayBuffer, wordsAt: number, dataAt: number, sizeBytes: number) {
     this.#head = new Int32Array(buffer, wordsAt, 1);
-    this.#tail = new Int32Array(buffer, wordsAt + RING_WORDS_BYTES / 2, 1);
+    this.#tail = new Int32Array(buffer, wordsAt + RING_COUNTERS_BYTES / 2, 1);
     this.#words = new Int32Array(buffer, dataAt, sizeBytes >>> 2);
     this.#bytes = new Uint8Array(buffer, dataAt, sizeBytes);
     this.#mask = sizeBytes - 1;
@@ -58,7 +58,7 @@ export class ByteRing {
   }
 
   /** Returns whether a payload of this size fits. A true result holds until this thread's next push. */
-  hasRoom(payloadBytes: number): boolean {
+  hasCapacity(payloadBytes: number): boolean {
     const frameBytes = FRAME_HEADER_BYTES + ((payloadBytes + 7) & ~7);
     const sizeBytes = this.#mask + 1;
     const head = Atomics.load(this.#head, 0);
@@ -72,7 +72,7 @@ export class ByteRing {
     const frameBytes = FRAME_HEADER_BYTES + ((payload.length + 7) & ~7);
     const sizeBytes = this.#mask + 1;
     let head = Atomics.load(this.#head, 0);
-    if (!this.hasRoom(payload.length)) return false;
+    if (!this.hasCapacity(payload.length)) return false;
     let at = head & this.#mask;
     const skipped = at + frameBytes > sizeBytes ? sizeBytes - at : 0;
     if (skipped > 0) {

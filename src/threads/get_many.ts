@@ -57,14 +57,14 @@ export async function getMany(
   keys: readonly Key[],
   revision: number,
   threads: readonly ReaderThread[],
-  here: (key: Key) => Promise<Uint8Array | undefined>,
+  readLocal: (key: Key) => Promise<Uint8Array | undefined>,
 ): Promise<(Uint8Array | undefined)[]> {
   const count = Math.min(threads.length, Math.floor(keys.length / MIN_KEYS_PER_THREAD));
-  if (count === 0) return Promise.all(keys.map(here));
-  const share = Math.ceil(keys.length / count);
+  if (count === 0) return Promise.all(keys.map(readLocal));
+  const keysPerThread = Math.ceil(keys.length / count);
   const parts = await Promise.all(
     threads.slice(0, count).map(async (thread, i) => {
-      const part = keys.slice(i * share, (i + 1) * share);
+      const part = keys.slice(i * keysPerThread, (i + 1) * keysPerThread);
       const packed = pack(part.map((key) => (typeof key === 'string' ? Buffer.from(key) : key)));
       const args: GetManyArgs = { keys: packed, revision };
       return unpack(await thread.run<Packed>(GET_MANY, args));

@@ -21,7 +21,7 @@
 import type { MessagePort } from 'node:worker_threads';
 import { KvError } from '../errors.ts';
 import type { MemoryMessage, SharedAttachment } from '../storage/shared/shared_reads.ts';
-import { ByteRing, RING_WORDS_BYTES } from './byte_ring.ts';
+import { ByteRing, RING_COUNTERS_BYTES } from './byte_ring.ts';
 
 export const REQUEST = { WRITE: 1, GET: 2, SCAN: 3, LARGE: 4 } as const;
 export const REPLY = { OK: 1, FAILED: 2 } as const;
@@ -39,7 +39,7 @@ export function requestTimeoutMs(word: number): number | undefined {
 
 const RING_BYTES = 256 * 1024;
 const SIGNAL_AT = 256;
-const WISH_AT = 320;
+const WAKE_FLAG_AT = 320;
 const DATA_AT = 1024;
 const MAILBOX_BYTES = DATA_AT + 2 * RING_BYTES;
 
@@ -89,16 +89,16 @@ export class Mailbox {
   readonly requests: ByteRing;
   readonly replies: ByteRing;
   readonly #signal: Int32Array;
-  readonly #wish: Int32Array;
+  readonly #wakeFlag: Int32Array;
 
   constructor(buffer: SharedArrayBuffer) {
     if (buffer.byteLength !== MAILBOX_BYTES) {
       throw new KvError('INVALID_ARGUMENT', `a mailbox of ${buffer.byteLength} bytes`);
     }
     this.requests = new ByteRing(buffer, 0, DATA_AT, RING_BYTES);
-    this.replies = new ByteRing(buffer, RING_WORDS_BYTES, DATA_AT + RING_BYTES, RING_BYTES);
+    this.replies = new ByteRing(buffer, RING_COUNTERS_BYTES, DATA_AT + RING_BYTES, RING_BYTES);
     this.#signal = new Int32Array(buffer, SIGNAL_AT, 1);
-    this.#wish = new Int32Array(buffer, WISH_AT, 1);
+    this.#wakeFlag = new Int32Array(buffer, WAKE_FLAG_AT, 1);
   }
 
   static allocate(): SharedArrayBuffer {
@@ -106,10 +106,10 @@ export class Mailbox {
   }
 
   /** Signals the reader that replies are ready. Returns true if it also requested a wake-up message. */
-  raise(): boolean {
+  signalReplies(): boolean {
     Atomics.add(this.#signal, 0, 1);
     Atomics.notify(this.#signal, 0);
-    return Atomics.load(this.#wish, 0) === 1 && Atomics.exchange(this.#wish, 0, 0) === 1;
+    return Atomics.load(this.#wakeFlag, 0) === 1 && Atomics.exchange(this.#wakeFlag, 0, 0) === 1;
   }
 
   /** The current signal counter. Read it before checking for replies, then pass it to `wait`. */
@@ -123,8 +123,8 @@ export class Mailbox {
   }
 
   /** Requests a wake-up message when the next replies arrive. */
-  wish(): void {
-    Atomics.store(this.#wish, 0, 1);
+  requestWakeup(): void {
+    Atomics.store(this.#wakeFlag, 0, 1);
   }
 }
 

@@ -1,7 +1,7 @@
 /**
  * The store's `Channel` on a reader thread. Point reads run locally. Writes and scans go through the mailbox.
  */
-import { withinOptions } from '../client/requests/call_options.ts';
+import { withSignalAndTimeout } from '../client/requests/call_options.ts';
 import { cancelled } from '../client/requests/deadline.ts';
 import type { Channel, ChannelOptions } from '../client/types/channel.ts';
 import { KvError } from '../errors.ts';
@@ -57,8 +57,8 @@ export class MailboxChannel implements Channel {
   }
 
   /** Adds abort signal support. The mailbox itself handles only timeouts. */
-  async #call<T>(options: ChannelOptions, changes: boolean, call: () => Promise<T>): Promise<T> {
-    return withinOptions(options, changes, undefined, call);
+  async #call<T>(options: ChannelOptions, isWrite: boolean, call: () => Promise<T>): Promise<T> {
+    return withSignalAndTimeout(options, isWrite, undefined, call);
   }
 
   range(): Promise<RangeResponse> {

@@ -15,7 +15,7 @@ import { PendingMap } from '../foundation/pending_map.ts';
 import type { Clock } from '../ports.ts';
 import type { MemoryMessage } from '../storage/shared/shared_reads.ts';
 import { ByteReader, ByteWriter } from '../wire/bytes/varint.ts';
-import { readGot, readPage, writeGet, writeScan } from '../wire/client/client_codec.ts';
+import { readGetResponse, readPage, writeGet, writeScan } from '../wire/client/client_codec.ts';
 import { decodeError } from '../wire/error_codec.ts';
 import type { GetResponse, ScanPageRequest, ScanPageResponse } from '../wire/messages/messages.ts';
 import {
@@ -29,9 +29,9 @@ import {
   requestWord,
 } from './mailbox.ts';
 
-const MAX_WAITING_BYTES = 32 * 1024 * 1024;
+const MAX_OVERFLOW_BYTES = 32 * 1024 * 1024;
 const NO_BYTES = new Uint8Array(0);
-const WOKEN = Promise.resolve();
+const RESOLVED = Promise.resolve();
 const WAKE: PortMessage = { type: 'wake' };
 
 interface Pending {
@@ -57,10 +57,10 @@ export class MailboxClient {
   readonly #writer = new ByteWriter();
   readonly #pending = new PendingMap<number, Pending>();
   /** Requests queued while the ring is full. */
-  readonly #waiting: Frame[] = [];
-  #waitingBytes = 0;
-  #newestId = 0;
-  #calls = 0;
+  readonly #overflowQueue: Frame[] = [];
+  #overflowBytes = 0;
+  #lastId = 0;
+  #asyncCallCount = 0;
 
   /** @param isClosed Returns whether the store's thread has stopped serving requests. */
   constructor(handle: ReaderHandle, clock: Clock, isClosed: () => boolean) {
@@ -80,17 +80,17 @@ export class MailboxClient {
       if (isPortMessage(message)) {
         if (message.type === 'memory' || message.type === 'forget') return message;
         // The port's listener will never see this message, so drain the replies in a microtask instead.
-        if (message.type === 'wake') void WOKEN.then(() => this.#drain());
-        else this.#takeReply(message);
+        if (message.type === 'wake') void RESOLVED.then(() => this.#drain());
+        else this.#handleReply(message);
       }
     }
   };
 
   /** Handles a port message delivered by the event loop. */
-  take(message: unknown): void {
+  handleMessage(message: unknown): void {
     if (!isPortMessage(message)) return;
     if (message.type === 'memory' || message.type === 'forget') this.onMemory(message);
-    else this.#takeReply(message);
+    else this.#handleReply(message);
     this.#drain();
   }
 
@@ -101,7 +101,7 @@ export class MailboxClient {
     timeoutMs: number | undefined,
   ): Promise<T> {
     return new Promise((resolve, reject) => {
-      if (this.#calls++ === 0) this.#port.ref();
+      if (this.#asyncCallCount++ === 0) this.#port.ref();
       this.#send(requestWord(kind, timeoutMs), payload, {
         isWrite: kind === REQUEST.WRITE,
         settle: (reader) => {
@@ -138,7 +138,7 @@ export class MailboxClient {
       if (outcome === undefined) this.#receive();
       if (outcome !== undefined) break;
       const leftMs = deadlineMs - this.#clock.monotonicMs();
-      if (leftMs <= 0 || !this.#mailbox.wait(seen, leftMs)) this.#giveUp(id, timeoutMs);
+      if (leftMs <= 0 || !this.#mailbox.wait(seen, leftMs)) this.#failWithTimeout(id, timeoutMs);
     }
     if ('error' in outcome) throw outcome.error;
     return outcome.value;
@@ -146,7 +146,7 @@ export class MailboxClient {
 
   get(key: Uint8Array, revision: number, timeoutMs: number): GetResponse {
     writeGet(this.#writer.reset(), { key, level: 'eventual', minRevision: 0, revision });
-    return this.callSync(REQUEST.GET, this.#writer.view(), readGot, timeoutMs);
+    return this.callSync(REQUEST.GET, this.#writer.view(), readGetResponse, timeoutMs);
   }
 
   scan(request: ScanPageRequest, timeoutMs: number): ScanPageResponse {
@@ -160,34 +160,34 @@ export class MailboxClient {
       this.#pending.delete(id);
       fail(new KvError('CLOSED', 'the store was closed', { maybeApplied: isWrite }));
     }
-    this.#waiting.length = 0;
-    this.#waitingBytes = 0;
+    this.#overflowQueue.length = 0;
+    this.#overflowBytes = 0;
   }
 
   /** The port keeps the thread alive only while asynchronous calls are pending. */
   #callEnded(): void {
-    if (--this.#calls === 0) this.#port.unref();
+    if (--this.#asyncCallCount === 0) this.#port.unref();
   }
 
   #send(kind: number, payload: Uint8Array, pending: Pending): number {
-    this.#newestId = (this.#newestId + 1) & 0x7fffffff;
-    const id = this.#newestId;
+    this.#lastId = (this.#lastId + 1) & 0x7fffffff;
+    const id = this.#lastId;
     if (this.#isClosed()) {
       pending.fail(new KvError('CLOSED', 'the store was closed'));
       return id;
     }
-    if (this.#waitingBytes + payload.length > MAX_WAITING_BYTES) {
-      const details = { limit: MAX_WAITING_BYTES };
+    if (this.#overflowBytes + payload.length > MAX_OVERFLOW_BYTES) {
+      const details = { limit: MAX_OVERFLOW_BYTES };
       pending.fail(new KvError('OVERLOADED', 'too many requests of this thread wait already', { details }));
       return id;
     }
     this.#pending.set(id, pending);
     // Set the wake-up flag before pushing, so that the store's thread sees it when it replies.
-    this.#mailbox.wish();
-    if (this.#waiting.length > 0 || !this.#push(kind, id, payload)) {
+    this.#mailbox.requestWakeup();
+    if (this.#overflowQueue.length > 0 || !this.#push(kind, id, payload)) {
       // Copy the payload, because the caller may reuse its buffer.
-      this.#waiting.push({ kind, id, payload: new Uint8Array(payload) });
-      this.#waitingBytes += payload.length;
+      this.#overflowQueue.push({ kind, id, payload: new Uint8Array(payload) });
+      this.#overflowBytes += payload.length;
     }
     return id;
   }
@@ -199,7 +199,7 @@ export class MailboxClient {
     } else {
       // Post the message before its placeholder frame, so that it is available when the store's thread reads
       // the frame.
-      if (!requests.hasRoom(0)) return false;
+      if (!requests.hasCapacity(0)) return false;
       const large: PortMessage = { type: 'large', kind, payload };
       this.#port.postMessage(large);
       requests.push(REQUEST.LARGE, id, NO_BYTES);
@@ -218,22 +218,22 @@ export class MailboxClient {
         replies.release();
         this.#settle(kind, id, payload);
       }
-      this.#pushWaiting();
+      this.#flushOverflow();
       if (this.#pending.size === 0) return;
       // Set the wake-up flag, then recheck. A reply that arrived just before would trigger no message.
-      this.#mailbox.wish();
+      this.#mailbox.requestWakeup();
       if (replies.empty) return;
     }
   }
 
-  #pushWaiting(): void {
+  #flushOverflow(): void {
     let pushed = 0;
-    for (const { kind, id, payload } of this.#waiting) {
+    for (const { kind, id, payload } of this.#overflowQueue) {
       if (!this.#push(kind, id, payload)) break;
-      this.#waitingBytes -= payload.length;
+      this.#overflowBytes -= payload.length;
       pushed++;
     }
-    if (pushed > 0) this.#waiting.splice(0, pushed);
+    if (pushed > 0) this.#overflowQueue.splice(0, pushed);
   }
 
   /** Synchronously processes all messages queued on the port. */
@@ -243,7 +243,7 @@ export class MailboxClient {
     if (this.#isClosed()) this.close();
   }
 
-  #takeReply(message: PortMessage): void {
+  #handleReply(message: PortMessage): void {
     if (message.type === 'reply') this.#settle(message.kind, message.id, message.payload);
   }
 
@@ -263,7 +263,7 @@ export class MailboxClient {
     }
   }
 
-  #giveUp(id: number, timeoutMs: number): void {
+  #failWithTimeout(id: number, timeoutMs: number): void {
     const pending = this.#pending.get(id);
     this.#pending.delete(id);
     pending?.fail(

@@ -11,10 +11,10 @@ import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
 import { KvError } from '../errors.ts';
 import { REQUEST_SLAB_BYTES, Slab } from '../foundation/slab.ts';
 import type { CommandResult } from '../kv/model/command.ts';
-import { THE_CLUSTER } from '../security/identity.ts';
+import { INTERNAL_IDENTITY } from '../security/identity.ts';
 import type { Service } from '../service/service.ts';
 import { ByteReader, ByteWriter } from '../wire/bytes/varint.ts';
-import { readGet, readScan, writeGot, writePage } from '../wire/client/client_codec.ts';
+import { readGet, readScan, writeGetResponse, writePage } from '../wire/client/client_codec.ts';
 import { encodeResult } from '../wire/commands/result_codec.ts';
 import { asKvError, encodeError } from '../wire/error_codec.ts';
 import type { GetResponse, ScanPageResponse } from '../wire/messages/messages.ts';
@@ -29,10 +29,10 @@ import {
 
 const WAKE: PortMessage = { type: 'wake' };
 
-type Encode<T> = (answer: T, writer: ByteWriter) => void;
+type Encode<T> = (response: T, writer: ByteWriter) => void;
 
-const encodeGot: Encode<GetResponse> = (answer, writer) => writeGot(writer, answer);
-const encodePage: Encode<ScanPageResponse> = (answer, writer) => writePage(writer, answer);
+const encodeGetResponse: Encode<GetResponse> = (response, writer) => writeGetResponse(writer, response);
+const encodePage: Encode<ScanPageResponse> = (response, writer) => writePage(writer, response);
 
 export class MailboxServer {
   readonly #mailbox: Mailbox;
@@ -43,8 +43,8 @@ export class MailboxServer {
   readonly #slab = new Slab(REQUEST_SLAB_BYTES);
   readonly #writer = new ByteWriter(1024);
   /** Large payloads received before their placeholder frames were read. */
-  readonly #large: { kind: number; payload: Uint8Array }[] = [];
-  #answered = false;
+  readonly #largeRequests: { kind: number; payload: Uint8Array }[] = [];
+  #hasNewReplies = false;
   #ended = false;
 
   constructor(mailbox: Mailbox, port: MessagePort, service: Service, onReplies: () => void) {
@@ -55,8 +55,8 @@ export class MailboxServer {
   }
 
   /** Handles a port message. Queues the payload of a large request. */
-  take(message: unknown): void {
-    if (isPortMessage(message) && message.type === 'large') this.#large.push(message);
+  handleMessage(message: unknown): void {
+    if (isPortMessage(message) && message.type === 'large') this.#largeRequests.push(message);
   }
 
   /** Dispatches all requests in the ring and returns their count. */
@@ -69,66 +69,66 @@ export class MailboxServer {
       const bytes = this.#slab.copy(requests.payload);
       requests.release();
       count++;
-      if ((word & 0xff) === REQUEST.LARGE) this.#carryOutLarge(id);
-      else this.#carryOut(word, id, bytes);
+      if ((word & 0xff) === REQUEST.LARGE) this.#executeLarge(id);
+      else this.#execute(word, id, bytes);
     }
     return count;
   }
 
   /** Wakes the reader if there are new replies. */
   flush(): void {
-    if (!this.#answered || this.#ended) return;
-    this.#answered = false;
-    if (this.#mailbox.raise()) this.#port.postMessage(WAKE);
+    if (!this.#hasNewReplies || this.#ended) return;
+    this.#hasNewReplies = false;
+    if (this.#mailbox.signalReplies()) this.#port.postMessage(WAKE);
   }
 
   /** Stops serving the reader and wakes it if it is blocked. */
   end(): void {
     this.#ended = true;
-    this.#mailbox.raise();
+    this.#mailbox.signalReplies();
   }
 
-  #carryOutLarge(id: number): void {
-    while (this.#large.length === 0) {
+  #executeLarge(id: number): void {
+    while (this.#largeRequests.length === 0) {
       const received = receiveMessageOnPort(this.#port);
       if (received === undefined) {
         const error = new KvError('INTERNAL', 'a large request did not come with its frame');
         this.#reply(REPLY.FAILED, id, error, encodeFailure);
         return;
       }
-      this.take(received.message);
+      this.handleMessage(received.message);
     }
-    const { kind, payload } = this.#large.shift()!;
-    this.#carryOut(kind, id, payload);
+    const { kind, payload } = this.#largeRequests.shift()!;
+    this.#execute(kind, id, payload);
   }
 
-  #carryOut(word: number, id: number, bytes: Uint8Array): void {
+  #execute(word: number, id: number, bytes: Uint8Array): void {
     const timeoutMs = requestTimeoutMs(word);
     try {
       switch (word & 0xff) {
         case REQUEST.WRITE:
-          return this.#answer(
+          return this.#replyWhenSettled(
             id,
             this.#service.write(bytes, {
               timeoutMs,
-              identity: THE_CLUSTER,
+              identity: INTERNAL_IDENTITY,
               moreFollow: !this.#mailbox.requests.empty,
             }),
             encodeResult,
           );
         case REQUEST.GET: {
-          const answer = this.#service.get(readGet(new ByteReader(bytes)), {
+          const response = this.#service.get(readGet(new ByteReader(bytes)), {
             timeoutMs,
-            identity: THE_CLUSTER,
+            identity: INTERNAL_IDENTITY,
           });
-          return this.#answer(id, answer, encodeGot);
+          return this.#replyWhenSettled(id, response, encodeGetResponse);
         }
         case REQUEST.SCAN: {
-          const answer = this.#service.scan(readScan(new ByteReader(bytes)), {
+          const response = this.#service.scan(readScan(new ByteReader(bytes)), {
             timeoutMs,
-            identity: THE_CLUSTER,
+            identity: INTERNAL_IDENTITY,
           });
-          return this.#answer(id, answer, encodePage);
+          return this.#replyWhenSettled(id, response, encodePage);
         }
         default:
           throw new KvError('PROTOCOL', `a request of the unknown kind ${word & 0xff}`);
@@ -138,33 +138,33 @@ export class MailboxServer {
     }
   }
 
-  #answer<T extends CommandResult | GetResponse | ScanPageResponse>(
+  #replyWhenSettled<T extends CommandResult | GetResponse | ScanPageResponse>(
     id: number,
-    answer: T | Promise<T>,
+    response: T | Promise<T>,
     encode: Encode<T>,
   ): void {
-    if (answer instanceof Promise) {
-      answer.then(
+    if (response instanceof Promise) {
+      response.then(
         (value) => this.#reply(REPLY.OK, id, value, encode),
         (error) => this.#reply(REPLY.FAILED, id, error, encodeFailure),
       );
     } else {
-      this.#reply(REPLY.OK, id, answer, encode);
+      this.#reply(REPLY.OK, id, response, encode);
     }
   }
 
-  #reply<T>(kind: number, id: number, answer: T, encode: Encode<T>): void {
+  #reply<T>(kind: number, id: number, response: T, encode: Encode<T>): void {
     if (this.#ended) return;
     const writer = this.#writer.reset();
-    encode(answer, writer);
+    encode(response, writer);
     const payload = writer.view();
     const { replies } = this.#mailbox;
     if (!(payload.length <= replies.maxPayloadBytes && replies.push(kind, id, payload))) {
       const message: PortMessage = { type: 'reply', kind, id, payload: new Uint8Array(payload) };
       this.#port.postMessage(message);
     }
-    if (!this.#answered) {
-      this.#answered = true;
+    if (!this.#hasNewReplies) {
+      this.#hasNewReplies = true;
       this.#onReplies();
     }
   }

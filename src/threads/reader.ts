@@ -22,7 +22,7 @@ import type { Ports } from '../ports.ts';
 import { copyRecord, FLAG_TOMBSTONE, type StoredRecord } from '../record.ts';
 import type { MemtableReads } from '../storage/memtable/memtable_reads.ts';
 import { SharedView } from '../storage/shared/shared_view.ts';
-import { ASK, TableReader } from '../storage/tables/lookup/table_reader.ts';
+import { DEFER_TO_MAIN, TableReader } from '../storage/tables/lookup/table_reader.ts';
 import { encodeCommand, encodePut } from '../wire/commands/command_codec.ts';
 import { decodeResult } from '../wire/commands/result_codec.ts';
 import { NO_WRITE_ID } from '../wire/commands/write_id.ts';
@@ -30,7 +30,7 @@ import type { GetResponse } from '../wire/messages/messages.ts';
 import { REQUEST, type ReaderHandle } from './mailbox.ts';
 import { MailboxChannel } from './mailbox_channel.ts';
 import { MailboxClient } from './mailbox_client.ts';
-import { ownEntry, type ReaderScanOptions, scanPages } from './reader_scan.ts';
+import { type ReaderScanOptions, scanPages, toKeyEntry } from './reader_scan.ts';
 
 export interface ReaderPutOptions {
   /** The key expires this many milliseconds after the write. */
@@ -75,7 +75,7 @@ export class Reader {
     this.#client = new MailboxClient(handle, ports.clock, () => this.#closed || this.#view.closed);
     this.#view = new SharedView(handle.shared, this.#client.nextMemory);
     this.#tables = handle.shared.tree === undefined ? undefined : new TableReader(handle.shared.tree);
-    this.#client.onMemory = (message) => this.#view.take(message);
+    this.#client.onMemory = (message) => this.#view.applyMessage(message);
     const { limits } = handle;
     this.#requestTimeoutMs = limits.requestTimeoutMs;
     const channel = new MailboxChannel(
@@ -90,7 +90,7 @@ export class Reader {
       maxSessionResults: 1,
       timeoutMs: limits.requestTimeoutMs,
     });
-    handle.port.on('message', (message: unknown) => this.#client.take(message));
+    handle.port.on('message', (message: unknown) => this.#client.handleMessage(message));
     handle.port.on('close', () => this.#client.close());
     handle.port.unref();
   }
@@ -141,7 +141,7 @@ export class Reader {
         `revision ${revision} does not exist yet; the store is at ${visibleRevision}`,
       );
     }
-    if (revision < compactRevision || revision === 0) throw compacted(revision, compactRevision);
+    if (revision < compactRevision || revision === 0) throw compactedError(revision, compactRevision);
     return this.#snapshotAt(revision);
   }
 
@@ -169,7 +169,7 @@ export class Reader {
     options: { readonly timeoutMs?: number | undefined } = {},
   ): { readonly revision: number; readonly deleted: boolean } {
     this.#checkOpen();
-    const stored = new Uint8Array(this.#stage(key));
+    const stored = new Uint8Array(this.#storedKey(key));
     const operation = { type: 'delete', key: stored, end: undefined, prevKv: false } as const;
     const command = encodeCommand({ type: 'write', id: NO_WRITE_ID, operation });
     const result = this.#writeSync(command, options.timeoutMs);
@@ -213,7 +213,7 @@ export class Reader {
     fromMemtable: (memtable: MemtableReads, handle: number, stored: Uint8Array) => T,
     fromRecord: (record: StoredRecord) => T,
   ): T | undefined {
-    const stored = this.#stage(key);
+    const stored = this.#storedKey(key);
     const view = this.#checkOpen();
     for (;;) {
       let at = revision;
@@ -232,55 +232,64 @@ export class Reader {
         view.leave();
       }
       const record = this.#readTree(stored, at, revision === 0);
-      if (record !== AGAIN) return record === undefined ? undefined : fromRecord(record);
+      if (record !== RETRY) return record === undefined ? undefined : fromRecord(record);
     }
   }
 
   /**
-   * Looks up a key after a memtable miss. Returns `AGAIN` if the revision of a latest-value read has been
+   * Looks up a key after a memtable miss. Returns `RETRY` if the revision of a latest-value read has been
    * compacted in the meantime.
    */
-  #readTree(stored: Uint8Array, revision: number, newest: boolean): StoredRecord | undefined | typeof AGAIN {
+  #readTree(
+    stored: Uint8Array,
+    revision: number,
+    isLatest: boolean,
+  ): StoredRecord | undefined | typeof RETRY {
     // Read the tables after the memtable list. Any memtable missing from that list was already flushed to
     // them.
-    const record = this.#tables?.get(stored, revision) ?? (this.#tables === undefined ? ASK : undefined);
-    if (record === ASK) return this.#ask(stored, revision, newest);
+    const record =
+      this.#tables?.get(stored, revision) ?? (this.#tables === undefined ? DEFER_TO_MAIN : undefined);
+    if (record === DEFER_TO_MAIN) return this.#readViaStoreThread(stored, revision, isLatest);
     // Check again: the store sets its closed flag before it unpublishes the tables, so this catches a false
     // miss.
     this.#checkOpen();
     const { compactRevision } = this.#view;
     if (compactRevision > revision) {
-      if (newest) return AGAIN;
-      throw compacted(revision, compactRevision);
+      if (isLatest) return RETRY;
+      throw compactedError(revision, compactRevision);
     }
     return record === undefined || (record.flags & FLAG_TOMBSTONE) !== 0 ? undefined : record;
   }
 
   /** Delegates the read to the store's thread. */
-  #ask(stored: Uint8Array, revision: number, newest: boolean): StoredRecord | undefined | typeof AGAIN {
+  #readViaStoreThread(
+    stored: Uint8Array,
+    revision: number,
+    isLatest: boolean,
+  ): StoredRecord | undefined | typeof RETRY {
     try {
       return this.#client.get(stored, revision, this.#requestTimeoutMs).record;
     } catch (error) {
-      if (newest && error instanceof KvError && error.code === 'COMPACTED') return AGAIN;
+      if (isLatest && error instanceof KvError && error.code === 'COMPACTED') return RETRY;
       throw error;
     }
   }
 
   #response(key: Uint8Array, revision: number): GetResponse {
     const { visibleRevision } = this.#checkOpen();
-    const record = this.#read(key.subarray(1), revision, recordOfMemtable, ownRecord);
+    const record = this.#read(key.subarray(1), revision, recordOfMemtable, withCopiedKey);
     return { revision: visibleRevision, record };
   }
 
   /** Returns the key's stored encoding, valid until the next call. */
-  #stage(key: Key): Uint8Array {
+  #storedKey(key: Key): Uint8Array {
     return this.#keyBuffer.storedKey(key, this.#handle.limits.maxKeyBytes);
   }
 }
 
-const AGAIN = Symbol('read again');
+const RETRY = Symbol('read again');
 
-function compacted(revision: number, compactRevision: number): KvError {
+function compactedError(revision: number, compactRevision: number): KvError {
   return new KvError(
     'COMPACTED',
     `revision ${revision} has been compacted; ${compactRevision} is the oldest`,
@@ -297,18 +306,18 @@ function valueOfRecord(record: StoredRecord): Uint8Array {
 }
 
 function entryOfMemtable(memtable: MemtableReads, handle: number, stored: Uint8Array): KeyEntry {
-  return ownEntry(recordOfMemtable(memtable, handle, stored));
+  return toKeyEntry(recordOfMemtable(memtable, handle, stored));
 }
 
 /** Copies the key, because it may point into the reused key buffer. */
 function entryOfRecord(record: StoredRecord): KeyEntry {
-  return ownEntry(ownRecord(record));
+  return toKeyEntry(withCopiedKey(record));
 }
 
 function recordOfMemtable(memtable: MemtableReads, handle: number, stored: Uint8Array): StoredRecord {
   return copyRecord(memtable.recordOf(stored, handle));
 }
 
-function ownRecord(record: StoredRecord): StoredRecord {
+function withCopiedKey(record: StoredRecord): StoredRecord {
   return { ...record, key: new Uint8Array(record.key) };
 }

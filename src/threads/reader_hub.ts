@@ -19,7 +19,7 @@ import { MailboxServer } from './mailbox_server.ts';
 /** Number of idle event loop turns after which the hub stops polling. */
 const IDLE_TURNS = 3;
 
-interface Place {
+interface Slot {
   readonly server: MailboxServer;
   readonly port: MessagePort;
 }
@@ -33,9 +33,9 @@ export interface ReaderHubOptions {
 
 export class ReaderHub {
   readonly #options: ReaderHubOptions;
-  readonly #bell = Doorbell.allocate();
-  readonly #doorbell = new Doorbell(this.#bell);
-  readonly #places = new Map<number, Place>();
+  readonly #doorbellBuffer = Doorbell.allocate();
+  readonly #doorbell = new Doorbell(this.#doorbellBuffer);
+  readonly #slots = new Map<number, Slot>();
   #polling = false;
   #idleTurns = 0;
   #closed = false;
@@ -60,7 +60,7 @@ export class ReaderHub {
    */
   open(reader: number): ReaderHandle {
     if (this.#closed) throw new KvError('CLOSED', 'the store was closed');
-    if (this.#places.has(reader)) throw new KvError('LOCKED', `reader ${reader} has a thread already`);
+    if (this.#slots.has(reader)) throw new KvError('LOCKED', `reader ${reader} has a thread already`);
     const { shared, service, limits } = this.#options;
     const { port1: port, port2 } = new MessageChannel();
     let attachment: SharedAttachment;
@@ -71,16 +71,23 @@ export class ReaderHub {
       throw error;
     }
     const mailbox = Mailbox.allocate();
-    const server = new MailboxServer(new Mailbox(mailbox), port, service, () => this.#poll());
-    const place: Place = { server, port };
-    this.#places.set(reader, place);
+    const server = new MailboxServer(new Mailbox(mailbox), port, service, () => this.#schedulePoll());
+    const slot: Slot = { server, port };
+    this.#slots.set(reader, slot);
     port.on('message', (message: unknown) => {
-      server.take(message);
-      if (!this.#polling) this.#turn();
+      server.handleMessage(message);
+      if (!this.#polling) this.#serveRequests();
     });
-    port.on('close', () => this.#end(reader, place));
+    port.on('close', () => this.#freeSlot(reader, slot));
     port.unref();
-    return { port: port2, shared: attachment, mailbox, doorbell: this.#bell, limits, storeThread: threadId };
+    return {
+      port: port2,
+      shared: attachment,
+      mailbox,
+      doorbell: this.#doorbellBuffer,
+      limits,
+      storeThread: threadId,
+    };
   }
 
   /**
@@ -89,10 +96,10 @@ export class ReaderHub {
    * REQUIRES: no thread uses the handle any more.
    */
   release(reader: number): void {
-    const place = this.#places.get(reader);
-    if (place === undefined) return;
-    this.#end(reader, place);
-    place.port.close();
+    const slot = this.#slots.get(reader);
+    if (slot === undefined) return;
+    this.#freeSlot(reader, slot);
+    slot.port.close();
   }
 
   /** Fails all pending and future reader calls with CLOSED. */
@@ -100,36 +107,36 @@ export class ReaderHub {
     if (this.#closed) return;
     this.#closed = true;
     this.#options.shared.close();
-    for (const { server, port } of this.#places.values()) {
+    for (const { server, port } of this.#slots.values()) {
       server.end();
       port.close();
     }
   }
 
-  #end(reader: number, place: Place): void {
-    place.server.end();
+  #freeSlot(reader: number, slot: Slot): void {
+    slot.server.end();
     // Do not detach after the store has closed: a thread may still be mid-read, so its memory must not be
     // reused.
-    if (this.#closed || this.#places.get(reader) !== place) return;
-    this.#places.delete(reader);
+    if (this.#closed || this.#slots.get(reader) !== slot) return;
+    this.#slots.delete(reader);
     this.#options.shared.detach(reader);
     // The reader may have rung the doorbell and died before posting the wake-up message.
-    if (!this.#polling) this.#turn();
+    if (!this.#polling) this.#serveRequests();
   }
 
-  #poll(): void {
+  #schedulePoll(): void {
     if (this.#polling || this.#closed) return;
     this.#polling = true;
     this.#idleTurns = 0;
     this.#doorbell.mute();
     this.#options.timers.afterIo(() => {
       this.#polling = false;
-      this.#turn();
+      this.#serveRequests();
     });
   }
 
   /** Serves requests and flushes replies, then either schedules another poll or arms the doorbell. */
-  #turn(): void {
+  #serveRequests(): void {
     if (this.#closed) return;
     let requests = this.#drain();
     if (requests === 0 && this.#idleTurns >= IDLE_TURNS) {
@@ -139,13 +146,13 @@ export class ReaderHub {
       if (requests === 0) return;
     }
     const idleTurns = requests > 0 ? 0 : this.#idleTurns + 1;
-    this.#poll();
+    this.#schedulePoll();
     this.#idleTurns = idleTurns;
   }
 
   #drain(): number {
     let requests = 0;
-    for (const { server } of this.#places.values()) {
+    for (const { server } of this.#slots.values()) {
       requests += server.drain();
       server.flush();
     }

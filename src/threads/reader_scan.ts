@@ -27,7 +27,7 @@ const PAGE_RECORDS = 500;
 const PAGE_BYTES = 64 * 1024;
 
 /** Converts a record to a `KeyEntry` without copying. The caller must own the record's bytes. */
-export function ownEntry(record: StoredRecord): KeyEntry {
+export function toKeyEntry(record: StoredRecord): KeyEntry {
   const { value, createRevision, modRevision, version, expiresAtMs, lease } = record;
   return {
     key: record.key.subarray(1),
@@ -80,7 +80,7 @@ function* entries(
   };
   for (;;) {
     const page = client.scan({ ...request, limit: Math.min(left, PAGE_RECORDS) }, timeoutMs);
-    for (const record of page.records) yield ownEntry(record);
+    for (const record of page.records) yield toKeyEntry(record);
     left -= page.records.length;
     const last = page.records.at(-1);
     if (!page.more || left === 0 || last === undefined) return;

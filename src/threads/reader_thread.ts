@@ -12,7 +12,7 @@ import { workerFile } from '../foundation/worker_file.ts';
 import type { ReaderHandle } from './mailbox.ts';
 import type { Reader } from './reader.ts';
 import type { ReaderHub } from './reader_hub.ts';
-import { kvErrorOf, type RunMessage, type RunOutcome, type WorkerStart } from './thread_messages.ts';
+import { deserializeKvError, type RunMessage, type RunOutcome, type WorkerStart } from './thread_messages.ts';
 
 /** The default export of a module passed to `run`. */
 export type ReaderFunction<Args = unknown, Result = unknown> = (
@@ -20,7 +20,7 @@ export type ReaderFunction<Args = unknown, Result = unknown> = (
   args: Args,
 ) => Result | Promise<Result>;
 
-interface Run {
+interface PendingRun {
   readonly resolve: (result: unknown) => void;
   readonly reject: (error: unknown) => void;
 }
@@ -33,11 +33,11 @@ export class ReaderThread {
   /** Index of this reader among the store's readers. */
   readonly index: number;
   readonly #hub: ReaderHub;
-  readonly #runs = new Map<number, Run>();
+  readonly #runs = new Map<number, PendingRun>();
   #worker: Worker | undefined;
   /** Resolves when the worker has exited and its slot is free. */
-  #ended: Promise<void> = Promise.resolve();
-  #newestRun = 0;
+  #exited: Promise<void> = Promise.resolve();
+  #lastRunId = 0;
 
   /** Instances are created by `open`. */
   constructor(hub: ReaderHub, index: number) {
@@ -65,7 +65,7 @@ export class ReaderThread {
     if (this.#worker === undefined && SCRIPT === undefined)
       bundledCode ??= (await import('./reader_worker_code.js')).code;
     const worker = this.#worker ?? this.#start();
-    const id = ++this.#newestRun;
+    const id = ++this.#lastRunId;
     return new Promise((resolve, reject) => {
       const message: RunMessage = { id, moduleUrl: url, args };
       worker.postMessage(message);
@@ -94,7 +94,7 @@ export class ReaderThread {
 
   /** Terminates the worker immediately, if there is one. Its pending runs fail with UNAVAILABLE. */
   async terminate(): Promise<void> {
-    const ended = this.#ended;
+    const ended = this.#exited;
     await this.#worker?.terminate();
     await ended;
   }
@@ -118,7 +118,7 @@ export class ReaderThread {
     });
     // Avoid events.once, which would reject on the worker's 'error' event.
     const exit = new Promise((resolve) => worker.on('exit', resolve));
-    this.#ended = exit.then(() => {
+    this.#exited = exit.then(() => {
       this.#worker = undefined;
       this.#hub.release(this.index);
       this.#failRuns(failure);
@@ -133,7 +133,7 @@ export class ReaderThread {
     // An idle worker must not keep the process alive.
     if (this.#runs.size === 0) this.#worker?.unref();
     if ('result' in outcome) run.resolve(outcome.result);
-    else run.reject('kvError' in outcome ? kvErrorOf(outcome.kvError) : outcome.error);
+    else run.reject('kvError' in outcome ? deserializeKvError(outcome.kvError) : outcome.error);
   }
 
   #failRuns(cause: unknown): void {

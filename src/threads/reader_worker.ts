@@ -7,13 +7,13 @@ import { KvError } from '../errors.ts';
 import { realPorts } from '../real_ports.ts';
 import { GET_MANY, getPacked } from './get_many.ts';
 import { Reader } from './reader.ts';
-import { plainOf, type RunMessage, type RunOutcome, type WorkerStart } from './thread_messages.ts';
+import { type RunMessage, type RunOutcome, serializeKvError, type WorkerStart } from './thread_messages.ts';
 
 const start: WorkerStart = workerData;
 const reader = new Reader(start.handle, realPorts());
 
 parentPort?.on('message', (message: RunMessage) => {
-  carryOut(message).then((outcome) => {
+  runModule(message).then((outcome) => {
     try {
       parentPort?.postMessage(outcome);
     } catch (error) {
@@ -23,7 +23,7 @@ parentPort?.on('message', (message: RunMessage) => {
   });
 });
 
-async function carryOut({ id, moduleUrl, args }: RunMessage): Promise<RunOutcome> {
+async function runModule({ id, moduleUrl, args }: RunMessage): Promise<RunOutcome> {
   try {
     const module: { default?: unknown } =
       moduleUrl === GET_MANY ? { default: getPacked } : await import(/* webpackIgnore: true */ moduleUrl);
@@ -32,6 +32,6 @@ async function carryOut({ id, moduleUrl, args }: RunMessage): Promise<RunOutcome
     }
     return { id, result: await module.default(reader, args) };
   } catch (error) {
-    return error instanceof KvError ? { id, kvError: plainOf(error) } : { id, error };
+    return error instanceof KvError ? { id, kvError: serializeKvError(error) } : { id, error };
   }
 }

@@ -33,11 +33,11 @@ export interface PlainKvError {
   readonly stack: string | undefined;
 }
 
-export function plainOf({ code, message, maybeApplied, details, stack }: KvError): PlainKvError {
+export function serializeKvError({ code, message, maybeApplied, details, stack }: KvError): PlainKvError {
   return { code, message, maybeApplied, details, stack };
 }
 
-export function kvErrorOf({ code, message, maybeApplied, details, stack }: PlainKvError): KvError {
+export function deserializeKvError({ code, message, maybeApplied, details, stack }: PlainKvError): KvError {
   const error = new KvError(code, message, { maybeApplied, details });
   if (stack !== undefined) error.stack = stack;
   return error;

@@ -11,24 +11,24 @@ import type { TLSSocket } from 'node:tls';
 import { namesOf } from '../certificates/names.ts';
 import { KvError, messageOf } from '../errors.ts';
 
-const MAX_SHOWN_LENGTH = 64;
+const MAX_DISPLAY_NAME_LENGTH = 64;
 
 /** Whether clients must present a certificate. With 'optional', a presented one must still be valid. */
 export type ClientCertificates = 'no' | 'optional' | 'yes';
 
-export interface ShownCertificate {
+export interface CertificateCheck {
   /** The user name. Undefined if there is no certificate or it has no common name. */
   readonly name: string | undefined;
   /** Why the client is rejected, or undefined if it is accepted. */
   readonly refusal: KvError | undefined;
 }
 
-export function judgeClient(socket: TLSSocket, wanted: ClientCertificates): ShownCertificate {
-  if (wanted === 'no') return { name: undefined, refusal: undefined };
+export function checkClientCertificate(socket: TLSSocket, policy: ClientCertificates): CertificateCheck {
+  if (policy === 'no') return { name: undefined, refusal: undefined };
   const certificate = socket.getPeerX509Certificate();
   if (certificate === undefined) {
     const refusal =
-      wanted === 'yes'
+      policy === 'yes'
         ? new KvError(
             'AUTH_FAILED',
             'the node wants a certificate of its clients: give one with its key, as cert and key, or --cert and --key',
@@ -45,9 +45,9 @@ export function judgeClient(socket: TLSSocket, wanted: ClientCertificates): Show
     problem ??= messageOf(error);
   }
   if (problem === undefined) return { name, refusal: undefined };
-  const whose = name === undefined ? 'this client' : JSON.stringify(name.slice(0, MAX_SHOWN_LENGTH));
+  const subject = name === undefined ? 'this client' : JSON.stringify(name.slice(0, MAX_DISPLAY_NAME_LENGTH));
   return {
     name,
-    refusal: new KvError('AUTH_FAILED', `the node refuses the certificate of ${whose}: ${problem}`),
+    refusal: new KvError('AUTH_FAILED', `the node refuses the certificate of ${subject}: ${problem}`),
   };
 }

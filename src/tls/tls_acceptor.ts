@@ -23,26 +23,26 @@ const MAJOR_VERSION = 3;
  * Whether to request a client certificate. With 'judged', `accept` receives every connection and must
  * validate the certificate, so it can explain a rejection to the peer.
  */
-export type AskedCertificates = 'no' | 'judged';
+export type CertificateRequestMode = 'no' | 'judged';
 
 export interface TlsAcceptorOptions {
   readonly credentials: TlsCredentials;
-  readonly clientCertificates: AskedCertificates;
+  readonly clientCertificates: CertificateRequestMode;
   /** Whether plaintext connections are also accepted. */
   readonly takesPlain: boolean;
   readonly handshakeTimeoutMs: number;
   /** ALPN protocols, in order of preference. */
   readonly protocols?: readonly string[] | undefined;
   /** Receives an unread TLS or plaintext connection. The second argument is the underlying TCP socket. */
-  readonly accept: (stream: Socket, taken: Socket) => void;
+  readonly accept: (stream: Socket, rawSocket: Socket) => void;
   /** Called when a handshake fails or a plaintext connection is rejected. */
-  readonly refused: (reason: string, remoteAddress: string | undefined) => void;
+  readonly onRejected: (reason: string, remoteAddress: string | undefined) => void;
 }
 
 export class TlsAcceptor {
   readonly #options: TlsAcceptorOptions;
   readonly #server: Server;
-  readonly #forget: () => void;
+  readonly #unsubscribe: () => void;
   /**
    * TCP sockets with a pending handshake, keyed by address 4-tuple. node:tls does not expose the socket under
    * a TLS socket.
@@ -51,56 +51,56 @@ export class TlsAcceptor {
 
   constructor(options: TlsAcceptorOptions) {
     this.#options = options;
-    const { credentials, handshakeTimeoutMs, protocols, refused } = options;
+    const { credentials, handshakeTimeoutMs, protocols, onRejected } = options;
     this.#server = createServer({
       ...this.#contextOptions(),
       handshakeTimeout: handshakeTimeoutMs,
       ...(protocols && { ALPNProtocols: [...protocols] }),
     });
-    this.#server.on('secureConnection', (socket) => this.#secured(socket));
+    this.#server.on('secureConnection', (socket) => this.#onSecureConnection(socket));
     this.#server.on('tlsClientError', (error, socket) => {
-      refused(`the TLS handshake failed: ${reasonOf(error)}`, socket.remoteAddress);
+      onRejected(`the TLS handshake failed: ${reasonOf(error)}`, socket.remoteAddress);
       socket.destroy();
     });
-    this.#forget = credentials.onChange(() => this.#server.setSecureContext(this.#contextOptions()));
+    this.#unsubscribe = credentials.onChange(() => this.#server.setSecureContext(this.#contextOptions()));
   }
 
   /** Handles a new connection, which must not have been read from yet. */
-  take(stream: ByteStream): void {
+  handleConnection(stream: ByteStream): void {
     if (!(stream instanceof Socket)) {
       stream.destroy();
       return;
     }
     peek(stream, 2, (head) => {
-      if (head[0] === HANDSHAKE && head[1] === MAJOR_VERSION) this.#begin(stream);
+      if (head[0] === HANDSHAKE && head[1] === MAJOR_VERSION) this.#startHandshake(stream);
       else if (this.#options.takesPlain) this.#options.accept(stream, stream);
       else {
-        this.#options.refused('a connection without TLS', stream.remoteAddress);
+        this.#options.onRejected('a connection without TLS', stream.remoteAddress);
         stream.destroy();
       }
     });
   }
 
   close(): void {
-    this.#forget();
+    this.#unsubscribe();
   }
 
-  #begin(stream: Socket): void {
-    const ends = endsOf(stream);
-    this.#handshakes.set(ends, stream);
+  #startHandshake(stream: Socket): void {
+    const key = connectionKey(stream);
+    this.#handshakes.set(key, stream);
     stream.on('close', () => {
-      if (this.#handshakes.get(ends) === stream) this.#handshakes.delete(ends);
+      if (this.#handshakes.get(key) === stream) this.#handshakes.delete(key);
     });
     this.#server.emit('connection', stream);
   }
 
-  #secured(socket: TLSSocket): void {
-    const ends = endsOf(socket);
-    const taken = this.#handshakes.get(ends);
-    this.#handshakes.delete(ends);
+  #onSecureConnection(socket: TLSSocket): void {
+    const key = connectionKey(socket);
+    const rawSocket = this.#handshakes.get(key);
+    this.#handshakes.delete(key);
     // The lookup fails only if the remote address is gone, which means the connection is already closed.
-    if (taken === undefined) socket.destroy();
-    else this.#options.accept(socket, taken);
+    if (rawSocket === undefined) socket.destroy();
+    else this.#options.accept(socket, rawSocket);
   }
 
   /** Returns the complete options, because `setSecureContext` resets any that are omitted. */
@@ -114,7 +114,7 @@ export class TlsAcceptor {
   }
 }
 
-const endsOf = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
+const connectionKey = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
   [remoteAddress, remotePort, localAddress, localPort].join();
 
 /** Prefers the error code, because OpenSSL messages are cluttered with source locations. */

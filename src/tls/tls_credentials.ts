@@ -11,9 +11,9 @@ import { createSecureContext, type SecureContext } from 'node:tls';
 import { messageOf } from '../errors.ts';
 import type { Logger } from '../observability/logger.ts';
 import type { Ports, TimerHandle } from '../ports.ts';
-import { readTlsFiles, type TlsFiles, type TlsMaterial, versionOf } from './tls_files.ts';
+import { filesVersion, readTlsFiles, type TlsFiles, type TlsMaterial } from './tls_files.ts';
 
-const LOOK_EVERY_MS = 1_000;
+const POLL_INTERVAL_MS = 1_000;
 const DAY_MS = 86_400_000;
 const WARN_DAYS = 14;
 
@@ -34,16 +34,16 @@ export class TlsCredentials {
    * File version at the last reload attempt. A failure is logged only once the version is stable, because the
    * certificate and key are not replaced atomically.
    */
-  #changing: string | undefined;
+  #attemptedVersion: string | undefined;
   #warnedAtMs = Number.NEGATIVE_INFINITY;
 
   /** @throws KvError CONFIG_INVALID */
   constructor(options: TlsCredentialsOptions) {
     this.#options = options;
-    this.#version = versionOf(options.files);
+    this.#version = filesVersion(options.files);
     this.#material = readTlsFiles(options.files);
     this.#warnOfExpiry();
-    this.#timer = options.ports.timers.every(LOOK_EVERY_MS, () => this.#look());
+    this.#timer = options.ports.timers.every(POLL_INTERVAL_MS, () => this.#reloadIfChanged());
   }
 
   /** The current credentials, in the form that node:tls servers and clients accept. */
@@ -68,18 +68,18 @@ export class TlsCredentials {
     this.#listeners.clear();
   }
 
-  #look(): void {
+  #reloadIfChanged(): void {
     this.#warnOfExpiry();
     const { files, logger } = this.#options;
-    const version = versionOf(files);
+    const version = filesVersion(files);
     if (version === this.#version) return;
-    const settled = version === this.#changing;
-    this.#changing = version;
+    const isStable = version === this.#attemptedVersion;
+    this.#attemptedVersion = version;
     try {
       this.#material = readTlsFiles(files);
     } catch (error) {
       // Some files may not have been replaced yet. Retry at the next poll.
-      if (!settled) return;
+      if (!isStable) return;
       this.#version = version;
       logger.error('changed certificates do not fit: the earlier ones stay in use', {
         reason: messageOf(error),

@@ -21,7 +21,7 @@ import { parseAddress } from '../foundation/address.ts';
 import type { ByteStream, Dial } from '../streams/byte_stream.ts';
 import { SOCKET_OPTIONS } from '../streams/net_streams.ts';
 import { closedAfterHandshake, tlsFailure } from './tls_failure.ts';
-import { LEAST_VERSION, readTlsFiles, versionOf } from './tls_files.ts';
+import { filesVersion, MIN_TLS_VERSION, readTlsFiles } from './tls_files.ts';
 import type { TlsOptions } from './tls_options.ts';
 
 const MAX_SESSIONS = 256;
@@ -41,17 +41,17 @@ class TlsDialer {
   #context: SecureContext;
   #version: string;
   /** Why the last certificate reload failed, if it did. */
-  #problem: string | undefined;
+  #reloadError: string | undefined;
 
   constructor(options: TlsOptions) {
     checkOptions(options);
     this.#options = options;
-    this.#version = versionOf(options);
+    this.#version = filesVersion(options);
     this.#context = contextOf(options);
   }
 
   dial(address: string): ByteStream {
-    this.#reread();
+    this.#reloadIfChanged();
     const { host, port } = parseAddress(address);
     const { serverName = host } = this.#options;
     const session = this.#sessions.get(address);
@@ -72,19 +72,19 @@ class TlsDialer {
     socket.on('session', (next) => {
       if (context === this.#context && this.#sessions.size < MAX_SESSIONS) this.#sessions.set(address, next);
     });
-    return new TlsStream(socket, this.#problem);
+    return new TlsStream(socket, this.#reloadError);
   }
 
-  #reread(): void {
-    const version = versionOf(this.#options);
+  #reloadIfChanged(): void {
+    const version = filesVersion(this.#options);
     if (version === this.#version) return;
     this.#version = version;
     try {
       this.#context = contextOf(this.#options);
-      this.#problem = undefined;
+      this.#reloadError = undefined;
       this.#sessions.clear();
     } catch (error) {
-      this.#problem = messageOf(error);
+      this.#reloadError = messageOf(error);
     }
   }
 }
@@ -92,27 +92,27 @@ class TlsDialer {
 /** Wraps a TLS socket and translates its errors into actionable messages. */
 class TlsStream implements ByteStream {
   readonly #socket: TLSSocket;
-  readonly #problem: string | undefined;
-  #failed: ((error: Error) => void) | undefined;
+  readonly #reloadError: string | undefined;
+  #onError: ((error: Error) => void) | undefined;
   /** Set when the first data arrives, which shows that the node accepted the handshake. */
-  #isHeard = false;
+  #hasReceivedData = false;
   #isSecured = false;
 
-  constructor(socket: TLSSocket, problem: string | undefined) {
+  constructor(socket: TLSSocket, reloadError: string | undefined) {
     this.#socket = socket;
-    this.#problem = problem;
+    this.#reloadError = reloadError;
     socket.once('secureConnect', () => {
       this.#isSecured = true;
     });
     socket.once('data', () => {
-      this.#isHeard = true;
+      this.#hasReceivedData = true;
     });
     socket.on('error', (error) => {
-      if (this.#isHeard) this.#fail(error);
+      if (this.#hasReceivedData) this.#fail(error);
       else this.#fail(tlsFailure(error, this.#isSecured));
     });
     socket.on('end', () => {
-      if (this.#isSecured && !this.#isHeard) this.#fail(closedAfterHandshake());
+      if (this.#isSecured && !this.#hasReceivedData) this.#fail(closedAfterHandshake());
     });
   }
 
@@ -137,7 +137,7 @@ class TlsStream implements ByteStream {
     event: 'data' | 'error' | 'drain' | 'end' | 'close',
     listener: (value: Uint8Array & Error) => void,
   ): this {
-    if (event === 'error') this.#failed = listener as (error: Error) => void;
+    if (event === 'error') this.#onError = listener as (error: Error) => void;
     else this.#socket.on(event, listener);
     return this;
   }
@@ -146,8 +146,8 @@ class TlsStream implements ByteStream {
     return this.#socket.write(bytes);
   }
 
-  end(passedOn?: () => void): void {
-    this.#socket.end(passedOn);
+  end(onFlushed?: () => void): void {
+    this.#socket.end(onFlushed);
   }
 
   destroy(): void {
@@ -164,9 +164,10 @@ class TlsStream implements ByteStream {
 
   #fail(error: Error): void {
     const { code, message } = error instanceof KvError ? error : new KvError('UNAVAILABLE', error.message);
-    const more = this.#problem === undefined ? '' : `; changed files are not in use: ${this.#problem}`;
-    const told = new KvError(code, message + more, { cause: error });
-    this.#failed?.(told);
+    const suffix =
+      this.#reloadError === undefined ? '' : `; changed files are not in use: ${this.#reloadError}`;
+    const reported = new KvError(code, message + suffix, { cause: error });
+    this.#onError?.(reported);
   }
 }
 
@@ -183,18 +184,18 @@ function checkOptions(options: TlsOptions): void {
 
 /** @throws KvError INVALID_ARGUMENT, or CONFIG_INVALID for invalid files. */
 function contextOf({ ca, cert, key, caFile, certFile, keyFile }: TlsOptions): SecureContext {
-  const given = {
+  const inlinePem = {
     ...(ca && { ca: pemOf(ca) }),
     ...(cert && { cert: pemOf(cert) }),
     ...(key && { key: pemOf(key) }),
   };
   const { options } = readTlsFiles({ caFile, certFile, keyFile });
   try {
-    return createSecureContext({ minVersion: LEAST_VERSION, ...options, ...given });
+    return createSecureContext({ minVersion: MIN_TLS_VERSION, ...options, ...inlinePem });
   } catch (cause) {
     throw new KvError('INVALID_ARGUMENT', `tls: the certificates can't be used: ${messageOf(cause)}`);
   }
 }
 
-const pemOf = (given: string | Uint8Array): string =>
-  typeof given === 'string' ? given : Buffer.from(given).toString();
+const pemOf = (inlinePem: string | Uint8Array): string =>
+  typeof inlinePem === 'string' ? inlinePem : Buffer.from(inlinePem).toString();

@@ -10,7 +10,7 @@ import { createSecureContext, type SecureContextOptions } from 'node:tls';
 import { pemBlocks } from '../certificates/pem.ts';
 import { KvError, messageOf } from '../errors.ts';
 import { checkPrivateFile } from '../foundation/private_file.ts';
-import { savedText } from '../foundation/text_file.ts';
+import { decodeTextFile } from '../foundation/text_file.ts';
 
 /** Paths of the TLS files. `certFile` and `keyFile` must be both set or both omitted. */
 export interface TlsFiles {
@@ -31,7 +31,7 @@ export interface TlsMaterial {
 }
 
 const DER_SEQUENCE = 0x30;
-export const LEAST_VERSION = 'TLSv1.3';
+export const MIN_TLS_VERSION = 'TLSv1.3';
 /** Key exchange groups, fastest first. Some systems prefer secp384r1, which doubles the handshake time. */
 const KEY_EXCHANGES = 'X25519:P-256:P-384';
 
@@ -39,18 +39,18 @@ const KEY_EXCHANGES = 'X25519:P-256:P-384';
 export function readTlsFiles({ certFile, keyFile, caFile, crlFile }: TlsFiles): TlsMaterial {
   if ((certFile === undefined) !== (keyFile === undefined))
     throw new KvError('CONFIG_INVALID', 'a certificate and its key go together: one of the files is not set');
-  const cert = certFile === undefined ? undefined : certificatesIn(certFile);
+  const cert = certFile === undefined ? undefined : readCertificates(certFile);
   const [certificate] = cert ?? [];
-  const key = keyFile === undefined ? undefined : keyIn(keyFile);
+  const key = keyFile === undefined ? undefined : readPrivateKey(keyFile);
   if (key !== undefined && certificate?.checkPrivateKey(key) === false)
-    throw wrong(keyFile!, `is not the key of the certificate in ${certFile}`);
+    throw fileError(keyFile!, `is not the key of the certificate in ${certFile}`);
   const options: SecureContextOptions = {
-    minVersion: LEAST_VERSION,
+    minVersion: MIN_TLS_VERSION,
     ecdhCurve: KEY_EXCHANGES,
     ...(cert && { cert: pemOf(cert) }),
     ...(key && { key: key.export({ type: 'pkcs8', format: 'pem' }) }),
-    ...(caFile !== undefined && { ca: certificatesIn(caFile).map((one) => one.toString()) }),
-    ...(crlFile !== undefined && { crl: revocationListsIn(crlFile) }),
+    ...(caFile !== undefined && { ca: readCertificates(caFile).map((one) => one.toString()) }),
+    ...(crlFile !== undefined && { crl: readRevocationLists(crlFile) }),
   };
   try {
     createSecureContext(options);
@@ -65,12 +65,12 @@ export function readTlsFiles({ certFile, keyFile, caFile, crlFile }: TlsFiles): 
  * Returns a string that changes whenever one of the files does. Follows symlinks, because Kubernetes updates
  * secrets by swapping one.
  */
-export function versionOf(files: TlsFiles): string {
+export function filesVersion(files: TlsFiles): string {
   const paths = [files.certFile, files.keyFile, files.caFile, files.crlFile];
   return paths
     .map((path) => {
-      const found = path === undefined ? undefined : statSync(path, { throwIfNoEntry: false });
-      return found === undefined ? '-' : `${found.ino}:${found.size}:${found.mtimeMs}`;
+      const stats = path === undefined ? undefined : statSync(path, { throwIfNoEntry: false });
+      return stats === undefined ? '-' : `${stats.ino}:${stats.size}:${stats.mtimeMs}`;
     })
     .join();
 }
@@ -78,52 +78,55 @@ export function versionOf(files: TlsFiles): string {
 const pemOf = (certificates: readonly X509Certificate[]): string =>
   certificates.map((one) => one.toString()).join('');
 
-function certificatesIn(path: string): X509Certificate[] {
+function readCertificates(path: string): X509Certificate[] {
   const bytes = read(path);
-  if (bytes[0] === DER_SEQUENCE) return [parsed(path, bytes)];
+  if (bytes[0] === DER_SEQUENCE) return [parseCertificate(path, bytes)];
   const blocks = pemBlocks(textOf(bytes)).filter(({ label }) => label === 'CERTIFICATE');
-  if (blocks.length === 0) throw wrong(path, 'holds no certificate');
-  return blocks.map(({ der }) => parsed(path, der));
+  if (blocks.length === 0) throw fileError(path, 'holds no certificate');
+  return blocks.map(({ der }) => parseCertificate(path, der));
 }
 
-function parsed(path: string, certificate: string | Buffer): X509Certificate {
+function parseCertificate(path: string, certificate: string | Buffer): X509Certificate {
   try {
     return new X509Certificate(certificate);
   } catch (cause) {
-    throw wrong(path, 'holds a certificate that is damaged', cause);
+    throw fileError(path, 'holds a certificate that is damaged', cause);
   }
 }
 
-function keyIn(path: string): KeyObject {
+function readPrivateKey(path: string): KeyObject {
   checkPrivateFile(path);
   const text = textOf(read(path));
   if (/ENCRYPTED/.test(text))
-    throw wrong(path, 'is encrypted: `openssl pkey -in FILE -out PLAIN` writes a key that a server can read');
+    throw fileError(
+      path,
+      'is encrypted: `openssl pkey -in FILE -out PLAIN` writes a key that a server can read',
+    );
   const block = pemBlocks(text).find(({ label }) => label.endsWith('PRIVATE KEY'));
-  if (block === undefined) throw wrong(path, 'holds no private key in PEM');
+  if (block === undefined) throw fileError(path, 'holds no private key in PEM');
   try {
     return createPrivateKey(block.pem);
   } catch {
     // Omit the cause, which may contain key material.
-    throw wrong(path, 'holds a private key that is damaged');
+    throw fileError(path, 'holds a private key that is damaged');
   }
 }
 
-function revocationListsIn(path: string): string[] {
+function readRevocationLists(path: string): string[] {
   const blocks = pemBlocks(textOf(read(path))).filter(({ label }) => label === 'X509 CRL');
-  if (blocks.length === 0) throw wrong(path, 'holds no revocation list in PEM');
+  if (blocks.length === 0) throw fileError(path, 'holds no revocation list in PEM');
   return blocks.map(({ pem }) => pem);
 }
 
-const textOf = (bytes: Buffer): string => savedText(bytes).replaceAll('\r', '');
+const textOf = (bytes: Buffer): string => decodeTextFile(bytes).replaceAll('\r', '');
 
 function read(path: string): Buffer {
   try {
     return readFileSync(path);
   } catch (cause) {
-    throw wrong(path, `can't be read: ${messageOf(cause)}`, cause);
+    throw fileError(path, `can't be read: ${messageOf(cause)}`, cause);
   }
 }
 
-const wrong = (path: string, problem: string, cause?: unknown): KvError =>
+const fileError = (path: string, problem: string, cause?: unknown): KvError =>
   new KvError('CONFIG_INVALID', `${path} ${problem}`, { cause, details: { file: path } });

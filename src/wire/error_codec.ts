@@ -18,14 +18,14 @@ export function encodeError(writer: ByteWriter, error: KvError): void {
   writer.u16(errorNumber(error.code));
   writer.u8((error.retryable ? FLAG_RETRYABLE : 0) | (error.maybeApplied ? FLAG_MAYBE_APPLIED : 0));
   writer.string(error.message).varint(details.length);
-  for (const [name, value] of details) writer.string(name).string(JSON.stringify(sayable(value)));
+  for (const [name, value] of details) writer.string(name).string(JSON.stringify(toJsonSafe(value)));
 }
 
 /**
  * Converts non-finite numbers to strings. JSON would turn them into null, and the receiver would reject the
  * whole error.
  */
-function sayable(value: string | number | boolean): string | number | boolean {
+function toJsonSafe(value: string | number | boolean): string | number | boolean {
   return typeof value === 'number' && !Number.isFinite(value) ? String(value) : value;
 }
 

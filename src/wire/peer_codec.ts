@@ -22,7 +22,7 @@ import { decodeError, encodeError } from './error_codec.ts';
 
 export const FRAME_RAFT = 0;
 export const FRAME_REQUEST = 1;
-export const FRAME_ANSWER = 2;
+export const FRAME_RESPONSE = 2;
 export const FRAME_INTRODUCTION = 3;
 export const FRAME_TIME = 4;
 
@@ -76,23 +76,23 @@ export interface PeerRequest {
   readonly timeoutMs: number;
   readonly body: Uint8Array;
 }
-export type PeerAnswer =
+export type PeerResponse =
   | { readonly id: number; readonly ok: true; readonly body: Uint8Array }
   | { readonly id: number; readonly ok: false; readonly error: KvError };
 
 /** Reused to encode the header of every request and response. */
-const head = new ByteWriter();
+const headerWriter = new ByteWriter();
 
 export function encodeRequest(request: PeerRequest): Uint8Array[] {
-  head.reset().u8(FRAME_REQUEST).varint(request.id).u8(request.operation).varint(request.timeoutMs);
-  return [head.copy(), request.body];
+  headerWriter.reset().u8(FRAME_REQUEST).varint(request.id).u8(request.operation).varint(request.timeoutMs);
+  return [headerWriter.copy(), request.body];
 }
 
-export function encodeAnswer(answer: PeerAnswer): Uint8Array[] {
-  head.reset().u8(FRAME_ANSWER).varint(answer.id).bool(answer.ok);
-  if (answer.ok) return [head.copy(), answer.body];
-  encodeError(head, answer.error);
-  return [head.finish()];
+export function encodeResponse(response: PeerResponse): Uint8Array[] {
+  headerWriter.reset().u8(FRAME_RESPONSE).varint(response.id).bool(response.ok);
+  if (response.ok) return [headerWriter.copy(), response.body];
+  encodeError(headerWriter, response.error);
+  return [headerWriter.finish()];
 }
 
 /** REQUIRES: the payload begins with FRAME_REQUEST. @throws KvError PROTOCOL */
@@ -104,8 +104,8 @@ export function decodeRequest(payload: Uint8Array): PeerRequest {
   return { id, operation, timeoutMs, body: reader.rest() };
 }
 
-/** REQUIRES: the payload begins with FRAME_ANSWER. @throws KvError PROTOCOL */
-export function decodeAnswer(payload: Uint8Array): PeerAnswer {
+/** REQUIRES: the payload begins with FRAME_RESPONSE. @throws KvError PROTOCOL */
+export function decodeResponse(payload: Uint8Array): PeerResponse {
   const reader = new ByteReader(payload, 1);
   const id = reader.varint();
   if (reader.bool()) return { id, ok: true, body: reader.rest() };

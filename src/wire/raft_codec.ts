@@ -71,7 +71,7 @@ const ENTRY_HEADER_BYTES = 20;
 const MIN_ENTRY_HEADER_BYTES = 3;
 const MIN_MEMBER_BYTES = 3;
 /** Maximum length of an ID or member list. Far above any real cluster size, yet cheap to allocate. */
-const MAX_LISTED = 4096;
+const MAX_LIST_LENGTH = 4096;
 
 /**
  * Encodes a message as buffers to send in order: the header, then any entry or snapshot data, which is not
@@ -305,14 +305,14 @@ function putIds(writer: ByteWriter, ids: readonly NodeId[]): void {
 }
 
 function readIds(reader: ByteReader): NodeId[] {
-  const count = listed(reader.count(1));
+  const count = checkListLength(reader.count(1));
   const ids: NodeId[] = new Array(count);
   for (let i = 0; i < count; i++) ids[i] = reader.varint();
   return ids;
 }
 
-function listed(count: number): number {
-  if (count > MAX_LISTED) throw malformed(`${count} members, allowed: at most ${MAX_LISTED}`);
+function checkListLength(count: number): number {
+  if (count > MAX_LIST_LENGTH) throw malformed(`${count} members, allowed: at most ${MAX_LIST_LENGTH}`);
   return count;
 }
 
@@ -330,7 +330,7 @@ function readConfiguration(reader: ByteReader): Configuration {
   const voters = readIds(reader);
   const votersOutgoing = readIds(reader);
   const learners = readIds(reader);
-  const count = listed(reader.count(MIN_MEMBER_BYTES));
+  const count = checkListLength(reader.count(MIN_MEMBER_BYTES));
   const members: Member[] = new Array(count);
   for (let i = 0; i < count; i++) {
     const id = reader.varint();

@@ -83,13 +83,13 @@ function writeSections(writer: ByteWriter, state: KvState): void {
 /** Returns the section bodies, keyed by tag. */
 function readSections(reader: ByteReader): Map<number, Uint8Array> {
   const bodies = new Map<number, Uint8Array>();
-  let before = 0;
+  let previous = 0;
   for (let left = reader.count(MIN_SECTION_BYTES); left > 0; left--) {
     const tag = reader.u8();
     if (!SECTIONS.some((section) => section.tag === tag))
       throw new KvError('UNSUPPORTED', `section ${tag} of the state is unknown to this node`);
-    if (tag <= before) throw malformed(`section ${tag} out of order`);
-    before = tag;
+    if (tag <= previous) throw malformed(`section ${tag} out of order`);
+    previous = tag;
     const body = reader.byteString();
     if (body.length === 0) throw malformed(`section ${tag} is empty`);
     bodies.set(tag, body);
@@ -117,12 +117,12 @@ export function decodeState(bytes: Uint8Array): KvState {
   const timeMs = reader.varint();
   const lastSessionId = reader.varint();
   const sessions: SessionState[] = [];
-  let before = 0;
+  let previous = 0;
   for (let left = reader.count(MIN_SESSION_BYTES); left > 0; left--) {
     const session = decodeSession(reader);
-    if (session.id <= before || session.id > lastSessionId)
+    if (session.id <= previous || session.id > lastSessionId)
       throw malformed(`session ${session.id} out of order`);
-    before = session.id;
+    previous = session.id;
     sessions.push(session);
   }
   const sections = version > OLDEST_VERSION ? readSections(reader) : NO_SECTIONS;
@@ -151,13 +151,13 @@ function decodeSession(reader: ByteReader): SessionState {
   if (acknowledgedBelow < 1) throw malformed('acknowledgedBelow 0');
   const lastActiveMs = reader.varint();
   const results: { sequence: number; result: CommandResult }[] = [];
-  let before = acknowledgedBelow - 1;
+  let previous = acknowledgedBelow - 1;
   for (let left = reader.count(1 + MIN_RESULT_BYTES); left > 0; left--) {
     const sequence = reader.varint();
-    if (sequence <= before || sequence - acknowledgedBelow >= MAX_SESSION_RESULTS) {
+    if (sequence <= previous || sequence - acknowledgedBelow >= MAX_SESSION_RESULTS) {
       throw malformed(`result ${sequence} out of order`);
     }
-    before = sequence;
+    previous = sequence;
     results.push({ sequence, result: decodeResult(reader) });
   }
   return { id, acknowledgedBelow, lastActiveMs, results };

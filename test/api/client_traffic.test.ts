@@ -24,7 +24,7 @@ test('bytes of open and closed connections add up', async () => {
   let door: ListenEvents | undefined;
   const accepted: ByteStream[] = [];
   const failures: Error[] = [];
-  const listen = traffic.counted('nats', async (address, events) => {
+  const listen = traffic.wrapListen('nats', async (address, events) => {
     door = events;
     return { address, close: async () => undefined };
   });

@@ -2,7 +2,7 @@
 import { EventEmitter } from 'node:events';
 import * as assert from 'uvu/assert';
 import { ConnectionCounts } from '../../src/api/connection_counts.ts';
-import { countedAddress } from '../../src/service/limits/counted_address.ts';
+import { addressLimitKey } from '../../src/service/limits/address_limit_key.ts';
 import type { ByteStream } from '../../src/streams/byte_stream.ts';
 import { test } from '../suite.ts';
 
@@ -13,27 +13,27 @@ function stream(remoteAddress: string | undefined): ByteStream & EventEmitter {
 test('an address counts until its connections are closed or given back, once each', () => {
   const counts = new ConnectionCounts(2);
   const first = stream('10.0.0.1');
-  assert.ok(counts.take(first));
-  const second = counts.take(stream('::ffff:10.0.0.1'));
+  assert.ok(counts.tryAcquire(first));
+  const second = counts.tryAcquire(stream('::ffff:10.0.0.1'));
   assert.ok(second);
-  assert.is(counts.take(stream('10.0.0.1')), undefined);
-  assert.ok(counts.take(stream('10.0.0.2')), 'another address');
+  assert.is(counts.tryAcquire(stream('10.0.0.1')), undefined);
+  assert.ok(counts.tryAcquire(stream('10.0.0.2')), 'another address');
   second!.release();
   second!.release();
-  assert.ok(counts.take(stream('10.0.0.1')));
-  assert.is(counts.take(stream('10.0.0.1')), undefined, 'given back once');
+  assert.ok(counts.tryAcquire(stream('10.0.0.1')));
+  assert.is(counts.tryAcquire(stream('10.0.0.1')), undefined, 'given back once');
   first.emit('close');
-  assert.ok(counts.take(stream('10.0.0.1')));
-  for (let i = 0; i < 5; i++) assert.ok(counts.take(stream(undefined)), 'no address, no count');
+  assert.ok(counts.tryAcquire(stream('10.0.0.1')));
+  for (let i = 0; i < 5; i++) assert.ok(counts.tryAcquire(stream(undefined)), 'no address, no count');
 });
 
 test('of IPv6 the network counts, in whatever form it is written', () => {
   const same = ['2001:db8:0:1::1', '2001:DB8:0:1:2:3:4:5', '2001:db8:0:1::', '2001:db8::1:0:0:0:9'];
-  assert.equal([...new Set(same.map(countedAddress))], ['2001:db8:0:1']);
-  assert.is(countedAddress('fe80::1%eth0'), 'fe80:0:0:0');
-  assert.is(countedAddress('::1'), '0:0:0:0');
-  assert.is(countedAddress('::ffff:192.168.1.2'), '192.168.1.2');
-  assert.is(countedAddress('192.168.1.2'), '192.168.1.2');
+  assert.equal([...new Set(same.map(addressLimitKey))], ['2001:db8:0:1']);
+  assert.is(addressLimitKey('fe80::1%eth0'), 'fe80:0:0:0');
+  assert.is(addressLimitKey('::1'), '0:0:0:0');
+  assert.is(addressLimitKey('::ffff:192.168.1.2'), '192.168.1.2');
+  assert.is(addressLimitKey('192.168.1.2'), '192.168.1.2');
 });
 
 test.run();

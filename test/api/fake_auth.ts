@@ -2,7 +2,7 @@
 
 import { KvError } from '../../src/errors.ts';
 import type { Identity } from '../../src/security/identity.ts';
-import type { AuthService, SignedIn } from '../../src/service/service.ts';
+import type { AuthService, LoginResult } from '../../src/service/service.ts';
 import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../src/wire/messages/auth_messages.ts';
 
 export class FakeAuth implements AuthService {
@@ -16,14 +16,14 @@ export class FakeAuth implements AuthService {
   /** 0: tokens do not end. */
   ttlMs = 0;
 
-  async authenticate(name: string, password: string): Promise<SignedIn> {
+  async authenticate(name: string, password: string): Promise<LoginResult> {
     if (!this.enabled) throw new KvError('AUTH_NOT_ENABLED', 'authentication is not enabled');
     if (this.passwords.get(name) !== password) throw new KvError('AUTH_FAILED', 'authentication failed');
     this.authenticated++;
     return this.#signedIn(name);
   }
 
-  #signedIn(user: string): SignedIn {
+  #signedIn(user: string): LoginResult {
     const identity = {
       user,
       generation: this.generation,
@@ -32,7 +32,7 @@ export class FakeAuth implements AuthService {
     return { token: `${user}.${this.generation}.${identity.expiresAtMs}`, identity };
   }
 
-  async renew(token: string): Promise<SignedIn> {
+  async renew(token: string): Promise<LoginResult> {
     const identity = this.identify(token);
     if (identity === undefined) throw new KvError('AUTH_NOT_ENABLED', 'authentication is not enabled');
     this.renewed++;

@@ -1,7 +1,7 @@
 /** What a fake service answers about its upkeep: fixed facts, and what it was asked. */
 
 import type { Alarm, AlarmCommand } from '../../src/kv/model/maintenance_command.ts';
-import { shownPrefix } from '../../src/kv/quotas.ts';
+import { formatPrefix } from '../../src/kv/quotas.ts';
 import type { CallOptions, QuotaService, SnapshotStream, UpgradeService } from '../../src/service/service.ts';
 import type { LogPage, LogPageRequest } from '../../src/wire/client/log_page_codec.ts';
 import type {
@@ -43,11 +43,11 @@ export const SOME_UPGRADE: UpgradeStatus = {
 export abstract class FakeMaintenance {
   readonly quotas: QuotaService = {
     set: async (prefix, { maxBytes, maxKeys, maxRequestsPerSecond }) => {
-      await this.enter(`quotas.set ${shownPrefix(prefix)} ${maxBytes} ${maxKeys} ${maxRequestsPerSecond}`);
+      await this.enter(`quotas.set ${formatPrefix(prefix)} ${maxBytes} ${maxKeys} ${maxRequestsPerSecond}`);
       return 8;
     },
     remove: async (prefix) => {
-      await this.enter(`quotas.remove ${shownPrefix(prefix)}`);
+      await this.enter(`quotas.remove ${formatPrefix(prefix)}`);
       return 9;
     },
     list: async () => {

@@ -7,7 +7,7 @@ import { KvError } from '../../src/errors.ts';
 import type { Command, CommandResult, KvEvent, Operation, WriteId } from '../../src/kv/model/command.ts';
 import type { Alarm } from '../../src/kv/model/maintenance_command.ts';
 import { RangeCollector } from '../../src/kv/ranges/range_collector.ts';
-import { feedsReverse } from '../../src/kv/ranges/range_selection.ts';
+import { scansReverse } from '../../src/kv/ranges/range_selection.ts';
 import { readRangePage } from '../../src/node/calls/reads/range_page.ts';
 import type { MaybePromise, StoredRecord } from '../../src/record.ts';
 import type {
@@ -94,7 +94,7 @@ export class FakeStore {
 
   range(request: RangeRequest): RangeResponse {
     const { key, end = Uint8Array.of(...key, 0) } = request;
-    const reverse = feedsReverse(request);
+    const reverse = scansReverse(request);
     const page = this.scan({
       ...request,
       start: key,

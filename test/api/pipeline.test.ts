@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import { type Middleware, type ServiceCall, throughPipeline } from '../../src/service/pipeline.ts';
+import { type Middleware, type ServiceCall, withMiddleware } from '../../src/service/pipeline.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../src/wire/commands/write_id.ts';
 import { key, put } from '../kv/commands.ts';
@@ -46,13 +46,13 @@ class Recorder implements Middleware {
 
 test('with nothing around it the service is itself', () => {
   const service = new FakeService();
-  assert.is(throughPipeline(service, new Clock(), []), service);
+  assert.is(withMiddleware(service, new Clock(), []), service);
 });
 
 test('each call is told of before and after, with who asks; answers at once and promises, groups, and failures', async () => {
   const recorder = new Recorder('x');
   const fake = new FakeService();
-  const service = throughPipeline(fake, new Clock(), [recorder]);
+  const service = withMiddleware(fake, new Clock(), [recorder]);
   await service.write(PUT, { identity: ANN });
   const got = service.get({ ...READ, key: key('a') });
   assert.not.instance(got, Promise);
@@ -81,7 +81,7 @@ test('who refuses ends the call for those before, and nobody after hears of it',
   const [outer, limit, inner] = [new Recorder('outer'), new Recorder('limit'), new Recorder('inner')];
   limit.refuse = ({ operation }) => operation === 'write';
   const fake = new FakeService();
-  const service = throughPipeline(fake, new Clock(), [outer, limit, inner, {}]);
+  const service = withMiddleware(fake, new Clock(), [outer, limit, inner, {}]);
   assert.is(await codeOf(() => service.write(PUT)), 'OVERLOADED');
   assert.equal(fake.calls, []);
   assert.equal(outer.heard, ['outer write -', 'outer ended write OVERLOADED']);

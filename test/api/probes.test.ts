@@ -1,6 +1,6 @@
 /** `/livez`, `/readyz`, `/startupz` over a node's life: which of them fail when, and with which reasons. */
 import * as assert from 'uvu/assert';
-import { NodeLife } from '../../src/api/probes/node_life.ts';
+import { NodeLifecycle } from '../../src/api/probes/node_lifecycle.ts';
 import { probePage } from '../../src/api/probes/probe_pages.ts';
 import { KvError } from '../../src/errors.ts';
 import { test } from '../suite.ts';
@@ -10,7 +10,7 @@ import { FakeService } from './fake_service.ts';
 const QUERY = new URLSearchParams();
 
 /** The names of the checks that fail; undefined: no such page. */
-async function failing(life: NodeLife, path: string): Promise<string[] | undefined> {
+async function failing(life: NodeLifecycle, path: string): Promise<string[] | undefined> {
   const page = await probePage(life, path, QUERY);
   if (page === undefined) return undefined;
   const names = [...page.body.matchAll(/^\[-\](\w+) failed: \S+/gm)].map(([, name]) => name!);
@@ -19,7 +19,7 @@ async function failing(life: NodeLife, path: string): Promise<string[] | undefin
 }
 
 test('a start is over when all its steps are; until then the node is alive and not ready', async () => {
-  const life = new NodeLife();
+  const life = new NodeLifecycle();
   const reads = ['data_corruption', 'serializable_read', 'linearizable_read'];
   assert.equal(await failing(life, '/startupz'), ['data_directory', 'log_replay', 'catch_up']);
   assert.equal(await failing(life, '/readyz'), ['startup', ...reads]);
@@ -47,7 +47,7 @@ test('a start is over when all its steps are; until then the node is alive and n
 
 test('a node without a leader, with a full disk or told to stop is alive; only a failure asks for a restart', async () => {
   const service = new FakeService();
-  const life = NodeLife.of(service);
+  const life = NodeLifecycle.of(service);
   service.store.leader = 0;
   assert.equal(await failing(life, '/readyz'), ['linearizable_read']);
   assert.equal(await failing(life, '/livez'), []);
@@ -65,7 +65,7 @@ test('a node without a leader, with a full disk or told to stop is alive; only a
 test('however many ask, the node reads once; a read that fails is the reason', async () => {
   const service = new FakeService();
   service.store.leader = 1;
-  const life = NodeLife.of(service);
+  const life = NodeLifecycle.of(service);
   let reads = 0;
   let answer: () => void = () => undefined;
   const held = new Promise<void>((resolve) => {

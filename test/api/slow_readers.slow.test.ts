@@ -6,16 +6,16 @@
 import { type ClientHttp2Session, connect as connectHttp2, constants } from 'node:http2';
 import { connect as connectTcp } from 'node:net';
 import * as assert from 'uvu/assert';
-import { AnswerBudget } from '../../src/api/answer_budget.ts';
 import { EtcdDoor } from '../../src/api/grpc/door.ts';
 import { RangeRequest, RangeResponse } from '../../src/api/grpc/messages/kv.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
 import { ByteOutput } from '../../src/api/http2/byte_output.ts';
+import { ResponseBudget } from '../../src/api/response_budget.ts';
 import { startTcpDoor } from '../../src/api/tcp/door.ts';
 import { parseConfig } from '../../src/config.ts';
 import { RangeReads } from '../../src/node/calls/reads/range_reads.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { readRanged, writeRange, writeWatch } from '../../src/wire/client/client_codec.ts';
+import { readRangeResponse, writeRange, writeWatch } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { decodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
@@ -33,7 +33,7 @@ const SLOW_CLIENTS = 8;
 
 interface Lab {
   readonly service: FakeService;
-  readonly answers: AnswerBudget;
+  readonly answers: ResponseBudget;
   readonly tcp: string;
   readonly etcd: string;
   /** The most that was held at any time. */
@@ -63,7 +63,7 @@ async function start(): Promise<Lab> {
   });
   const ports = realPorts();
   const service = new FakeService();
-  const answers = new AnswerBudget({ limitBytes: LIMIT, ports });
+  const answers = new ResponseBudget({ limitBytes: LIMIT, ports });
   const lab = { service, answers, tcp: '', etcd: '', peakBytes: 0, requestTimeoutMs: 60_000 };
   const limitsOfReads = {
     maxRangeBytes: 64 * MIB,
@@ -134,7 +134,7 @@ const native: Dial = async (lab, local) => {
     },
     async read(end) {
       const { opcode, reader } = await client.next(send(end));
-      return opcode === OPCODE.RESULT ? readRanged(reader).records.length : decodeError(reader).code;
+      return opcode === OPCODE.RESULT ? readRangeResponse(reader).records.length : decodeError(reader).code;
     },
     close: () => client.socket.destroy(),
   };

@@ -6,7 +6,7 @@ import { parseConfig } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import type { ByteWriter } from '../../src/wire/bytes/varint.ts';
-import { readGot, writeGet, writeHello } from '../../src/wire/client/client_codec.ts';
+import { readGetResponse, writeGet, writeHello } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { decodeResult } from '../../src/wire/commands/result_codec.ts';
@@ -27,9 +27,9 @@ test('a put and a get are answered; a missing key reads as absent; the time-out 
     assert.is(service.lastTimeoutMs, 700);
     client.send(OPCODE.GET, 2, getFields('a'));
     client.send(OPCODE.GET, 3, getFields('b'));
-    const got = readGot((await client.next(2)).reader);
+    const got = readGetResponse((await client.next(2)).reader);
     assert.is(Buffer.from(got.record!.value).toString(), 'one');
-    assert.is(readGot((await client.next(3)).reader).record, undefined);
+    assert.is(readGetResponse((await client.next(3)).reader).record, undefined);
     assert.is(door.connections(), 1);
   }));
 

@@ -1,7 +1,7 @@
 /** What is recorded of a call: who, from where, what and its outcome; never a value, password or token. */
 import * as assert from 'uvu/assert';
 import { AuditMiddleware, type RecordSink } from '../../src/audit/audit_middleware.ts';
-import { shownBytes, shownText } from '../../src/audit/shown_text.ts';
+import { bytesToAuditText, toAuditText } from '../../src/audit/audit_text.ts';
 import { KvError } from '../../src/errors.ts';
 import type { Command, Compare, PutOp } from '../../src/kv/model/command.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
@@ -215,10 +215,14 @@ test('different keys are told apart, however long or strange they are', () => {
     'x'.repeat(257),
     'x'.repeat(70_000),
   ];
-  const shown = keys.map((text) => shownBytes(bytes(text)));
+  const shown = keys.map((text) => bytesToAuditText(bytes(text)));
   assert.equal(shown.slice(0, 4), ['a', 'é\u202e', 'base64:YQpi', 'base64:YmFzZTY0OllRPT0=']);
   assert.match(shown[7]!, /^cut:70000:[0-9a-f]{64}:x{128}$/);
-  shown.push(shownBytes(Uint8Array.of(0xff)), shownBytes(Uint8Array.of(0xfe)), shownText('ü'.repeat(200)));
+  shown.push(
+    bytesToAuditText(Uint8Array.of(0xff)),
+    bytesToAuditText(Uint8Array.of(0xfe)),
+    toAuditText('ü'.repeat(200)),
+  );
   assert.is(new Set(shown).size, shown.length);
   for (const text of shown) assert.ok(text.length < 450);
 });

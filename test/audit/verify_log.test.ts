@@ -1,7 +1,7 @@
 /** Whatever somebody does to a line of an audit log, `verify` finds it, says where, and says what is still sound. */
 import { generateKeyPairSync } from 'node:crypto';
 import * as assert from 'uvu/assert';
-import { type ChainedRecord, chainedLine, FIRST_HASH, headText, recordOf } from '../../src/audit/chain.ts';
+import { type ChainedRecord, chainedLine, FIRST_HASH, headText, parseRecord } from '../../src/audit/chain.ts';
 import { HeadSigner, HeadVerifier } from '../../src/audit/head_keys.ts';
 import { readHead } from '../../src/audit/log_files.ts';
 import { verifyLog } from '../../src/audit/verify_log.ts';
@@ -38,8 +38,8 @@ const DAMAGES: Readonly<Record<string, Damage>> = {
     lines[index] = lines[index]!.slice(0, Math.floor(random() * lines[index]!.length));
   },
   'changed together with its hash': (lines, index) => {
-    const before = index === 0 ? FIRST_HASH : recordOf(Buffer.from(lines[index - 1]!))!.hash;
-    const { sequence } = recordOf(Buffer.from(lines[index]!))!;
+    const before = index === 0 ? FIRST_HASH : parseRecord(Buffer.from(lines[index - 1]!))!.hash;
+    const { sequence } = parseRecord(Buffer.from(lines[index]!))!;
     lines[index] = chainedLine(
       sequence,
       '"time":"2026-12-24T08:00:00.000Z","event":"stop"',

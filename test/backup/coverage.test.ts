@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { generationOf, segmentName, snapshotName } from '../../src/backup/archive/archive_format.ts';
 import { coverageOf } from '../../src/backup/archive/coverage.ts';
-import { type Moment, planRestore } from '../../src/backup/archive/restore_plan.ts';
+import { planRestore, type RestorePoint } from '../../src/backup/archive/restore_plan.ts';
 import { test } from '../suite.ts';
 
 /** Entry N is of time 100 N and makes revision N. */
@@ -23,7 +23,7 @@ const stretches = (names: readonly string[]): string[] =>
       `${generation.number}: ${snapshots.map(({ index }) => index)} then ${segments.map(({ first, last }) => `${first}-${last}`)} to ${to.index}`,
   );
 
-const plan = (names: readonly string[], moment: Moment, confirmedMs = 0): string => {
+const plan = (names: readonly string[], moment: RestorePoint, confirmedMs = 0): string => {
   const found = planRestore(coverageOf(names), moment, confirmedMs);
   return `${found.snapshot.index} + ${found.segments.map(({ first, last }) => `${first}-${last}`)}`;
 };

@@ -31,30 +31,33 @@ const page = (more: Partial<LogPage> = {}): LogPage => ({
 
 test('entries wait until they are archived, with times that never go back', () => {
   const tail = new LogTail(POSITION);
-  assert.is(tail.take(page({ entries: [noop(11, 4), command(12, 4, 900)] })), 'follows');
-  assert.is(tail.take(page({ previousTerm: 4, entries: [command(13, 4, 1_500)], revision: 7 })), 'follows');
+  assert.is(tail.appendPage(page({ entries: [noop(11, 4), command(12, 4, 900)] })), 'follows');
+  assert.is(
+    tail.appendPage(page({ previousTerm: 4, entries: [command(13, 4, 1_500)], revision: 7 })),
+    'follows',
+  );
   assert.equal(
-    [tail.next, tail.termOf(10), tail.termOf(12), tail.termOf(14), tail.termOf(9)],
+    [tail.nextIndex, tail.termOf(10), tail.termOf(12), tail.termOf(14), tail.termOf(9)],
     [14, 3, 4, 0, undefined],
   );
-  const waiting = tail.waiting(2)!;
+  const waiting = tail.pendingSegment(2)!;
   const times = { fromMs: 1_000, toMs: 1_500 };
   assert.equal(waiting.segment, { generation, first: 11, last: 13, revision: 7, ...times, leaseTerm: 2 });
   assert.is(waiting.previousTerm, 3);
-  tail.archived(waiting.segment);
+  tail.markArchived(waiting.segment);
   assert.equal([tail.archivedIndex, tail.revision, tail.timeMs, tail.waitingBytes], [13, 7, 1_500, 0]);
-  assert.is(tail.waiting(2), undefined);
+  assert.is(tail.pendingSegment(2), undefined);
 });
 
 test('another history is told from a log that was cut, and from a node that is only new', () => {
-  const fit = (more: Partial<LogPage>) => new LogTail(POSITION).take(page(more));
+  const fit = (more: Partial<LogPage>) => new LogTail(POSITION).appendPage(page(more));
   assert.is(fit({ clusterId: '8' }), 'other', 'a restored cluster');
   assert.is(fit({ appliedIndex: 9 }), 'other', 'a cluster that has lost the end of its log');
   assert.is(fit({ previousTerm: 4 }), 'other', 'which has grown again since');
   assert.is(fit({ firstIndex: 12, previousTerm: 0 }), 'cut');
   assert.is(fit({ firstIndex: 11, previousTerm: 0 }), 'follows');
   const fresh = new LogTail({ ...POSITION, term: 0 });
-  assert.is(fresh.take(page({ previousTerm: 6 })), 'follows');
+  assert.is(fresh.appendPage(page({ previousTerm: 6 })), 'follows');
   assert.is(fresh.termOf(10), 6, 'learned from the first page');
 });
 

@@ -1,7 +1,7 @@
 /** What goes before and beside an archive's objects: marks of those who restore, and the look at what a place can do. */
 import * as assert from 'uvu/assert';
 import { generationOf, parseReader } from '../../src/backup/archive/archive_format.ts';
-import { MARK_MS, markReading } from '../../src/backup/archive/reading_mark.ts';
+import { markReading, READER_MARK_TTL_MS } from '../../src/backup/archive/reading_mark.ts';
 import { probeTarget } from '../../src/backup/archiver/probe_target.ts';
 import { KvError } from '../../src/errors.ts';
 import { codeOf } from '../outcomes.ts';
@@ -18,7 +18,7 @@ const denied = new KvError('PERMISSION_DENIED', 'read only');
 
 test('a restore marks its snapshot, says so again and again, and ends it', async () => {
   const target = new MemoryTarget();
-  const release = await markReading(target, snapshot, hurriedPorts(MARK_MS / 100));
+  const release = await markReading(target, snapshot, hurriedPorts(READER_MARK_TTL_MS / 100));
   const [name = ''] = [...target.objects.keys()];
   assert.equal(parseReader(name), { generation: snapshot.generation, index: 5 });
   target.objects.clear();

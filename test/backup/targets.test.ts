@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import type { ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
-import { openTarget, s3PlaceOf } from '../../src/backup/targets/open_target.ts';
+import { openTarget, parseS3Url } from '../../src/backup/targets/open_target.ts';
 import type { Ports } from '../../src/ports.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { failureOf } from '../outcomes.ts';
@@ -195,8 +195,8 @@ test('credentials come from the environment, from the files of a profile, or fro
   ));
 
 test('places are taken as people type them, and others are refused', async () => {
-  assert.equal(s3PlaceOf('S3://my.bucket//a/b/'), { bucket: 'my.bucket', root: 'a/b/' });
-  assert.equal(s3PlaceOf('s3://bucket'), { bucket: 'bucket', root: '' });
+  assert.equal(parseS3Url('S3://my.bucket//a/b/'), { bucket: 'my.bucket', root: 'a/b/' });
+  assert.equal(parseS3Url('s3://bucket'), { bucket: 'bucket', root: '' });
   for (const wrong of ['s3://', 's3:///x', 's3://bucket/a b', 's3://bucket/../x', 'gs://bucket', ''])
     assert.is(
       (await failureOf(openTarget(wrong, { ports: realPorts(), env: {} }))).code,

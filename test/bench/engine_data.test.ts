@@ -1,7 +1,7 @@
 /** Keys and values of the engine benchmark are the same in every process, distinct, and every read can be checked. */
 
 import * as assert from 'uvu/assert';
-import { Data, KEY_BYTES, type KeyKind, KeySet, makeEngineValues } from '../../bench/engine/data.ts';
+import { Dataset, KEY_BYTES, type KeyKind, KeySet, makeEngineValues } from '../../bench/engine/data.ts';
 import { VALUE_BYTES } from '../../bench/load.ts';
 import { test } from '../suite.ts';
 
@@ -47,7 +47,7 @@ test('positions go round, and a key stays as it is while many others are asked f
 });
 
 test('a value belongs to its key, whatever the order of the keys', () => {
-  const data = new Data(new KeySet(COUNT, 'shuffled'));
+  const data = new Dataset(new KeySet(COUNT, 'shuffled'));
   const sorted = data.withKeys('sorted');
   for (let n = 0; n < COUNT; n++)
     assert.ok(data.valueOf(n).equals(sorted.valueOf(data.keys.id(n))), `position ${n}`);
@@ -62,7 +62,7 @@ test('a value belongs to its key, whatever the order of the keys', () => {
 });
 
 test('a wrong answer is found', () => {
-  const data = new Data(new KeySet(COUNT, 'sorted'));
+  const data = new Dataset(new KeySet(COUNT, 'sorted'));
   data.check(5, new Uint8Array(data.valueOf(5)));
   assert.throws(() => data.check(5, undefined), /key 5 is not there/);
   assert.throws(() => data.check(5, data.valueOf(5).subarray(1)), /were not written/);

@@ -3,13 +3,13 @@
 import * as assert from 'uvu/assert';
 import { overlapMs } from '../../bench/engine/gc.ts';
 import {
-  multiplied,
   type Operation,
-  type Stretch,
-  timeStretch,
+  scaleRate,
+  type TimedRun,
+  timeOperations,
   toResult,
-  toStretch,
-} from '../../bench/engine/stretch.ts';
+  toTimedRun,
+} from '../../bench/engine/timed_run.ts';
 import { LatencyHistogram } from '../../bench/latency.ts';
 import { test } from '../suite.ts';
 
@@ -33,7 +33,7 @@ test('so many operations are run, from the first, one after another', async () =
   ].entries()) {
     const seen: number[] = [];
     const limit = { operations: 3, seconds: NO_TIME_LIMIT };
-    const stretch = await timeStretch(operations(seen)[i]!, 7, limit);
+    const stretch = await timeOperations(operations(seen)[i]!, 7, limit);
     assert.equal(seen, expected);
     assert.is(stretch.operations, 3);
     assert.is(stretch.latency.count, 3);
@@ -43,7 +43,7 @@ test('so many operations are run, from the first, one after another', async () =
 
 test('time ends a stretch as well', async () => {
   for (const operation of operations([])) {
-    const stretch = await timeStretch(operation, 0, { operations: 1e9, seconds: 0.002 });
+    const stretch = await timeOperations(operation, 0, { operations: 1e9, seconds: 0.002 });
     assert.ok(stretch.operations > 0);
     assert.ok(stretch.endedMs - stretch.startedMs >= 2);
   }
@@ -61,7 +61,7 @@ test('what fails while it is timed, or is wrong, ends the stretch', async () => 
   for (const operation of failing) {
     let message = '';
     try {
-      await timeStretch(operation, 0, { operations: 1, seconds: 1 });
+      await timeOperations(operation, 0, { operations: 1, seconds: 1 });
     } catch (error) {
       message = String(error);
     }
@@ -70,8 +70,8 @@ test('what fails while it is timed, or is wrong, ends the stretch', async () => 
 });
 
 test('a row holds medians, bytes a second, and the share of garbage collection', () => {
-  const stretches: Stretch[] = [1_000, 4_000, 2_000].map((count, i) => ({
-    ...toStretch(count, 0, 1_000),
+  const stretches: TimedRun[] = [1_000, 4_000, 2_000].map((count, i) => ({
+    ...toTimedRun(count, 0, 1_000),
     gcPercent: i,
   }));
   const row = toResult('kvorum', 'a case', stretches, { note: 'n', bytesPerOperation: 1_040, rssMb: 7 });
@@ -80,13 +80,13 @@ test('a row holds medians, bytes a second, and the share of garbage collection',
   assert.is(row.gcPercent, 1);
   assert.is(row.rssMb, 7);
   assert.is(row.p99Us, undefined, 'no samples, no percentiles');
-  assert.is(multiplied(stretches[0]!, 10).opsPerSecond, 10_000);
+  assert.is(scaleRate(stretches[0]!, 10).opsPerSecond, 10_000);
 });
 
 test('a row has percentiles when its stretches have samples', () => {
   const latency = new LatencyHistogram();
   latency.recordMs(1);
-  const row = toResult('kvorum', 'a case', [toStretch(1, 0, 1, latency)], { note: '' });
+  const row = toResult('kvorum', 'a case', [toTimedRun(1, 0, 1, latency)], { note: '' });
   assert.ok(Math.abs(row.p50Us! - 1_000) < 16);
   assert.not.ok('mbPerSecond' in row);
   assert.not.ok('gcPercent' in row);

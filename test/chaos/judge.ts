@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { ClockBounds } from '../../src/history/events/clock_bounds.ts';
 import { EventHistory } from '../../src/history/events/event_history.ts';
 import type { OperationRecord, Violation, WatcherRecord } from '../../src/history/events/observations.ts';
-import { checkLives, checkStoreTime, ttlLives } from '../../src/history/guarantees/lease_check.ts';
+import { checkStoreTime, checkTtlPeriods, keyTtlPeriods } from '../../src/history/guarantees/lease_check.ts';
 import { checkReadLevels } from '../../src/history/guarantees/read_level_check.ts';
 import { checkRevisions } from '../../src/history/guarantees/revision_check.ts';
 import { checkSessions } from '../../src/history/guarantees/session_check.ts';
@@ -91,7 +91,7 @@ function checkTimes({ operations, watchers, shifts }: Evidence, history: EventHi
   // Late is judged when the cluster has come to rest (settle.ts): until then it is disturbed all along.
   const disturbances = [{ fromMs: 0, toMs: Number.POSITIVE_INFINITY }];
   const options = { clocks, graceMs: 0, disturbances, toleranceMs: CLOCK_TOLERANCE_MS };
-  return checkLives(ttlLives(operations, watchers, history), options);
+  return checkTtlPeriods(keyTtlPeriods(operations, watchers, history), options);
 }
 
 /** What was acknowledged for good is there for good. */

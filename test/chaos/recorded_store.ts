@@ -47,7 +47,7 @@ export class RecordedStore {
     const ports = realPorts();
     const cluster = new ClusterClient({ endpoints, ports, timeoutMs, name });
     try {
-      const { limits } = await cluster.firstGreeting(ports.clock.monotonicMs() + FIRST_GREETING_LIMIT_MS);
+      const { limits } = await cluster.firstWelcome(ports.clock.monotonicMs() + FIRST_GREETING_LIMIT_MS);
       const channel = new WatchedChannel(new TcpChannel(cluster));
       const { maxSessionResults } = limits;
       return new RecordedStore(

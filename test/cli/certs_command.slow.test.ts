@@ -12,7 +12,7 @@ import {
   issueForNode,
   revoke,
 } from '../../src/cli/certificates/certificate_folder.ts';
-import { asText, describeFile } from '../../src/cli/certificates/shown_certificates.ts';
+import { asText, describeFile } from '../../src/cli/certificates/describe_certificates.ts';
 import { KvError } from '../../src/errors.ts';
 import { endAll, kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';

@@ -3,10 +3,10 @@ import * as assert from 'uvu/assert';
 import { conditionText, conditionTexts } from '../../src/cli/terminal/member_conditions.ts';
 import { parseConfig } from '../../src/config.ts';
 import {
-  conditionMetrics,
-  conditionOf,
+  DEFAULT_PRIORITY,
+  memberHealthMetrics,
+  memberHealthOf,
   priorityOf,
-  USUAL_PRIORITY,
 } from '../../src/service/member_metrics.ts';
 import type { MemberInfo, NodeStatus } from '../../src/wire/messages/messages.ts';
 import { test } from '../suite.ts';
@@ -28,10 +28,10 @@ test('a dead member has its time, and what becomes of it', () => {
 
 test('the leader of the newest term is believed', () => {
   const node = (role: string, term: number, silentMs: number) =>
-    ({ role, term, metrics: conditionMetrics([{ id: 3, silentMs }]) }) as unknown as NodeStatus;
+    ({ role, term, metrics: memberHealthMetrics([{ id: 3, silentMs }]) }) as unknown as NodeStatus;
   const nodes = [node('leader', 4, 9_000), node('leader', 5, 7_000), node('follower', 6, 1_000)];
-  assert.is(conditionOf(nodes, 3).silentMs, 7_000);
-  assert.is(conditionOf(nodes, 2).silentMs, undefined);
+  assert.is(memberHealthOf(nodes, 3).silentMs, 7_000);
+  assert.is(memberHealthOf(nodes, 2).silentMs, undefined);
   assert.equal([...conditionTexts([{ id: 2 }, { id: 3 }] as MemberInfo[], nodes).keys()], [3]);
   assert.equal([...conditionTexts([{ id: 3 }] as MemberInfo[], []).keys()], []);
 });
@@ -39,8 +39,8 @@ test('the leader of the newest term is believed', () => {
 test('settings: a node that only restarts is not dead, and nobody is replaced unless asked for', () => {
   const { membership } = parseConfig({});
   assert.is(membership.replaceAfterMs, 0);
-  assert.is(membership.priority, USUAL_PRIORITY);
-  assert.is(priorityOf({ metrics: {} }), USUAL_PRIORITY);
+  assert.is(membership.priority, DEFAULT_PRIORITY);
+  assert.is(priorityOf({ metrics: {} }), DEFAULT_PRIORITY);
   assert.throws(
     () => parseConfig({ membership: { replaceAfterMs: 10 } }),
     /membership\.replaceAfterMs.* 10s or more/,

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { endpointsOf, positiveInteger } from '../../src/cli/endpoints.ts';
 import { parseCondition, parseOperation, splitWords } from '../../src/cli/keys/txn_words.ts';
 import { parseMember } from '../../src/cli/serve.ts';
-import { shown, table } from '../../src/cli/terminal/output.ts';
+import { displayBytes, table } from '../../src/cli/terminal/output.ts';
 import { KvError } from '../../src/errors.ts';
 import { test } from '../suite.ts';
 
@@ -163,8 +163,8 @@ test('numbers are whole, in range, and named when they are not', () => {
 });
 
 test('bytes that are text are shown as text, others in base64; columns are as wide as their widest cell', () => {
-  assert.is(shown(Buffer.from('grün')), 'grün');
-  assert.is(shown(Uint8Array.of(0xff, 0x00)), 'base64:/wA=');
+  assert.is(displayBytes(Buffer.from('grün')), 'grün');
+  assert.is(displayBytes(Uint8Array.of(0xff, 0x00)), 'base64:/wA=');
   assert.is(
     table([
       ['a', 'bb'],

@@ -1,28 +1,28 @@
 /** What is printed as a key can be typed back as that key, and text is told apart from bytes. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { keyOf, shown, shownKey } from '../../src/cli/terminal/output.ts';
+import { displayBytes, displayKey, parseKeyArgument } from '../../src/cli/terminal/output.ts';
 import { bytes as encode } from '../bytes.ts';
 import { test } from '../suite.ts';
 
 function bytesOf(typed: string): Uint8Array {
-  const key = keyOf(typed);
+  const key = parseKeyArgument(typed);
   return typeof key === 'string' ? encode(key) : key;
 }
 
 test('text is shown as it is, anything else as base64', () => {
-  assert.is(shown(encode('grüße\nzwei')), 'grüße\nzwei');
-  assert.is(shown(encode('\ufeffmark')), '\ufeffmark');
-  assert.is(shown(Uint8Array.of(0xff, 0)), 'base64:/wA=');
-  assert.is(shown(encode('base64:/wA=')), 'base64:YmFzZTY0Oi93QT0=');
-  assert.is(shownKey(encode('a\tb')), 'base64:YQli');
-  assert.is(shownKey(encode('user/1')), 'user/1');
+  assert.is(displayBytes(encode('grüße\nzwei')), 'grüße\nzwei');
+  assert.is(displayBytes(encode('\ufeffmark')), '\ufeffmark');
+  assert.is(displayBytes(Uint8Array.of(0xff, 0)), 'base64:/wA=');
+  assert.is(displayBytes(encode('base64:/wA=')), 'base64:YmFzZTY0Oi93QT0=');
+  assert.is(displayKey(encode('a\tb')), 'base64:YQli');
+  assert.is(displayKey(encode('user/1')), 'user/1');
 });
 
 test('a key that was typed as text stays that text', () => {
   // None of these is how a key is printed.
   for (const typed of ['user/1', 'base64:', 'base64:dXNlcg==', 'base64:%', 'base64:/wA', 'BASE64:/wA='])
-    assert.is(keyOf(typed), typed);
+    assert.is(parseKeyArgument(typed), typed);
 });
 
 test('whatever the bytes of a key: printed and typed again they are the same', () => {
@@ -33,7 +33,7 @@ test('whatever the bytes of a key: printed and typed again they are the same', (
   );
   fc.assert(
     fc.property(anyKey, (key) => {
-      assert.equal(bytesOf(shownKey(key)), new Uint8Array(key));
+      assert.equal(bytesOf(displayKey(key)), new Uint8Array(key));
     }),
     { numRuns: 500 },
   );

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { parse } from 'yaml';
 import { environmentSettings, unknownVariables } from '../../src/cli/config/environment.ts';
-import { membersIn } from '../../src/cli/serve.ts';
+import { parseMembers } from '../../src/cli/serve.ts';
 import { parseConfig } from '../../src/config.ts';
 import { test } from '../suite.ts';
 import { ROOT } from './chart.ts';
@@ -61,7 +61,7 @@ test('the variables of the image and of its three nodes are settings, and name o
     const config = parseConfig(environmentSettings(all).settings);
     assert.is(config.probes.listen, '0.0.0.0:7402');
     assert.ok(all['KVORUM_DATA']!.startsWith(`${volumes[0]!.split(':')[1]}/`), 'data is on the volume');
-    const members = membersIn(all['KVORUM_CLUSTER']!);
+    const members = parseMembers(all['KVORUM_CLUSTER']!);
     assert.ok(
       members[Number(all['KVORUM_ID']) - 1]!.peerAddress in
         { 'kvorum-1:7401': 0, 'kvorum-2:7401': 0, 'kvorum-3:7401': 0 },

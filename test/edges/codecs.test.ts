@@ -19,29 +19,29 @@ import {
 import {
   readBatch,
   readGet,
-  readGot,
+  readGetResponse,
   readHello,
   readPage,
   readRange,
-  readRanged,
+  readRangeResponse,
   readScan,
   readWatch,
   readWelcome,
   writeBatch,
   writeGet,
-  writeGot,
+  writeGetResponse,
   writeHello,
   writePage,
   writeRange,
-  writeRanged,
+  writeRangeResponse,
   writeScan,
   writeWatch,
   writeWelcome,
 } from '../../src/wire/client/client_codec.ts';
 import {
-  readAlarmsAnswer,
+  readAlarmsResponse,
   readSnapshotHead,
-  writeAlarmsAnswer,
+  writeAlarmsResponse,
   writeSnapshotHead,
 } from '../../src/wire/client/client_maintenance_codec.ts';
 import { readUpgradeStatus, writeUpgradeStatus } from '../../src/wire/client/client_upgrade_codec.ts';
@@ -51,12 +51,12 @@ import { decodeResult, encodeResult } from '../../src/wire/commands/result_codec
 import { decodeError, encodeError } from '../../src/wire/error_codec.ts';
 import type { RangeRequest } from '../../src/wire/messages/messages.ts';
 import {
-  decodeAnswer,
   decodeJson,
   decodeRequest,
-  encodeAnswer,
+  decodeResponse,
   encodeJson,
   encodeRequest,
+  encodeResponse,
   PEER_SNAPSHOT_READ,
   PEER_WRITE,
   type PeerOperation,
@@ -259,13 +259,13 @@ const codecs: Codec<unknown>[] = [
       .tuple(safeInteger, fc.oneof(someBytes, kvError))
       .map(([id, answer]) =>
         joined(
-          encodeAnswer(
+          encodeResponse(
             answer instanceof Uint8Array ? { id, ok: true, body: answer } : { id, ok: false, error: answer },
           ),
         ),
       ),
-    decode: decodeAnswer,
-    encode: (answer) => joined(encodeAnswer(answer)),
+    decode: decodeResponse,
+    encode: (answer) => joined(encodeResponse(answer)),
     exact: false,
   }),
   define({
@@ -322,8 +322,8 @@ const codecs: Codec<unknown>[] = [
   payload(
     'got',
     fc.record({ revision: safeInteger, record: fc.option(record, { nil: undefined }) }),
-    writeGot,
-    readGot,
+    writeGetResponse,
+    readGetResponse,
     true,
   ),
   payload(
@@ -373,8 +373,8 @@ const codecs: Codec<unknown>[] = [
       more: fc.boolean(),
       count: safeInteger,
     }),
-    writeRanged,
-    readRanged,
+    writeRangeResponse,
+    readRangeResponse,
     true,
   ),
   payload(
@@ -387,8 +387,8 @@ const codecs: Codec<unknown>[] = [
   payload(
     'alarms',
     fc.record({ revision: safeInteger, alarms }),
-    writeAlarmsAnswer,
-    whole(readAlarmsAnswer),
+    writeAlarmsResponse,
+    whole(readAlarmsResponse),
     false,
   ),
   payload(

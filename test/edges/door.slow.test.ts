@@ -15,7 +15,7 @@ import type { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { writeCredentials } from '../../src/wire/client/client_auth_codec.ts';
 import {
   MAX_TIMEOUT_MS,
-  readGot,
+  readGetResponse,
   readPage,
   writeGet,
   writeHello,
@@ -256,7 +256,7 @@ async function stillServes(door: TcpDoor): Promise<void> {
     assert.is(answer.opcode, OPCODE.RESULT, 'a write of another client');
     assert.is(decodeResult(answer.reader).type, 'put');
     client.send(OPCODE.GET, 2, getFields('still'));
-    const got = readGot((await client.next(2)).reader);
+    const got = readGetResponse((await client.next(2)).reader);
     assert.is(Buffer.from(got.record!.value).toString(), 'here');
   } finally {
     client.socket.destroy();
@@ -459,7 +459,7 @@ test('a put with a lease above 2^63, which is a negative one, can be read, scann
     client.send(OPCODE.GET, 2, getFields('leased'));
     const got = await client.next(2);
     assert.is(got.opcode, OPCODE.RESULT, 'the key can be read');
-    assert.is(readGot(got.reader).record?.lease, -(2n ** 63n));
+    assert.is(readGetResponse(got.reader).record?.lease, -(2n ** 63n));
     const scan = {
       level: 'linearizable' as const,
       minRevision: 0,

@@ -9,12 +9,12 @@ import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { readStatuses, writeStatuses } from '../../src/wire/client/client_admin_codec.ts';
 import {
   decodeRequest,
-  encodeAnswer,
   encodeJson,
   encodeRequest,
-  FRAME_ANSWER,
+  encodeResponse,
   FRAME_RAFT,
   FRAME_REQUEST,
+  FRAME_RESPONSE,
   PEER_MEMBER_ADD,
   PEER_MEMBER_PROMOTE,
   PEER_MEMBER_UPDATE,
@@ -189,8 +189,8 @@ const answerFrame = fc
   .tuple(fc.nat(20), fc.oneof(json, kvError))
   .map(([id, answer]) =>
     answer instanceof Uint8Array
-      ? encodeAnswer({ id, ok: true, body: answer })
-      : encodeAnswer({ id, ok: false, error: answer }),
+      ? encodeResponse({ id, ok: true, body: answer })
+      : encodeResponse({ id, ok: false, error: answer }),
   )
   .map((parts) => new Uint8Array(Buffer.concat(parts)));
 const raftFrame = raftBytes.map((bytes) => Uint8Array.of(FRAME_RAFT, ...bytes));
@@ -233,7 +233,7 @@ test('spoilt frames of every kind to a real node', async () => {
     await transport.start({
       frame: ({ payload }) => {
         heard++;
-        if (payload[0] === FRAME_ANSWER) answered++;
+        if (payload[0] === FRAME_RESPONSE) answered++;
       },
     });
     transport.setPeer(1, 'memory:1');
@@ -257,7 +257,7 @@ test('spoilt frames of every kind to a real node', async () => {
         async (frames) => {
           for (const [valid, other, how] of frames) {
             const payload = spoilt(valid, other, how);
-            const isRequest = payload[0] !== FRAME_RAFT && payload[0] !== FRAME_ANSWER;
+            const isRequest = payload[0] !== FRAME_RAFT && payload[0] !== FRAME_RESPONSE;
             if (!isForCodecs(payload) || (isRequest && obeys(payload))) continue;
             if (transport.send(1, [payload])) count('peer frame', true);
           }
@@ -287,7 +287,7 @@ test('a status of another node that no client could be told is left out', async 
         if (payload[0] !== FRAME_REQUEST) return;
         const { id } = decodeRequest(payload);
         const body = encodeJson({ ...own, id: 2, ...Object.fromEntries(fields) });
-        transport.send(1, encodeAnswer({ id, ok: true, body }));
+        transport.send(1, encodeResponse({ id, ok: true, body }));
       },
     });
     transport.setPeer(1, 'memory:1');

@@ -12,10 +12,10 @@ import {
 } from '../../src/raft/types.ts';
 import { type ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import {
-  readKeptAlive,
+  readKeepAliveResponse,
   readLeases,
   readTimeToLive,
-  writeKeptAlive,
+  writeKeepAliveResponse,
   writeLeases,
   writeTimeToLive,
 } from '../../src/wire/client/client_lease_codec.ts';
@@ -225,13 +225,17 @@ export const leaseAnswers: fc.Arbitrary<LeaseAnswers> = fc.record({
 });
 
 export function writeLeaseAnswers(writer: ByteWriter, { kept, times, list }: LeaseAnswers): void {
-  writeKeptAlive(writer, kept);
+  writeKeepAliveResponse(writer, kept);
   writeTimeToLive(writer, times);
   writeLeases(writer, list);
 }
 
 export function readLeaseAnswers(reader: ByteReader): LeaseAnswers {
-  const answers = { kept: readKeptAlive(reader), times: readTimeToLive(reader), list: readLeases(reader) };
+  const answers = {
+    kept: readKeepAliveResponse(reader),
+    times: readTimeToLive(reader),
+    list: readLeases(reader),
+  };
   reader.expectEnd();
   return answers;
 }

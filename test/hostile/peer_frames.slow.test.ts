@@ -1,10 +1,10 @@
 /** What comes to the port for other nodes without coming from one, or from one that has gone wrong (docs/formats/peer_protocol.md). */
 import { connect } from 'node:net';
 import {
-  FRAME_ANSWER,
   FRAME_INTRODUCTION,
   FRAME_RAFT,
   FRAME_REQUEST,
+  FRAME_RESPONSE,
   FRAME_TIME,
 } from '../../src/wire/peer_codec.ts';
 import { KIND_DATA, KIND_PING } from '../../transports/peer_handshake.ts';
@@ -71,7 +71,7 @@ const FRAMES: readonly Row<Buffer>[] = [
   ['an introduction without an address', data(FRAME_INTRODUCTION, 0), SERVED],
   ['an introduction with control characters', data(FRAME_INTRODUCTION, 4, 0x1b, 0x5b, 0x32, 0x4a), SERVED],
   ['the time of a term that never was, without the time', data(FRAME_TIME, 9), SERVED],
-  ['an answer to nothing', data(FRAME_ANSWER, 9, 1, 0x7b, 0x7d), SERVED],
+  ['an answer to nothing', data(FRAME_RESPONSE, 9, 1, 0x7b, 0x7d), SERVED],
   ['an operation that nodes do not have', data(FRAME_REQUEST, 9, 200, 0), SERVED],
   ['a write that is none', data(FRAME_REQUEST, 9, 1, 0, 0xff), SERVED],
   ['a member that is no JSON', data(FRAME_REQUEST, 9, 4, 0, 0x7b), SERVED],

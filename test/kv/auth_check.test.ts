@@ -2,7 +2,7 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { AuthTable } from '../../src/kv/auth/auth.ts';
-import { refuseCommand } from '../../src/kv/auth/auth_check.ts';
+import { checkCommandAccess } from '../../src/kv/auth/auth_check.ts';
 import { RangeSet } from '../../src/kv/auth/auth_ranges.ts';
 import type { Grant } from '../../src/kv/model/auth_types.ts';
 import type { Compare, Operation, PlainCommand, RangeOp, TxnOp } from '../../src/kv/model/command.ts';
@@ -151,13 +151,13 @@ test('a transaction is allowed exactly when each key that it could read or write
               keys,
             ),
           );
-        const refusal = refuseCommand(auth, 'u', one, (id) => (id === 7n ? leased : []));
+        const refusal = checkCommandAccess(auth, 'u', one, (id) => (id === 7n ? leased : []));
         assert.is(refusal?.code, may ? undefined : 'PERMISSION_DENIED');
         if (may && reads.length + writes.length > 0) allowed++;
-        assert.is(refuseCommand(auth, 'nobody', one, () => [])?.code, 'PERMISSION_DENIED');
+        assert.is(checkCommandAccess(auth, 'nobody', one, () => [])?.code, 'PERMISSION_DENIED');
         auth.apply({ type: 'userGrantRole', user: 'u', role: 'root' }, limits);
         assert.is(
-          refuseCommand(auth, 'u', one, () => leased),
+          checkCommandAccess(auth, 'u', one, () => leased),
           undefined,
           'root may',
         );

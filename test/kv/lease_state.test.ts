@@ -56,7 +56,7 @@ test('the captured rows are those of the leases, in the order of granting, throu
             if (at % one.every !== 0) continue;
             if (one.type === 'remove') table.remove(id);
             else if (one.type === 'renew') assert.ok(table.renew(id, one.nowMs));
-            else table.countKeys(table.get(id)!, one.more);
+            else table.adjustKeyCount(table.get(id)!, one.more);
           }
         }
         // What was captured before is as it was: a cut of one moment.

@@ -2,7 +2,7 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { Command, Operation } from '../../src/kv/model/command.ts';
-import { MAX_QUOTAS, QuotaTable, shownPrefix } from '../../src/kv/quotas.ts';
+import { formatPrefix, MAX_QUOTAS, QuotaTable } from '../../src/kv/quotas.ts';
 import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { bytes } from '../bytes.ts';
@@ -89,7 +89,7 @@ test('the refusal says what is allowed and what there is; a retry of it gets the
   });
   store.run(write(remove('a/"\u00e91')));
   assert.equal(store.run(write(put('a/"\u00e92', ''), id)), refused);
-  assert.is(shownPrefix(key('x'.repeat(70))), `"${'x'.repeat(64)}"...`);
+  assert.is(formatPrefix(key('x'.repeat(70))), `"${'x'.repeat(64)}"...`);
 });
 
 test('keys that expire, and those of a lease that ends, make room', () => {
@@ -274,7 +274,7 @@ function checkNumbers(store: Store): void {
     assert.equal(
       [total, keys],
       [bytesNow - bytesThen, keysNow - keysThen],
-      `usage of ${shownPrefix(prefix)}`,
+      `usage of ${formatPrefix(prefix)}`,
     );
   }
 }
@@ -325,7 +325,7 @@ test('the quotas of a key are those whose prefix it begins with, however prefixe
     fc.property(fc.uniqueArray(binary, { selector: String, maxLength: 12 }), binary, (all, one) => {
       const table = new QuotaTable();
       for (const prefix of all) table.set(prefix, { maxBytes: 0, maxKeys: 0, maxRequestsPerSecond: 0 }, 1);
-      table.note(one, 5, 1);
+      table.addUsage(one, 5, 1);
       for (const { prefix, keys } of table.list) {
         const within = prefix.every((byte, at) => one[at] === byte) && prefix.length <= one.length;
         assert.is(keys, within ? 1 : 0);

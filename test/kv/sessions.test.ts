@@ -3,7 +3,7 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { CommandResult, WriteId } from '../../src/kv/model/command.ts';
 import { MAX_SESSION_RESULTS, MAX_TXN_OPERATIONS } from '../../src/kv/model/limits.ts';
-import { MAX_KEPT_RESULT_BYTES } from '../../src/kv/sessions.ts';
+import { MAX_CACHED_RESULT_BYTES } from '../../src/kv/sessions.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../suite.ts';
 import { compare, nested, put, range, remove, Store, touch, txn, write } from './commands.ts';
@@ -130,7 +130,7 @@ test('the number of sessions is bounded; idle ones give way, by the time of the 
 });
 
 test('a result too large to keep is not kept, and its repetition is refused instead of applied', () => {
-  const size = MAX_KEPT_RESULT_BYTES + 1;
+  const size = MAX_CACHED_RESULT_BYTES + 1;
   const store = new Store({ maxCommandBytes: 4 * size });
   const session = open(store);
   store.run(write(put('a', 'v'.repeat(size))));

@@ -1,7 +1,7 @@
 /** Which revision the store was at when: against the plain list of all times, through compaction, captures and thinning. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { MAX_TIMES, TimeIndex } from '../../src/kv/time_index.ts';
+import { MAX_TIME_ROWS, TimeIndex } from '../../src/kv/time_index.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../suite.ts';
 import { put, Store, touch, write } from './commands.ts';
@@ -51,10 +51,10 @@ test('what it gives is never newer than the time asked for, older by less than a
 
 test('it is bounded: what lies far back is known in proportion to its age', () => {
   const index = new TimeIndex();
-  const newest = 8 * MAX_TIMES;
-  for (let revision = 2; revision <= newest; revision++) index.note(revision * 1_000, revision);
+  const newest = 8 * MAX_TIME_ROWS;
+  for (let revision = 2; revision <= newest; revision++) index.record(revision * 1_000, revision);
   const { ms } = index.capture()!;
-  assert.ok(ms.length <= MAX_TIMES && ms.length > MAX_TIMES / 8, `${ms.length} rows`);
+  assert.ok(ms.length <= MAX_TIME_ROWS && ms.length > MAX_TIME_ROWS / 8, `${ms.length} rows`);
   assert.is(index.at(Number.MAX_SAFE_INTEGER), newest);
   for (let revision = 2; revision < newest; revision += 997) {
     const behind = revision - index.at(revision * 1_000 + 3)!;
@@ -65,11 +65,11 @@ test('it is bounded: what lies far back is known in proportion to its age', () =
 test('a thousand years take no more room', () => {
   const index = new TimeIndex();
   let ms = 0;
-  for (let revision = 2; revision < 4 * MAX_TIMES; revision++) {
+  for (let revision = 2; revision < 4 * MAX_TIME_ROWS; revision++) {
     ms += 240_000_000;
-    index.note(ms, revision);
+    index.record(ms, revision);
   }
-  assert.ok(index.capture()!.ms.length <= MAX_TIMES);
+  assert.ok(index.capture()!.ms.length <= MAX_TIME_ROWS);
 });
 
 test('a state from before there were times tells where it was at its end', () => {

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { KvEvent } from '../../src/kv/model/command.ts';
 import { type WatcherOptions, type WatcherSink, WatchHub } from '../../src/kv/watch/watch_hub.ts';
-import { type Watched, WatcherIndex } from '../../src/kv/watch/watcher_index.ts';
+import { type WatchedRange, WatcherIndex } from '../../src/kv/watch/watcher_index.ts';
 import { bytes } from '../bytes.ts';
 import { test } from '../suite.ts';
 import { key, keyName } from './commands.ts';
@@ -299,7 +299,7 @@ test('before the store is replaced by a later state everybody is made to read hi
   const full = bench.watch('a', 'z');
   full.sink.full = true;
   bench.publish('a');
-  bench.hub.lagAll();
+  bench.hub.markAllLagging();
   bench.store.revision = 50;
   full.sink.full = false;
   bench.hub.resume(full.id);
@@ -340,8 +340,8 @@ test('an empty range is refused', () => {
 });
 
 test('the index finds exactly the watchers of a key, with many coming and going', () => {
-  const index = new WatcherIndex<Watched>();
-  const present = new Map<number, Watched>();
+  const index = new WatcherIndex<WatchedRange>();
+  const present = new Map<number, WatchedRange>();
   let seed = 7;
   const next = (below: number): number => {
     seed = (Math.imul(seed, 1_103_515_245) + 12_345) >>> 0;
@@ -349,7 +349,7 @@ test('the index finds exactly the watchers of a key, with many coming and going'
   };
   for (let id = 1; id <= 3_000; id++) {
     const start = next(100);
-    const watched: Watched = {
+    const watched: WatchedRange = {
       id,
       start: Uint8Array.of(1, start),
       end: next(3) === 0 ? undefined : Uint8Array.of(1, start + 1 + next(12)),
@@ -380,7 +380,7 @@ test('the index finds exactly the watchers of a key, with many coming and going'
 });
 
 test('with 10,000 watchers of other keys a put costs about what it costs with none', () => {
-  const index = new WatcherIndex<Watched>();
+  const index = new WatcherIndex<WatchedRange>();
   let compared = 0;
   // Counts how often a start is looked at, instead of measuring time.
   const counting = (start: Uint8Array): Uint8Array =>

@@ -6,7 +6,7 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
 import type { Command, KvEvent } from '../../src/kv/model/command.ts';
-import { rangeHolds } from '../../src/kv/model/key_order.ts';
+import { rangeContains } from '../../src/kv/model/key_order.ts';
 import { WatchHistoryCollector } from '../../src/kv/watch/watch_history.ts';
 import { type LaggingWatcher, type WatchFilters, WatchHub } from '../../src/kv/watch/watch_hub.ts';
 import type { StoredRecord } from '../../src/record.ts';
@@ -139,7 +139,7 @@ class World {
       .filter(
         ({ type, record }) =>
           record.modRevision >= watcher.from &&
-          rangeHolds(watcher.start, watcher.end, record.key) &&
+          rangeContains(watcher.start, watcher.end, record.key) &&
           !(type === 'put' ? watcher.filters?.noPut : watcher.filters?.noDelete),
       )
       .map((event) => line(event, watcher.prevKv));

@@ -6,8 +6,8 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { pictureOf } from '../../deploy/grafana/picture/ask_dashboard.ts';
 import type { DashboardFile } from '../../deploy/grafana/picture/dashboard_file.ts';
+import { renderDashboard } from '../../deploy/grafana/picture/query_dashboard.ts';
 import { requireBinaries } from '../binaries.ts';
 import { ROOT } from '../docs/blocks.ts';
 import { GRAFANA_FOLDER } from './deploy_files.ts';
@@ -21,7 +21,12 @@ const { client } = await cluster.startPrometheus(binaries.prometheus, 'groups: [
 await cluster.startLoad();
 await sleep(minutes * 60_000);
 const file = JSON.parse(readFileSync(join(GRAFANA_FOLDER, 'overview.json'), 'utf8')) as DashboardFile;
-const picture = await pictureOf(file, { prometheus: client, job: 'kvorum-etcd', minutes, nowMs: Date.now() });
+const picture = await renderDashboard(file, {
+  prometheus: client,
+  job: 'kvorum-etcd',
+  minutes,
+  nowMs: Date.now(),
+});
 writeFileSync(join(ROOT, 'docs', 'overview.svg'), picture);
 await cluster.stop();
 process.exit(0);

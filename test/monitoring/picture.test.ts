@@ -1,14 +1,18 @@
 /** The picture of a dashboard shows what the dashboard asks, is well-formed whatever labels hold, and has numbers that people can read. */
 import * as assert from 'uvu/assert';
-import { pictureOf } from '../../deploy/grafana/picture/ask_dashboard.ts';
-import { type DashboardFile, fillIn, legendOf } from '../../deploy/grafana/picture/dashboard_file.ts';
-import type { Line, Range } from '../../deploy/grafana/picture/prometheus_client.ts';
-import { formatValue, stepFor, ticks } from '../../deploy/grafana/picture/units.ts';
+import {
+  type DashboardFile,
+  formatLegend,
+  substituteVariables,
+} from '../../deploy/grafana/picture/dashboard_file.ts';
+import type { Range, Series } from '../../deploy/grafana/picture/prometheus_client.ts';
+import { renderDashboard } from '../../deploy/grafana/picture/query_dashboard.ts';
+import { formatValue, scaleFor, ticks } from '../../deploy/grafana/picture/units.ts';
 import { dashboardFiles } from '../../deploy/grafana/source/all_dashboards.ts';
 import { assertWellFormed } from '../bench/well_formed.ts';
 import { test } from '../suite.ts';
 
-const shown = (unit: string, value: number): string => formatValue(value, stepFor(unit, value));
+const shown = (unit: string, value: number): string => formatValue(value, scaleFor(unit, value));
 
 test('numbers have three digits and a unit that fits', () => {
   assert.equal(
@@ -42,8 +46,8 @@ test('the lines of a grid stand at round values and reach above the highest', ()
 
 test('variables and labels are filled in', () => {
   const expr = 'rate(a{cluster=~"$cluster", job=~"$job", instance=~"$instance"}[$__rate_interval])';
-  assert.is(fillIn(expr, 'kv', '10s'), 'rate(a{cluster=~".*", job=~"kv", instance=~".*"}[10s])');
-  assert.is(legendOf('{{ instance }} to {{peer}}{{gone}}', { instance: 'a', peer: '2' }), 'a to 2');
+  assert.is(substituteVariables(expr, 'kv', '10s'), 'rate(a{cluster=~".*", job=~"kv", instance=~".*"}[10s])');
+  assert.is(formatLegend('{{ instance }} to {{peer}}{{gone}}', { instance: 'a', peer: '2' }), 'a to 2');
 });
 
 /** Answers every question with the same lines, and keeps the questions. */
@@ -53,7 +57,7 @@ class FakePrometheus {
   constructor(...values: readonly (readonly number[])[]) {
     this.#values = values;
   }
-  async queryRange(expr: string, { startSeconds, stepSeconds }: Range): Promise<Line[]> {
+  async queryRange(expr: string, { startSeconds, stepSeconds }: Range): Promise<Series[]> {
     this.asked.push(expr);
     return this.#values.map((values, line) => ({
       labels: { instance: `<node> & "${line}"` },
@@ -67,7 +71,7 @@ const options = { job: 'kvorum', minutes: 2, nowMs: 1_000_000 };
 
 test('every query of the dashboard is asked, and drawn as a number or as lines', async () => {
   const prometheus = new FakePrometheus([1, Number.NaN, 3, 2], [0, 1, 1, 1]);
-  const svg = await pictureOf(overview, { prometheus, ...options });
+  const svg = await renderDashboard(overview, { prometheus, ...options });
   assertWellFormed(svg);
   const queries = overview.panels.flatMap(({ targets = [] }) => targets);
   assert.is(prometheus.asked.length, queries.length);
@@ -85,15 +89,15 @@ test('every query of the dashboard is asked, and drawn as a number or as lines',
 });
 
 test('colours tell good from bad, and texts replace numbers', async () => {
-  const leaderless = await pictureOf(overview, { prometheus: new FakePrometheus([0]), ...options });
+  const leaderless = await renderDashboard(overview, { prometheus: new FakePrometheus([0]), ...options });
   assert.match(leaderless, /class="number red"[^>]*>none</);
-  const alarms = await pictureOf(overview, { prometheus: new FakePrometheus([2]), ...options });
+  const alarms = await renderDashboard(overview, { prometheus: new FakePrometheus([2]), ...options });
   assert.match(alarms, 'class="number red"');
   assert.match(alarms, 'class="number green"');
 });
 
 test('without data the panels say so', async () => {
-  const svg = await pictureOf(overview, { prometheus: new FakePrometheus(), ...options });
+  const svg = await renderDashboard(overview, { prometheus: new FakePrometheus(), ...options });
   assertWellFormed(svg);
   assert.match(svg, '>no data<');
 });

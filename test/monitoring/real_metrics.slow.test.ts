@@ -5,7 +5,7 @@
 // needs: prometheus
 // waits: for scrapes and for the windows of rules
 import * as assert from 'uvu/assert';
-import { fillIn } from '../../deploy/grafana/picture/dashboard_file.ts';
+import { substituteVariables } from '../../deploy/grafana/picture/dashboard_file.ts';
 import { DASHBOARDS } from '../../deploy/grafana/source/all_dashboards.ts';
 import { requireBinaries } from '../binaries.ts';
 import { endAll } from '../end_to_end/processes.ts';
@@ -82,7 +82,7 @@ if (binaries !== undefined) {
 
   test('every query of every panel gives data', async () => {
     const queries = DASHBOARDS.flatMap(({ rows }) => rows.flatMap(({ panels }) => panels)).flatMap((panel) =>
-      panel.queries.map(({ expr }) => fillIn(expr, 'kvorum-etcd', '10s')),
+      panel.queries.map(({ expr }) => substituteVariables(expr, 'kvorum-etcd', '10s')),
     );
     const mayBeEmpty = (query: string): boolean => EMPTY_WHILE_WELL.some((metric) => query.includes(metric));
     await allGiveData(queries.filter((query) => !mayBeEmpty(query)));

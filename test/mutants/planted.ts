@@ -142,8 +142,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { nodes: 5, kinds: ['leaderChurn', 'delay'], faults: SPLIT_VOTES },
     edits: [
       {
-        find: 'const free = state.vote === message.from || (state.vote === 0 && state.leader === 0);',
-        replace: 'const free = true;',
+        find: 'const canVote = state.vote === message.from || (state.vote === 0 && state.leader === 0);',
+        replace: 'const canVote = true;',
       },
     ],
   },
@@ -349,7 +349,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { kinds: ['powerCutAt', 'crash', 'powerCutAfter'] },
     edits: [
       {
-        find: 'await synced(disk.syncDirectory(path));\n            await this.#extend(',
+        find: 'await awaitSync(disk.syncDirectory(path));\n            await this.#extend(',
         replace: 'await this.#extend(',
       },
     ],
@@ -438,7 +438,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       kinds: ['partition', 'pause', 'hold'],
       config: { storage: { segmentSizeBytes: 64 * 1024, logRetainBytes: 0 } },
     },
-    edits: [{ find: 'this.#hub.lagAll();', replace: '' }],
+    edits: [{ find: 'this.#hub.markAllLagging();', replace: '' }],
   },
   {
     name: 'watch-jumps-over-compaction',
@@ -511,9 +511,9 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { kinds: ['moveLeader'], parts: ['leases'] },
     edits: [
       {
-        find: 'this.#leadsSinceMs = nowMs;',
+        find: 'this.#leaderSinceMs = nowMs;',
         replace:
-          "this.#leadsSinceMs = nowMs;\n            const leases = this.#options.stateMachine.leases.ids();\n            if (leases.length > 0) this.#options.propose(encodeCommand({ type: 'leaseRenew', leases })).catch(() => undefined);",
+          "this.#leaderSinceMs = nowMs;\n            const leases = this.#options.stateMachine.leases.ids();\n            if (leases.length > 0) this.#options.propose(encodeCommand({ type: 'leaseRenew', leases })).catch(() => undefined);",
       },
     ],
   },
@@ -526,7 +526,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { kinds: ['moveLeader'], parts: ['leases'] },
     edits: [
       {
-        find: 'lease.expiresAtMs = Math.min(nowMs + lease.ttlMs, Number.MAX_SAFE_INTEGER);\n        this.rows.setEnd(lease.place, lease.expiresAtMs);\n        return true;',
+        find: 'lease.expiresAtMs = Math.min(nowMs + lease.ttlMs, Number.MAX_SAFE_INTEGER);\n        this.rows.setExpiry(lease.place, lease.expiresAtMs);\n        return true;',
         replace: 'return true;',
       },
     ],
@@ -540,8 +540,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { kinds: ['crash'], parts: ['nested'] },
     edits: [
       {
-        find: 'const decision = decide(operation, context);',
-        replace: 'const decision = decide({ ...operation, compares: [] }, context);',
+        find: 'const decision = chooseBranches(operation, context);',
+        replace: 'const decision = chooseBranches({ ...operation, compares: [] }, context);',
       },
     ],
   },
@@ -554,9 +554,9 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { kinds: ['crash', 'clientSilence'], parts: ['locks'] },
     edits: [
       {
-        find: 'await waitUntilGone(store, neighbour, revision + 1, signal);\n',
+        find: 'await waitForDeletion(store, predecessor, revision + 1, signal);\n',
         replace:
-          'await waitUntilGone(store, neighbour, revision + 1, signal);\n            return await position(store, place);\n',
+          'await waitForDeletion(store, predecessor, revision + 1, signal);\n            return await checkStillQueued(store, place);\n',
       },
     ],
   },
@@ -583,8 +583,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { kinds: ['clientSilence'], parts: ['locks'] },
     edits: [
       {
-        find: 'this.#endMs = sentAtMs + this.ttlMs * CERTAIN_SHARE;',
-        replace: 'this.#endMs = sentAtMs + 2 * this.ttlMs;',
+        find: 'this.#expiresMs = sentAtMs + this.ttlMs * SAFE_TTL_FRACTION;',
+        replace: 'this.#expiresMs = sentAtMs + 2 * this.ttlMs;',
       },
     ],
   },
@@ -597,7 +597,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { nodes: 3, kinds: ['delay'], parts: ['rights'], faults: CLIENTS_AT_A_SLOW_FOLLOWER },
     edits: [
       {
-        find: 'const refusal = refuseCommand(this.auth, user, command, this.leaseKeys);',
+        find: 'const refusal = checkCommandAccess(this.auth, user, command, this.leaseKeys);',
         replace: 'const refusal = undefined;',
       },
     ],
@@ -635,7 +635,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     edits: [{ find: 'this.quotas.restore(state.quotas ?? []);', replace: 'this.quotas.restore([]);' }],
   },
   {
-    name: 'quota-counted-twice',
+    name: 'quota-applyCount-twice',
     seed: 3,
     what: 'A count of what lies under a prefix is added whether it is still waited for or not: what two leaders have counted counts twice.',
     file: 'src/kv/quotas.js',
@@ -657,10 +657,13 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { nodes: 3, kinds: ['newSettings'], faults: A_NODE_WITH_LOWER_LIMITS },
     edits: [
       {
-        find: 'this.oldLimits = limitsOfOldEntries(options.limits);',
-        replace: 'this.oldLimits = options.limits;',
+        find: 'this.legacyLimits = legacyEntryLimits(options.limits);',
+        replace: 'this.legacyLimits = options.limits;',
       },
-      { find: 'const limits = context.limits ?? this.oldLimits;', replace: 'const limits = this.oldLimits;' },
+      {
+        find: 'const limits = context.limits ?? this.legacyLimits;',
+        replace: 'const limits = this.legacyLimits;',
+      },
     ],
   },
   {

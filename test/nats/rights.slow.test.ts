@@ -11,7 +11,7 @@ import { connect } from '../../src/connect.ts';
 import { NatsBus } from '../../src/nats/nats_bus.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { type Server, startServer } from '../../src/server.ts';
-import { NatsWay } from '../../transports/nats.ts';
+import { NatsConnector } from '../../transports/nats.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { requireBinaries } from '../binaries.ts';
 import { endAllWithin, temporaryDirectory } from '../end_to_end/processes.ts';
@@ -95,7 +95,7 @@ if (binaries !== undefined) {
       new StreamTransport({
         id: 1,
         clusterId: nodes.servers[0]!.clusterId,
-        ways: [new NatsWay({ bus, cluster: 'main', name, ports })],
+        ways: [new NatsConnector({ bus, cluster: 'main', name, ports })],
         ports,
         handshakeTimeoutMs: 500,
         onEvent: (event) => {

@@ -2,8 +2,8 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { Command } from '../../src/kv/model/command.ts';
-import { THE_CLUSTER } from '../../src/security/identity.ts';
-import { type AdministrationCall, CALL_RIGHTS } from '../../src/service/call_rights.ts';
+import { INTERNAL_IDENTITY } from '../../src/security/identity.ts';
+import { type AdministrationCall, CALL_PERMISSIONS } from '../../src/service/call_permissions.ts';
 import type { CallOptions, Service } from '../../src/service/service.ts';
 import { ACTIONS, type AdminAction, actionGrant, actionKey } from '../../src/wire/commands/actions.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
@@ -16,7 +16,7 @@ import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();
 
-const AS_ROOT: CallOptions = { identity: THE_CLUSTER };
+const AS_ROOT: CallOptions = { identity: INTERNAL_IDENTITY };
 const ALARM = { type: 'corrupt', member: 9, byNode: false } as const;
 const LIMITS = { maxBytes: 0, maxKeys: 100, maxRequestsPerSecond: 0 };
 const NOBODY = 99;
@@ -91,7 +91,7 @@ test('each action allows its calls on every node, and no other', async () => {
         const about = (what: string): string => `${what} by ${user} at node ${id}, led by ${leader.id}`;
         for (const [call, run] of Object.entries(CALLS)) {
           const refused = (await codeOf(() => run(node.service, { identity }))) === 'PERMISSION_DENIED';
-          assert.is(refused, CALL_RIGHTS[call as AdministrationCall] !== user, about(call));
+          assert.is(refused, CALL_PERMISSIONS[call as AdministrationCall] !== user, about(call));
         }
         for (const [action, command] of COMMANDS) {
           const refused = (await codeOf(() => sends(node.service, command, { identity }))) !== 'fine';

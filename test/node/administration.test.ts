@@ -4,8 +4,8 @@ import { KvError } from '../../src/errors.ts';
 import { AuthTable } from '../../src/kv/auth/auth.ts';
 import type { AuthChange, Grant } from '../../src/kv/model/auth_types.ts';
 import { refuseEscalation } from '../../src/node/calls/auth/escalation.ts';
-import { CALL_RIGHTS } from '../../src/service/call_rights.ts';
-import { throughPipeline } from '../../src/service/pipeline.ts';
+import { CALL_PERMISSIONS } from '../../src/service/call_permissions.ts';
+import { withMiddleware } from '../../src/service/pipeline.ts';
 import { ACTIONS, actionGrant, actionKey, actionOf, parseAction } from '../../src/wire/commands/actions.ts';
 import { checkAuthChange } from '../../src/wire/commands/as_user.ts';
 import { FakeService, FakeStore } from '../api/fake_service.ts';
@@ -15,7 +15,7 @@ import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
 test('every call of the service says what it needs', () => {
-  const service = throughPipeline(
+  const service = withMiddleware(
     new FakeService(new FakeStore(), 1),
     { monotonicMs: () => 0, wallMs: () => 0 },
     [{}],
@@ -24,8 +24,8 @@ test('every call of the service says what it needs', () => {
     typeof part === 'function' ? [name] : Object.keys(part).map((call) => `${name}.${call}`),
   );
   assert.ok(calls.length > 35, `${calls.length} calls`);
-  assert.equal(calls.sort(), Object.keys(CALL_RIGHTS).sort());
-  const needed = new Set<string>(Object.values(CALL_RIGHTS));
+  assert.equal(calls.sort(), Object.keys(CALL_PERMISSIONS).sort());
+  const needed = new Set<string>(Object.values(CALL_PERMISSIONS));
   for (const action of ACTIONS) assert.ok(needed.has(action), `no call needs ${action}`);
 });
 
@@ -149,7 +149,7 @@ test('who manages users reaches neither root nor an action that they lack', () =
 });
 
 test('a right to all keys covers no action', () => {
-  const { write, read } = table().rightsOf('ann');
+  const { write, read } = table().permissionsOf('ann');
   assert.ok(write.coversRange(Uint8Array.of(1), Uint8Array.of(2)));
   for (const action of ACTIONS) {
     assert.not.ok(write.coversKey(actionKey(action)));

@@ -15,7 +15,7 @@ async function lab(disk = new MemoryDisk()) {
   });
   /** A round of housekeeping, and what it writes. */
   const round = async (): Promise<number | undefined> => {
-    const needed = hold.neededAfter();
+    const needed = hold.retainAfterIndex();
     for (let turn = 0; turn < 10; turn++) await new Promise((resolve) => setImmediate(resolve));
     return needed;
   };
@@ -26,11 +26,11 @@ test('entries are kept for the slowest backup, until it was silent for long', as
   const { hold, state, round } = await lab();
   assert.is(await round(), 0, 'before the disk was looked at');
   assert.is(await round(), undefined);
-  hold.note('a', 7);
-  hold.note('b', 5);
+  hold.recordProgress('a', 7);
+  hold.recordProgress('b', 5);
   assert.is(await round(), 5);
   state.nowMs = HOLD_MS - 1;
-  hold.note('a', 9);
+  hold.recordProgress('a', 9);
   assert.is(await round(), 5);
   state.nowMs = HOLD_MS;
   assert.is(await round(), 9);
@@ -40,7 +40,7 @@ test('entries are kept for the slowest backup, until it was silent for long', as
 
 test('a log that has grown too long is cut all the same, and that is said once', async () => {
   const { hold, state, round } = await lab();
-  hold.note('a', 7);
+  hold.recordProgress('a', 7);
   await round();
   state.logBytes = 101;
   assert.equal([await round(), await round()], [undefined, undefined]);
@@ -52,13 +52,13 @@ test('a log that has grown too long is cut all the same, and that is said once',
 test('after a restart the log is kept until the backup has found the node again', async () => {
   const { disk, hold, round } = await lab();
   await round();
-  hold.note('a', 7);
+  hold.recordProgress('a', 7);
   await round();
   assert.ok(await disk.exists('node/log.archived'));
   const again = await lab(disk);
   assert.equal([await again.round(), await again.round()], [0, 0]);
   again.state.nowMs = HOLD_MS;
-  again.hold.note('a', 8);
+  again.hold.recordProgress('a', 8);
   assert.is(await again.round(), 8);
   again.state.nowMs = 3 * HOLD_MS;
   assert.is(await again.round(), undefined);

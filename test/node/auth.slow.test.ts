@@ -3,7 +3,7 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { Operation } from '../../src/kv/model/command.ts';
-import { type Identity, THE_CLUSTER } from '../../src/security/identity.ts';
+import { type Identity, INTERNAL_IDENTITY } from '../../src/security/identity.ts';
 import { signToken } from '../../src/security/tokens.ts';
 import type { CallOptions, Service } from '../../src/service/service.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
@@ -19,7 +19,7 @@ import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();
 
-const ROOT_CALL: CallOptions = { identity: THE_CLUSTER };
+const ROOT_CALL: CallOptions = { identity: INTERNAL_IDENTITY };
 const READ = { level: 'linearizable', minRevision: 0, revision: 0 } as const;
 
 async function writes(service: Service, identity: Identity | undefined, ...operations: Operation[]) {
@@ -162,7 +162,7 @@ test('a watch outlives its token, whoever else gets other rights meanwhile', asy
     await service.watch(request, sink, { identity: { ...identity, expiresAtMs } });
     while (ports.clock.wallMs() <= expiresAtMs) await sleep(50);
     await changes(service, { type: 'roleAdd', role: 'other' });
-    await writes(service, THE_CLUSTER, put('a1', ''));
+    await writes(service, INTERNAL_IDENTITY, put('a1', ''));
     await until(() => seen.length > 0, 'the watch to tell');
     assert.equal(seen, ['a1']);
   } finally {
@@ -262,15 +262,15 @@ test('a watch ends when its right ends, before anything that comes after is deli
     assert.is(await codeOf(() => watch('x', 'a', 'b', undefined)), 'USER_EMPTY');
     await watch('ann', 'a', 'b', ann);
     const cancelled = await watch('gone', 'a', 'b', ann);
-    await watch('root', 'a', 'b', THE_CLUSTER);
+    await watch('root', 'a', 'b', INTERNAL_IDENTITY);
     cancelled.cancel();
-    await writes(service, THE_CLUSTER, put('a', '1'));
+    await writes(service, INTERNAL_IDENTITY, put('a', '1'));
     // Proposed in one turn, and so perhaps applied in one.
     await Promise.all([
       changes(service, { type: 'roleRevoke', role: 'app', key: key('a'), end: key('b') }),
-      writes(service, THE_CLUSTER, put('a', '2')),
+      writes(service, INTERNAL_IDENTITY, put('a', '2')),
     ]);
-    await writes(service, THE_CLUSTER, put('a', '3'));
+    await writes(service, INTERNAL_IDENTITY, put('a', '3'));
     await until(() => heard.includes('root 3'), 'the last event');
     assert.equal(ended, ['nobody USER_EMPTY', 'ann PERMISSION_DENIED']);
     assert.ok(heard.includes('ann 1'));

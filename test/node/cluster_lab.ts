@@ -9,7 +9,7 @@ import type { Store } from '../../src/client/types/store_types.ts';
 import { type Config, type ConfigInput, parseConfig } from '../../src/config.ts';
 import { EmbeddedChannel } from '../../src/embedded/embedded_channel.ts';
 import type { KvError } from '../../src/errors.ts';
-import { foundTogether } from '../../src/node/directory/founding.ts';
+import { initialMemberIdentity } from '../../src/node/directory/founding.ts';
 import type { Identity } from '../../src/node/directory/identity.ts';
 import { KvorumNode } from '../../src/node/node.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
@@ -98,7 +98,8 @@ export class ClusterLab {
       pid: id,
       rssBytes: () => 0,
       passwords: new ScryptPasswords({ logN: 2, onThisThread: true }),
-      create: async () => this.#joined.get(id) ?? foundTogether(id, this.#founders, this.config.storage.tree),
+      create: async () =>
+        this.#joined.get(id) ?? initialMemberIdentity(id, this.#founders, this.config.storage.tree),
       transport: (identity) => this.network.transport(identity.nodeId),
       endpoints: [memberOf(id).clientAddress],
       batching: 'io',

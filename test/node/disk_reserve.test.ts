@@ -32,7 +32,7 @@ function begin(
     maxBytes: 6 * MIB,
     dataBytes: () => dataBytes,
     neededBytes: () => 5 * MIB,
-    borrowedBytes: () => 0,
+    compactionTempBytes: () => 0,
     writtenBytes: () => 0,
     gate: new SpaceGate(),
     isFull: () => full.is,

@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
 import { EpochRecord, writeFirstRecord } from '../../src/node/directory/epoch_record.ts';
-import { foundTogether } from '../../src/node/directory/founding.ts';
+import { initialMemberIdentity } from '../../src/node/directory/founding.ts';
 import { openStorage } from '../../src/node/directory/node_storage.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { realPorts } from '../../src/real_ports.ts';
@@ -13,7 +13,7 @@ import { test } from '../suite.ts';
 
 const FILE = 'node/epochs.json';
 const { random } = realPorts();
-const IDENTITY = foundTogether(
+const IDENTITY = initialMemberIdentity(
   1,
   [1, 2, 3].map((id) => ({ id, peerAddress: `memory:${id}`, clientAddress: `client:${id}` })),
   'tables',
@@ -54,23 +54,23 @@ test('an epoch goes on until it is confirmed, over any number of starts', async 
 test('a peer is accepted with a later epoch or with the one that is known, and with no other, after a crash too', async () => {
   const disk = await newDisk();
   let record = await open(disk);
-  assert.ok(await record.take(2, { number: 5, mark: 'aa' }, configuration));
+  assert.ok(await record.acceptPeerEpoch(2, { number: 5, mark: 'aa' }, configuration));
   for (let start = 0; start < 2; start++) {
-    assert.ok(await record.take(2, { number: 5, mark: 'aa' }, configuration));
-    assert.not(await record.take(2, { number: 5, mark: 'bb' }, configuration));
-    assert.not(await record.take(2, { number: 4, mark: 'aa' }, configuration));
+    assert.ok(await record.acceptPeerEpoch(2, { number: 5, mark: 'aa' }, configuration));
+    assert.not(await record.acceptPeerEpoch(2, { number: 5, mark: 'bb' }, configuration));
+    assert.not(await record.acceptPeerEpoch(2, { number: 4, mark: 'aa' }, configuration));
     disk.crash('all', () => 0);
     record = await open(disk);
   }
-  assert.ok(await record.take(2, { number: 9, mark: 'cc' }, configuration));
+  assert.ok(await record.acceptPeerEpoch(2, { number: 9, mark: 'cc' }, configuration));
 });
 
 test('peers that were removed are forgotten', async () => {
   const disk = await newDisk();
   const record = await open(disk);
-  await record.take(2, { number: 5, mark: 'aa' }, configuration);
+  await record.acceptPeerEpoch(2, { number: 5, mark: 'aa' }, configuration);
   const members = configuration.members.filter(({ id }) => id !== 2);
-  await record.take(3, { number: 1, mark: 'bb' }, { ...configuration, members });
+  await record.acceptPeerEpoch(3, { number: 1, mark: 'bb' }, { ...configuration, members });
   const kept = JSON.parse(new TextDecoder().decode(await disk.readFile(FILE)));
   assert.equal(
     kept.peers.map(({ id }: { id: number }) => id),
@@ -91,12 +91,12 @@ test('on a full disk a member goes on under its last epoch, and a cluster is not
   disk.capacityBytes = disk.usedBytes();
   await record.begin(random);
   assert.equal(record.own, own);
-  assert.ok(await record.take(2, { number: 5, mark: 'aa' }, configuration));
+  assert.ok(await record.acceptPeerEpoch(2, { number: 5, mark: 'aa' }, configuration));
   disk.makeRoom();
   await record.begin(random);
   await record.confirm();
   assert.not(
-    await (await open(disk)).take(2, { number: 4, mark: 'aa' }, configuration),
+    await (await open(disk)).acceptPeerEpoch(2, { number: 4, mark: 'aa' }, configuration),
     'written down by now',
   );
 });
@@ -105,7 +105,7 @@ test('a flipped bit anywhere in epochs.json is found, or changes nothing', async
   const disk = await newDisk();
   const record = await open(disk);
   await record.begin(random);
-  await record.take(2, { number: 5, mark: 'aa' }, configuration);
+  await record.acceptPeerEpoch(2, { number: 5, mark: 'aa' }, configuration);
   const { length } = await disk.readFile(FILE);
   for (let offset = 0; offset < length; offset++) {
     const damaged = disk.fork();
@@ -124,7 +124,7 @@ test('`kvorum check` finds a damaged record, and says that a directory must not 
   await storage.close();
   const check = () => checkDirectory(disk, 'node', () => undefined);
   assert.equal((await check()).damages, []);
-  await (await open(disk)).giveUp('it was emptied');
+  await (await open(disk)).markUnusable('it was emptied');
   const { damages, notes } = await check();
   assert.equal(damages, []);
   assert.ok(notes.some(({ file, problem }) => file === FILE && problem === 'it was emptied'));

@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import type { KvorumNode } from '../../src/node/node.ts';
 import { FEATURES } from '../../src/node/upgrade/features.ts';
-import { THE_CLUSTER } from '../../src/security/identity.ts';
+import { INTERNAL_IDENTITY } from '../../src/security/identity.ts';
 import { actionGrant } from '../../src/wire/commands/actions.ts';
 import { encodeJson } from '../../src/wire/peer_codec.ts';
 import { text } from '../bytes.ts';
@@ -20,7 +20,7 @@ const HURRY = 10;
 const grant = (node: KvorumNode) =>
   node.service.auth.change(
     { type: 'roleGrant', role: 'keepers', grant: actionGrant('members') },
-    { identity: THE_CLUSTER },
+    { identity: INTERNAL_IDENTITY },
   );
 
 /** Release 0.1.0 leaves no note in a data directory. */
@@ -93,7 +93,7 @@ test('after the finish a member of an earlier release is kept out until it is up
     const late = lab.follower(leader);
     const upgrade = answerAsRelease010(late);
     // As if it had been started anew.
-    for (const { id, node } of lab.nodes.values()) if (id !== late.id) node.features.disconnected(late.id);
+    for (const { id, node } of lab.nodes.values()) if (id !== late.id) node.features.onDisconnect(late.id);
     await until(() => late.node.service.status().leader === 0, 'the member to lose its leader');
     const { revision } = await leader.store.put('a', 'x');
     const isThere = async () =>

@@ -1,7 +1,7 @@
 /** Sizes of the pieces in which a store takes room, on small disks and large ones. */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
-import { fitSizes, fitToDisk, largestPiece } from '../../src/node/replication/fitted_sizes.ts';
+import { fitSizes, fitToDisk, largestUnitBytes } from '../../src/node/replication/fitted_sizes.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 
@@ -16,7 +16,7 @@ test('on a disk with room for many pieces the settings hold', async () => {
 test('on a small disk pieces are small, whatever of it the store has filled already', async () => {
   const disk = new MemoryDisk({ capacityBytes: 320 * MIB });
   const empty = await fitToDisk(disk, 'data/store', config);
-  assert.is(largestPiece(empty.storage), 10 * MIB);
+  assert.is(largestUnitBytes(empty.storage), 10 * MIB);
   await disk.makeDirectory('data/store/tree/tables');
   const file = await disk.open('data/store/tree/tables/table', 'create');
   await file.write([new Uint8Array(200 * MIB)], 0);

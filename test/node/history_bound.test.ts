@@ -1,9 +1,9 @@
 /** How many bytes of history may stay: by setting, by what is live, by the room that is left. */
 import * as assert from 'uvu/assert';
 import { compactTarget } from '../../src/kv/compaction.ts';
-import { lowestInRoom } from '../../src/node/background/history_bound.ts';
+import { oldestRevisionWithinLimit } from '../../src/node/background/history_bound.ts';
 import type { Engine } from '../../src/storage/engine/engine_port.ts';
-import { HistoryWeight } from '../../src/storage/engine/history_weight.ts';
+import { HistorySizeEstimator } from '../../src/storage/engine/history_size_estimator.ts';
 import { test } from '../suite.ts';
 
 const MIB = 1024 * 1024;
@@ -12,10 +12,10 @@ const ANY_ROOM = Number.POSITIVE_INFINITY;
 
 /** 1,000 revisions, each of which superseded a MiB. */
 function engineWith(treeBytes: number): Engine {
-  const history = new HistoryWeight();
+  const history = new HistorySizeEstimator();
   for (let revision = 1; revision <= 1_000; revision++) {
     history.put(MIB, false);
-    history.note(revision);
+    history.recordSample(revision);
   }
   return {
     history,
@@ -25,18 +25,18 @@ function engineWith(treeBytes: number): Engine {
 
 test('history takes as much as the live data, at least 128 MiB, or what was set', () => {
   const small = engineWith(1_001 * MIB);
-  assert.is(lowestInRoom(small, RULES, ANY_ROOM), 872);
-  assert.is(lowestInRoom(engineWith(1_500 * MIB), RULES, ANY_ROOM), 500);
-  assert.is(lowestInRoom(engineWith(3_000 * MIB), RULES, ANY_ROOM), 0, 'all may stay');
-  assert.is(lowestInRoom(small, { ...RULES, historyBytes: 10 * MIB }, ANY_ROOM), 990);
-  assert.is(lowestInRoom(small, { ...RULES, historyBytes: 2_000 * MIB }, ANY_ROOM), 0);
+  assert.is(oldestRevisionWithinLimit(small, RULES, ANY_ROOM), 872);
+  assert.is(oldestRevisionWithinLimit(engineWith(1_500 * MIB), RULES, ANY_ROOM), 500);
+  assert.is(oldestRevisionWithinLimit(engineWith(3_000 * MIB), RULES, ANY_ROOM), 0, 'all may stay');
+  assert.is(oldestRevisionWithinLimit(small, { ...RULES, historyBytes: 10 * MIB }, ANY_ROOM), 990);
+  assert.is(oldestRevisionWithinLimit(small, { ...RULES, historyBytes: 2_000 * MIB }, ANY_ROOM), 0);
 });
 
 test('history takes a third of the room that is left at most', () => {
   const engine = engineWith(3_000 * MIB);
-  assert.is(lowestInRoom(engine, RULES, 1_500 * MIB), 500);
-  assert.is(lowestInRoom(engine, { ...RULES, historyBytes: 2_000 * MIB }, 300 * MIB), 900);
-  assert.is(lowestInRoom(engine, RULES, 0), 1_000);
+  assert.is(oldestRevisionWithinLimit(engine, RULES, 1_500 * MIB), 500);
+  assert.is(oldestRevisionWithinLimit(engine, { ...RULES, historyBytes: 2_000 * MIB }, 300 * MIB), 900);
+  assert.is(oldestRevisionWithinLimit(engine, RULES, 0), 1_000);
 });
 
 test('the bound holds beside the other rules; without any rule all stays', () => {

@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/errors.ts';
-import { FollowerNeeds } from '../../src/node/background/housekeeping.ts';
+import { FollowerRetention } from '../../src/node/background/housekeeping.ts';
 import type { RaftCore } from '../../src/raft/types.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';
@@ -85,7 +85,7 @@ test('a follower that was quiet for a moment keeps its place in the log; one tha
     { id: 3, match: 70, next: 71, state: 'replicate', recentlyActive: true },
   ];
   const raft = { id: 1, role: 'leader', status: () => ({ progress: peers }) } as unknown as RaftCore;
-  const needs = new FollowerNeeds();
+  const needs = new FollowerRetention();
   assert.is(needs.lowest(raft, 0), 40);
   peers[0]!.recentlyActive = false;
   for (let round = 0; round < 5; round++)

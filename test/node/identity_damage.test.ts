@@ -2,13 +2,13 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
-import { foundTogether } from '../../src/node/directory/founding.ts';
+import { initialMemberIdentity } from '../../src/node/directory/founding.ts';
 import { readIdentity, writeIdentity } from '../../src/node/directory/identity.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 
 const FILE = 'node/node.json';
-const IDENTITY = foundTogether(
+const IDENTITY = initialMemberIdentity(
   1,
   [1, 2, 3].map((id) => ({ id, peerAddress: `10.0.0.${id}:7401`, clientAddress: `10.0.0.${id}:7400` })),
   'tables',

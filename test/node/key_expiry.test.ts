@@ -34,7 +34,7 @@ test('a key that an alarm has kept is deleted once the alarm is cleared', async 
     },
     stateMachine,
     storeClock: { nowMs: () => nowMs },
-    alone: () => false,
+    isSingleNode: () => false,
     propose: async (command: Uint8Array) => {
       proposed++;
       assert.equal(decodeCommand(command), { type: 'expire', keys: [key] });

@@ -1,7 +1,7 @@
 /** Dead members are replaced by spares, and nothing else is: in virtual time, where minutes cost nothing. */
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
-import { conditionOf } from '../../src/service/member_metrics.ts';
+import { memberHealthOf } from '../../src/service/member_metrics.ts';
 import { World } from '../../src/sim/world.ts';
 import { test } from '../suite.ts';
 
@@ -56,10 +56,10 @@ test('a member that stays away is replaced by the spare, is told so when it come
 
     world.crash(dead);
     await world.sleep(SPAN);
-    const told = conditionOf([world.leader()!.node!.service.status()], dead);
+    const told = memberHealthOf([world.leader()!.node!.service.status()], dead);
     assert.ok(Math.abs(told.silentMs! - SPAN) < 2 * SECOND, String(told.silentMs));
     assert.ok(Math.abs(told.replacedInMs! - 2 * SPAN) < 2 * SECOND, String(told.replacedInMs));
-    assert.ok(conditionOf([world.leader()!.node!.service.status()], spare).isSpare);
+    assert.ok(memberHealthOf([world.leader()!.node!.service.status()], spare).isSpare);
     await world.sleep(1.8 * SPAN);
     assert.equal(configuration(world), settled([1, 2, 3], [spare]));
     await world.sleep(4 * SECOND);
@@ -74,7 +74,7 @@ test('a member that stays away is replaced by the spare, is told so when it come
     const again = await world.addMember('spare');
     assert.is(again, 5);
     await world.until(
-      () => conditionOf([world.leader()!.node!.service.status()], again).isSpare === true,
+      () => memberHealthOf([world.leader()!.node!.service.status()], again).isSpare === true,
       'the new spare',
     );
   });
@@ -164,7 +164,7 @@ test('nobody is replaced where nobody asked for it', async () => {
       world.crash(dead);
       await world.sleep(6 * SPAN);
       assert.equal(configuration(world), settled([1, 2, 3], [spare]));
-      const told = conditionOf([world.leader()!.node!.service.status()], dead);
+      const told = memberHealthOf([world.leader()!.node!.service.status()], dead);
       assert.ok(told.silentMs! > 5.8 * SPAN);
       assert.is(told.replacedInMs, undefined);
     },

@@ -1,10 +1,10 @@
 /** The store as it was at a moment, from a snapshot and the log entries after it: what a reader of that revision saw, to the write. */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
-import { entriesOfPrefix } from '../../src/node/offline/past_entries.ts';
-import { openPast } from '../../src/node/offline/past_store.ts';
-import type { Moment } from '../../src/node/offline/replay.ts';
-import { restorePast } from '../../src/node/offline/restore_past.ts';
+import { scanPrefix } from '../../src/node/offline/past_entries.ts';
+import { openAtPointInTime } from '../../src/node/offline/past_store.ts';
+import type { ReplayTarget } from '../../src/node/offline/replay.ts';
+import { restoreToPointInTime } from '../../src/node/offline/restore_past.ts';
 import { ENTRY_COMMAND, type Entry } from '../../src/raft/types.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { salvageEntries } from '../../src/storage/log/salvage.ts';
@@ -85,18 +85,20 @@ async function* once(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
   yield bytes;
 }
 
-const pastOf = ({ snapshot, entries }: Pick<History, 'snapshot' | 'entries'>, moment: Moment) => ({
+const pastOf = ({ snapshot, entries }: Pick<History, 'snapshot' | 'entries'>, moment: ReplayTarget) => ({
   snapshot: { sizeBytes: snapshot.length, chunks: once(snapshot) },
   entries: paged(entries),
   moment,
 });
 
-async function contentAt(moment: Moment): Promise<{ content: Content; revision: number }> {
+async function contentAt(moment: ReplayTarget): Promise<{ content: Content; revision: number }> {
   const disk = new MemoryDisk();
-  const past = await openPast({ disk, path: '/past/tree', ports, config }, pastOf(await history, moment));
+  const past = await openAtPointInTime(
+    { disk, path: '/past/tree', ports, config },
+    pastOf(await history, moment),
+  );
   const content: Content = {};
-  for await (const { key, value } of entriesOfPrefix(past, new Uint8Array()))
-    content[text(key)!] = text(value)!;
+  for await (const { key, value } of scanPrefix(past, new Uint8Array())) content[text(key)!] = text(value)!;
   await past.close();
   assert.equal(await disk.list('/past'), ['tree']);
   return { content, revision: past.revision };
@@ -129,9 +131,9 @@ test('a log much larger than the memory for it is replayed whole', async () => {
     return { index: last + 1 + i, term, kind: ENTRY_COMMAND, data: builder.finish(testPorts.clock.wallMs()) };
   });
   const place = { disk: new MemoryDisk(), path: '/past/tree', ports, config };
-  const past = await openPast(place, pastOf({ snapshot, entries: [...entries, ...more] }, {}));
+  const past = await openAtPointInTime(place, pastOf({ snapshot, entries: [...entries, ...more] }, {}));
   let count = 0;
-  for await (const entry of entriesOfPrefix(past, new TextEncoder().encode('large/'))) {
+  for await (const entry of scanPrefix(past, new TextEncoder().encode('large/'))) {
     assert.is(entry.value.length, LARGE_BYTES);
     count++;
   }
@@ -148,7 +150,7 @@ test('moments that are not there are refused, as are missing entries', async () 
   assert.is(await codeOf(contentAt({ timeMs: 1 })), 'COMPACTED');
   const holed = entries.toSpliced(-3, 1);
   const place = { disk: new MemoryDisk(), path: '/past/tree', ports, config };
-  assert.is(await codeOf(openPast(place, pastOf({ snapshot, entries: holed }, {}))), 'CORRUPT');
+  assert.is(await codeOf(openAtPointInTime(place, pastOf({ snapshot, entries: holed }, {}))), 'CORRUPT');
 });
 
 test('founders restored at one moment begin as one cluster', async () => {
@@ -160,7 +162,7 @@ test('founders restored at one moment begin as one cluster', async () => {
   for (const { id } of members) {
     const disk = new MemoryDisk();
     const options = { disk, path: `node-${id}`, ports, config, nodeId: id, members, bumpRevision: 1_000 };
-    const restored = await restorePast(options, pastOf(await history, { revision }));
+    const restored = await restoreToPointInTime(options, pastOf(await history, { revision }));
     assert.is(restored.revision, revision + 1_000);
     assert.is(restored.pastRevision, revision);
     ids.add(restored.clusterId);
@@ -186,7 +188,7 @@ test('a full disk ends the work wherever it is, and leaves nothing behind', asyn
   for (let capacityBytes = 4_000; outcomes.at(-1) !== 'fine'; capacityBytes += 4_000) {
     const disk = new MemoryDisk({ capacityBytes });
     const options = { disk, path: '/new', ports, config, nodeId: 1, members, bumpRevision: 0 };
-    outcomes.push(await codeOf(restorePast(options, pastOf(await history, {}))));
+    outcomes.push(await codeOf(restoreToPointInTime(options, pastOf(await history, {}))));
     const isThere = outcomes.at(-1) === 'fine';
     assert.equal([await disk.exists('/new'), await disk.exists('/new.restoring')], [isThere, false]);
   }

@@ -21,8 +21,8 @@ test('proposals are pending until they are committed, refused or late', async ()
     maxPendingBytes: 1_000,
     limits: parseConfig({}).limits,
     propose: () => ({ ok: true, term: 1, index: index++ }),
-    hasRoom: () => true,
-    held: () => false,
+    hasCapacity: () => true,
+    isStalled: () => false,
     nowMs: () => 0,
     slowWrites: new SlowWrites(0, new BoundedWarnings(silentLogger, realPorts().clock)),
   });
@@ -49,7 +49,7 @@ test('proposals are pending until they are committed, refused or late', async ()
   writes.sweep(80);
   assert.equal(counts(writes), [1, 0, 3], 'late before it was proposed');
   const done = { type: 'done', revision: 1 } as const;
-  writes.applied(1, [done, done]);
+  writes.resolveApplied(1, [done, done]);
   assert.equal(counts(writes), [0, 2, 3]);
   write(100, 500);
   writes.close();

@@ -3,7 +3,7 @@
 import * as assert from 'uvu/assert';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import type { KvService } from '../../src/node/calls/kv_service.ts';
-import { QuotaCount } from '../../src/node/calls/quota_count.ts';
+import { QuotaCounter } from '../../src/node/calls/quota_counter.ts';
 import type { QuotaUsage } from '../../src/wire/messages/maintenance_messages.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
@@ -103,7 +103,7 @@ test('a count that compaction overtakes, or that nobody waits for any more, is g
     const proposed: Uint8Array[] = [];
     let between: (() => Promise<unknown>) | undefined;
     let scans = 0;
-    const count = new QuotaCount({
+    const count = new QuotaCounter({
       engine: Object.assign(Object.create(engine), {
         scan: async (request: Parameters<typeof engine.scan>[0]) => {
           scans++;
@@ -116,8 +116,8 @@ test('a count that compaction overtakes, or that nobody waits for any more, is g
       stateMachine,
       pinnedRevisions: { touch: () => undefined } as never,
       timers: { afterIo: (call: () => void) => void setImmediate(call) } as never,
-      replaced: () => undefined,
-      leads: () => true,
+      pendingInstall: () => undefined,
+      isLeader: () => true,
       propose: async (command) => {
         proposed.push(command);
         return { type: 'done', revision: 1 };

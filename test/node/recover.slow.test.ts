@@ -1,10 +1,10 @@
 /** A cluster that lost its majority for good goes on as a cluster of one, from the directory of a member that is left. */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
-import { beginLog } from '../../src/node/offline/begin_log.ts';
+import { createLogAt } from '../../src/node/offline/begin_log.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
-import { type Recovered, recoverDirectory } from '../../src/node/offline/recover.ts';
-import { compareSurvivors, type Survivor, surveySurvivor } from '../../src/node/offline/survivor.ts';
+import { type RecoverResult, recoverDirectory } from '../../src/node/offline/recover.ts';
+import { compareSurvivors, inspectSurvivor, type Survivor } from '../../src/node/offline/survivor.ts';
 import { DiskError } from '../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
@@ -53,7 +53,7 @@ async function survivor(): Promise<Left> {
 
 const left = survivor();
 
-async function recover(disk: MemoryDisk, confirm = true): Promise<Recovered | undefined> {
+async function recover(disk: MemoryDisk, confirm = true): Promise<RecoverResult | undefined> {
   return recoverDirectory({
     disk,
     path: PATH,
@@ -143,7 +143,7 @@ test('nothing changes unless it is confirmed, and the one who confirms is told w
   const operations = copy.operations;
   assert.is(await recover(copy, false), undefined);
   assert.is(copy.operations - operations, 0);
-  const survey = await surveySurvivor(copy, PATH);
+  const survey = await inspectSurvivor(copy, PATH);
   assert.is(survey.identity.clusterId, clusterId);
   assert.equal(survey.damages, []);
   assert.is(survey.configuration.members.length, 3);
@@ -155,10 +155,10 @@ test('of a damaged log the part before the damage is kept, and the damage is tol
   const { disk: whole } = await left;
   const disk = whole.fork();
   const segment = `${PATH}/log/${(await disk.list(`${PATH}/log`)).at(-1)}`;
-  const { lastIndex } = await surveySurvivor(disk, PATH);
+  const { lastIndex } = await inspectSurvivor(disk, PATH);
   const bytes = await disk.readFile(segment);
   disk.damage(segment, bytes.findLastIndex((byte) => byte !== 0) - 600, 1);
-  const survey = await surveySurvivor(disk, PATH);
+  const survey = await inspectSurvivor(disk, PATH);
   assert.is(survey.damages.length, 1);
   assert.match(survey.damages[0]!, segment);
   assert.ok(survey.lastIndex < lastIndex);
@@ -188,7 +188,7 @@ test('refused: directories without a node, without data, of a node that runs', a
   assert.is((await failureOf(recover(disk))).code, 'LOCKED');
   await lock.release();
   await disk.removeTree(`${PATH}/tree`);
-  await beginLog({ disk, path: `${PATH}/log`, ports: testPorts, config: config.storage }, 1_000, 9);
+  await createLogAt({ disk, path: `${PATH}/log`, ports: testPorts, config: config.storage }, 1_000, 9);
   const waiting = await failureOf(recover(disk));
   assert.match(waiting.message, 'Take another survivor');
   await disk.remove(`${PATH}/node.json`);

@@ -5,7 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
-import { foundTogether } from '../../src/node/directory/founding.ts';
+import { initialMemberIdentity } from '../../src/node/directory/founding.ts';
 import { KvorumNode } from '../../src/node/node.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
 import type { Member } from '../../src/raft/types.ts';
@@ -39,7 +39,7 @@ function startNode(id: number, disk: MemoryDisk, members: readonly Member[]): Pr
     version: 'test',
     pid: id,
     rssBytes: () => 0,
-    create: async () => foundTogether(id, members, config.storage.tree),
+    create: async () => initialMemberIdentity(id, members, config.storage.tree),
     transport: ({ clusterId }) => transportOf(id, clusterId, members),
     endpoints: [members[id - 1]!.clientAddress],
     batching: 'io',

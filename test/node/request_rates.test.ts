@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../../src/kv/model/keyspace.ts';
 import type { QuotaState } from '../../src/kv/quotas.ts';
-import { RequestRates } from '../../src/service/limits/request_rates.ts';
+import { QuotaRateLimiter } from '../../src/service/limits/quota_rate_limiter.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { compare, key, nested, put, remove, txn, write } from '../kv/commands.ts';
 import { test } from '../suite.ts';
@@ -17,12 +17,12 @@ function quota(prefix: string, maxRequestsPerSecond: number): QuotaState {
 class Lab {
   nowMs = 5_000;
   quotas: readonly QuotaState[];
-  readonly rates: RequestRates;
+  readonly rates: QuotaRateLimiter;
 
   constructor(...quotas: QuotaState[]) {
     this.quotas = quotas;
     const clock = { monotonicMs: () => this.nowMs, wallMs: () => 0 };
-    this.rates = new RequestRates(() => this.quotas, clock);
+    this.rates = new QuotaRateLimiter(() => this.quotas, clock);
   }
 
   /** How many of `count` requests are let through. */

@@ -113,7 +113,7 @@ test('known failure 26: a store that was restored has a new id, a higher revisio
     assert.not(await disk.exists('/new.restoring'));
     const node = await startOn(disk, '/new', new MemoryNetwork({ ports }));
     try {
-      await node.whenLed(5_000);
+      await node.waitForLeader(5_000);
       await node.whenApplied(5_000);
       const { service } = node;
       assert.is(service.status().revision, revision + 1_000);
@@ -153,7 +153,7 @@ test('three founders from one snapshot are one cluster', async () => {
       nodes.push(await startOn(disk, '/new', network));
     }
     assert.is(ids.size, 1);
-    await nodes[0]!.whenLed(10_000);
+    await nodes[0]!.waitForLeader(10_000);
     const result = await nodes[0]!.service.write(encodePut('a', '1', 0, 0, 0, 0), { timeoutMs: 10_000 });
     assert.is(result.type, 'put');
     const { differing, members } = await nodes[0]!.service.clusterHash();

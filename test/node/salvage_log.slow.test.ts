@@ -3,7 +3,7 @@
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
-import { type Salvaged, salvageLog } from '../../src/node/offline/salvage_log.ts';
+import { type SalvageResult, salvageLog } from '../../src/node/offline/salvage_log.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { text } from '../bytes.ts';
@@ -32,7 +32,7 @@ async function stopped(): Promise<MemoryDisk> {
   return lab.disks.get(1)!;
 }
 
-function salvage(disk: MemoryDisk): Promise<Salvaged> {
+function salvage(disk: MemoryDisk): Promise<SalvageResult> {
   return salvageLog({ disk, path: 'node-1', ports: new VirtualPorts(), config: parseConfig(CONFIG).storage });
 }
 

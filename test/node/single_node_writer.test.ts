@@ -9,7 +9,7 @@ import type { KvError } from '../../src/errors.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
-import { foundAlone } from '../../src/node/directory/founding.ts';
+import { singleNodeIdentity } from '../../src/node/directory/founding.ts';
 import { KvorumNode } from '../../src/node/node.ts';
 import { Applier } from '../../src/node/replication/applier.ts';
 import { Proposals } from '../../src/node/replication/proposals.ts';
@@ -22,7 +22,7 @@ import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { decodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
-import { SingleEntry } from '../../src/wire/commands/entry_codec.ts';
+import { SingleCommandEntry } from '../../src/wire/commands/entry_codec.ts';
 import { MemoryNetwork } from '../../transports/memory.ts';
 import { text } from '../bytes.ts';
 import { failureOf } from '../outcomes.ts';
@@ -66,7 +66,7 @@ async function start(
     pid: 1,
     rssBytes: () => 0,
     create: async () =>
-      foundAlone(ports.random, { peerAddress: address, clientAddress: address }, parsed.storage.tree),
+      singleNodeIdentity(ports.random, { peerAddress: address, clientAddress: address }, parsed.storage.tree),
     transport: (identity) => new MemoryNetwork({ ports }).transport(identity.nodeId),
     endpoints: [],
     batching,
@@ -74,7 +74,7 @@ async function start(
       ended = error;
     },
   });
-  await node.whenLed(10_000);
+  await node.waitForLeader(10_000);
   await node.whenApplied(10_000);
   const store = createStore({
     channel: new EmbeddedChannel(node.service, () => node.stop()),
@@ -285,8 +285,8 @@ test('an entry whose reads must come from the disk is applied when they are ther
     maxPendingBytes: MIB,
     limits,
     propose: () => ({ ok: false, reason: 'notLeader' }),
-    hasRoom: () => true,
-    held: () => false,
+    hasCapacity: () => true,
+    isStalled: () => false,
     nowMs: () => 0,
     slowWrites: new SlowWrites(0, new BoundedWarnings(silentLogger, ports.clock)),
   });
@@ -307,13 +307,13 @@ test('an entry whose reads must come from the disk is applied when they are ther
     onDamage: (error) => failures.push(error),
     onFailure: (error) => failures.push(error),
   });
-  const single = new SingleEntry(1000);
+  const single = new SingleCommandEntry(1000);
   const apply = (index: number): CommandResult | undefined => {
     const command = encodePut('k', `v${index}`, 0, 0, 0, 0);
     const at = single.begin(command.length, 5);
     single.bytes.set(command, at);
     const data = single.end(at + command.length);
-    return applier.applyAtOnce(
+    return applier.applySync(
       { index, term: 1, kind: ENTRY_COMMAND, data },
       decodeCommand(command),
       5,

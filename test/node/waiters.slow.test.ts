@@ -28,8 +28,8 @@ function proposals(log: { term: number; index: number }): Proposals {
     maxPendingBytes: 1_000,
     limits: parseConfig({}).limits,
     propose: () => ({ ok: true, term: log.term, index: log.index++ }),
-    hasRoom: () => true,
-    held: () => false,
+    hasCapacity: () => true,
+    isStalled: () => false,
     nowMs: () => 0,
     slowWrites: new SlowWrites(0, new BoundedWarnings(silentLogger, testPorts.clock)),
   });
@@ -47,8 +47,8 @@ test('a write whose entry was replaced by a later one of the same node is told, 
   writes.flush(0);
   assert.is(await lost, 'UNAVAILABLE maybeApplied');
   assert.ok(writes.pendingBytes < 600);
-  assert.ok(writes.expects(10, 3));
-  writes.applied(10, [{ type: 'done', revision: 1 }]);
+  assert.ok(writes.hasWaiters(10, 3));
+  writes.resolveApplied(10, [{ type: 'done', revision: 1 }]);
   assert.is(await next, 'ok');
   assert.is(writes.pendingBytes, 0);
 });
@@ -62,10 +62,10 @@ test('a write whose entry came in by a snapshot is told, also when newer ones we
   log.index = 15;
   const second = outcome(writes.add(new Uint8Array(10), 1e9));
   writes.flush(0);
-  writes.skippedTo(17);
+  writes.rejectUpToSnapshot(17);
   assert.is(await second, 'UNAVAILABLE maybeApplied');
   assert.ok(writes.pending);
-  writes.skippedTo(20);
+  writes.rejectUpToSnapshot(20);
   assert.is(await first, 'UNAVAILABLE maybeApplied');
   assert.is(writes.pendingBytes, 0);
 });

@@ -32,8 +32,8 @@ class Lab {
         soon: (run) => queueMicrotask(run),
         afterIo: (run) => void setImmediate(run),
       },
-      replaced: () => this.whole,
-      alone: () => true,
+      pendingInstall: () => this.whole,
+      isSingleNode: () => true,
       onFailure: (error) => {
         this.failure = error;
       },

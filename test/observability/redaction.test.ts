@@ -1,6 +1,6 @@
 /** What the log hides, and what it leaves alone. */
 import * as assert from 'uvu/assert';
-import { redacted, redactedText } from '../../src/observability/redaction.ts';
+import { redactText, redactValue } from '../../src/observability/redaction.ts';
 import { test } from '../suite.ts';
 
 const SECRET = 'Tr0ub4dor-and-3';
@@ -20,7 +20,7 @@ test('hides secrets wherever a text holds them', () => {
     `eyJhbGciOiJFUzI1NiJ9.eyJzdWIiOiJhbm4ifQ.${SECRET}`,
     `-----BEGIN EC PRIVATE KEY-----\n${SECRET.replaceAll('-', '+')}\n-----END EC PRIVATE KEY-----`,
   ]) {
-    const shown = redactedText(text);
+    const shown = redactText(text);
     assert.not(shown.includes(SECRET), shown);
     assert.not(shown.includes(SECRET.replaceAll('-', '+')), shown);
     assert.ok(shown.includes('***'), shown);
@@ -35,7 +35,7 @@ test('leaves everything else as it is', () => {
     'ann@example.com wrote',
     'http://host:7400/v1/kv/a',
   ])
-    assert.is(redactedText(text), text);
+    assert.is(redactText(text), text);
 });
 
 test('hides fields by their names, at any depth, and bounds what it copies', () => {
@@ -48,7 +48,7 @@ test('hides fields by their names, at any depth, and bounds what it copies', () 
     bytes: new Uint8Array(3),
     nothing: null,
   };
-  assert.equal(redacted(facts), {
+  assert.equal(redactValue(facts), {
     error: { message: 'x', details: { password: '***', nkeySecret: '***', count: 3 } },
     headers: [{ authorization: '***' }],
     token: '***',
@@ -59,7 +59,7 @@ test('hides fields by their names, at any depth, and bounds what it copies', () 
   });
   const circle: Record<string, unknown> = {};
   circle['self'] = circle;
-  assert.ok(JSON.stringify(redacted(circle)).length < 200);
+  assert.ok(JSON.stringify(redactValue(circle)).length < 200);
 });
 
 test('takes little time for long texts', () => {
@@ -71,7 +71,7 @@ test('takes little time for long texts', () => {
     'basic '.repeat(150_000),
     `https://${'a'.repeat(900_000)}@`,
   ])
-    redactedText(text);
+    redactText(text);
   assert.ok(performance.now() - startedMs < 5_000);
 });
 

@@ -198,9 +198,9 @@ test('the history keeps what may still be rolled back, and no more', () => {
   assert.not(history.truncateAfter(8));
   assert.ok(history.truncateAfter(7));
   assert.equal([history.current, history.currentIndex], [b, 5]);
-  history.committed(4);
+  history.commitTo(4);
   assert.is(history.previous(), a);
-  history.committed(5);
+  history.commitTo(5);
   assert.is(history.previous(), undefined);
   history.reset(20, c);
   assert.equal([history.current, history.currentIndex], [c, 20]);

@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
-import { writeSealedJson } from '../../src/node/directory/checksummed_json.ts';
+import { writeChecksummedJson } from '../../src/node/directory/checksummed_json.ts';
 import { openStorage } from '../../src/node/directory/node_storage.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { realPorts } from '../../src/real_ports.ts';
@@ -28,7 +28,7 @@ async function changeJson(disk: MemoryDisk, path: string, name: string): Promise
   const { checksum: _, ...document } = JSON.parse(
     Buffer.from(await disk.readFile(`${path}/${name}`)).toString(),
   );
-  await writeSealedJson(disk, path, name, { ...document, formatVersion: 2, more: 'unknown' });
+  await writeChecksummedJson(disk, path, name, { ...document, formatVersion: 2, more: 'unknown' });
 }
 
 const oneIn = async (disk: Disk, path: string): Promise<string> =>
@@ -93,7 +93,7 @@ for (const [what, edit] of Object.entries(LATER)) {
       const isKept = (file: string): boolean => what !== 'table' || !file.includes('/log');
       const changed = Object.keys({ ...before, ...after }).filter((file) => before[file] !== after[file]);
       assert.equal(changed.filter(isKept), [], 'nothing was touched');
-      await writeSealedJson(disk, path, 'release.json', { release: '12.3.4' });
+      await writeChecksummedJson(disk, path, 'release.json', { release: '12.3.4' });
       assert.match((await refused(open)).message, 'Kvorum 12.3.4 opens it');
     });
   }
@@ -109,7 +109,7 @@ test('a directory names the newest release that has opened it', async () => {
     JSON.parse(Buffer.from(await disk.readFile('node-1/release.json')).toString()).release;
   await (await openStorage(options)).close();
   assert.match(await named(), /^\d+\.\d+\.\d+$/);
-  await writeSealedJson(disk, 'node-1', 'release.json', { release: '12.3.4' });
+  await writeChecksummedJson(disk, 'node-1', 'release.json', { release: '12.3.4' });
   await (await openStorage(options)).close();
   assert.is(await named(), '12.3.4');
 });

@@ -5,10 +5,10 @@ import { KvError } from '../../src/errors.ts';
 import { silentLogger } from '../../src/observability/logger.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { checkFounders } from '../../src/server/founders.ts';
-import { addressesFor } from '../../src/server/join.ts';
-import { PeerReports } from '../../src/server/peer_reports.ts';
+import { advertisedAddresses } from '../../src/server/join.ts';
+import { PeerEventLogger } from '../../src/server/peer_event_logger.ts';
 import { FIRST_PROBE_ID, type ProbedRoute, probePeer } from '../../transports/probe.ts';
-import { TcpWay } from '../../transports/tcp.ts';
+import { TcpConnector } from '../../transports/tcp.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
@@ -23,7 +23,7 @@ function told(
   clientAddress: string,
   logger = silentLogger,
 ): string[] {
-  const addresses = addressesFor(routes, { own: { peerAddress, clientAddress }, logger });
+  const addresses = advertisedAddresses(routes, { own: { peerAddress, clientAddress }, logger });
   return [addresses.peerAddress, addresses.clientAddress];
 }
 
@@ -60,7 +60,7 @@ test('founders of a cluster name their machines; one that is alone need not', as
 test('a probe tells the member that it looks for from another one, and from nobody', async () => {
   const ports = realPorts();
   const clusterId = '77';
-  const ways = [new TcpWay({ listen: '127.0.0.1:0' })];
+  const ways = [new TcpConnector({ listen: '127.0.0.1:0' })];
   const member = tcpTransport({ id: 1, clusterId, listen: '127.0.0.1:0', ports });
   const heard: string[] = [];
   const address = await member.start({ frame: () => void heard.push('frame') });
@@ -88,7 +88,7 @@ test('a probe tells the member that it looks for from another one, and from nobo
 test('a peer that stays out of reach is one line in the log, with the address that is tried, and one when it is back', () => {
   let nowMs = 0;
   const logger = new RecordedLogger();
-  const reports = new PeerReports(logger, { monotonicMs: () => nowMs, wallMs: () => nowMs });
+  const reports = new PeerEventLogger(logger, { monotonicMs: () => nowMs, wallMs: () => nowMs });
   const fail = (address: string): void => {
     const error = new KvError('UNAVAILABLE', `${address}: refused`);
     reports.onEvent({ type: 'connectFailed', peer: 2, address, error, retryMs: 1 });
@@ -123,7 +123,7 @@ test('a peer that stays out of reach is one line in the log, with the address th
 test('strangers who connect on and on leave a few lines a minute, and do not hide those of peers', () => {
   let nowMs = 0;
   const logger = new RecordedLogger();
-  const reports = new PeerReports(logger, { monotonicMs: () => nowMs, wallMs: () => nowMs });
+  const reports = new PeerEventLogger(logger, { monotonicMs: () => nowMs, wallMs: () => nowMs });
   const close = (peer: number, reason: string): void =>
     reports.onEvent({ type: 'incomingClosed', peer, remote: 'c:1', reason });
   for (let i = 0; i < 1_000; i++) close(0, `closed by ${i}`);

@@ -3,13 +3,13 @@ import * as assert from 'uvu/assert';
 import { MetricsRegistry } from '../../src/observability/metrics/registry.ts';
 import { prometheusText } from '../../src/observability/metrics/text_format.ts';
 import { addMemberMetrics } from '../../src/server/metrics/member_metrics.ts';
-import { conditionMetrics, priorityMetrics } from '../../src/service/member_metrics.ts';
+import { memberHealthMetrics, priorityMetrics } from '../../src/service/member_metrics.ts';
 import { FakeService } from '../api/fake_service.ts';
 import { test } from '../suite.ts';
 import { Scrape } from './scrape.ts';
 
 function shown(role: 'leader' | 'follower'): Scrape {
-  const conditions = conditionMetrics([
+  const conditions = memberHealthMetrics([
     { id: 2, silentMs: 90_000, replacedInMs: 0 },
     { id: 4, isSpare: true },
   ]);

@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url';
 import { Etcd3 } from 'etcd3';
 import * as assert from 'uvu/assert';
 import { connect, type Store } from '../../src/index.ts';
-import { highestUse } from '../../src/server/metrics/node_metrics.ts';
+import { highestUsageRatio } from '../../src/server/metrics/node_metrics.ts';
 import { type Server, startServer } from '../../src/server.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
@@ -157,10 +157,10 @@ test('both sizes of the database are alike, and a limit that does not exist is n
 
 test('the quota that is nearest to its limit is told, without its prefix', () => {
   const quota = { maxBytes: 0, maxKeys: 0, bytes: 50, keys: 9, countingFrom: 0 };
-  assert.is(highestUse([]), undefined);
-  assert.is(highestUse([quota, { ...quota, maxBytes: 1, countingFrom: 7 }]), undefined);
+  assert.is(highestUsageRatio([]), undefined);
+  assert.is(highestUsageRatio([quota, { ...quota, maxBytes: 1, countingFrom: 7 }]), undefined);
   assert.is(
-    highestUse([quota, { ...quota, maxBytes: 100 }, { ...quota, maxBytes: 1_000, maxKeys: 10 }]),
+    highestUsageRatio([quota, { ...quota, maxBytes: 100 }, { ...quota, maxBytes: 1_000, maxKeys: 10 }]),
     0.9,
   );
 });

@@ -11,7 +11,7 @@ import type { Member } from '../../src/raft/types.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { type Server, startServer } from '../../src/server.ts';
 import { probePeer } from '../../transports/probe.ts';
-import { TcpWay } from '../../transports/tcp.ts';
+import { TcpConnector } from '../../transports/tcp.ts';
 import { testCertificates } from '../certificates.ts';
 import { endAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
@@ -153,7 +153,7 @@ class RunningCluster {
 
   /** What node 1 says to somebody who comes without TLS. */
   async answerToPlain(): Promise<string> {
-    const way = new TcpWay({ listen: '127.0.0.1:0' });
+    const way = new TcpConnector({ listen: '127.0.0.1:0' });
     const { clusterId } = this.servers.get(1)!;
     const { peerAddress: address } = this.#members[0]!;
     const options = { clusterId, id: 1, address, ways: [way], ports: realPorts(), timeoutMs: 5_000 };

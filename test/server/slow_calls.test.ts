@@ -4,7 +4,7 @@ import { SlowWrites } from '../../src/node/replication/slow_writes.ts';
 import { BoundedWarnings } from '../../src/observability/bounded_warnings.ts';
 import { SlowCalls } from '../../src/server/slow_calls.ts';
 import { callerOf } from '../../src/service/caller.ts';
-import { throughPipeline } from '../../src/service/pipeline.ts';
+import { withMiddleware } from '../../src/service/pipeline.ts';
 import type { CallOptions } from '../../src/service/service.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
@@ -33,7 +33,7 @@ test('a write that waited for the disk says so, once; fast ones say nothing', as
       warnings: new BoundedWarnings(logger, clock),
       summary: () => service.summary(),
     });
-    const observed = throughPipeline(service, clock, [observer]);
+    const observed = withMiddleware(service, clock, [observer]);
     const options = (id: string): CallOptions => ({
       caller: callerOf('rest', { remoteAddress: '10.0.0.9' }),
       request: { id },
@@ -81,18 +81,21 @@ test('a write of another node is told by the leader; one of a door is left to th
   const logger = new RecordedLogger();
   const writes = new SlowWrites(50, new BoundedWarnings(logger, testPorts.clock));
   const shared: CallOptions = Object.freeze({ timeoutMs: 5 });
-  assert.is(writes.wants(shared, 0, 49), false);
-  assert.is(writes.wants(shared, 0, 91), true);
-  writes.ended(shared, stages, 91);
+  assert.is(writes.needsTimings(shared, 0, 49), false);
+  assert.is(writes.needsTimings(shared, 0, 91), true);
+  writes.report(shared, stages, 91);
   assert.equal(logger.lines[0]?.facts, {
     ...{ tookMs: 91, waitMs: 1, logMs: 1, majorityMs: 88, applyMs: 1 },
     index: 5,
   });
   const ofDoor: CallOptions = { caller: callerOf('grpc', {}) };
-  writes.ended(ofDoor, stages, 91);
+  writes.report(ofDoor, stages, 91);
   assert.is(ofDoor.stages, stages);
   assert.is(logger.lines.length, 1);
-  assert.is(new SlowWrites(0, new BoundedWarnings(logger, testPorts.clock)).wants(shared, 0, 1e9), false);
+  assert.is(
+    new SlowWrites(0, new BoundedWarnings(logger, testPorts.clock)).needsTimings(shared, 0, 1e9),
+    false,
+  );
 });
 
 test('a follower names the leader, whose log has the stages', () => {

@@ -1,6 +1,6 @@
 /** How busy a node is with its clients, as it tells in its status. */
 import * as assert from 'uvu/assert';
-import { CallActivity, countedBy, timeOf } from '../../src/service/call_activity.ts';
+import { activityCount, activityLatencyMs, CallActivity } from '../../src/service/call_activity.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
 import type { Service, WatchSink } from '../../src/service/service.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
@@ -23,22 +23,22 @@ test('calls are counted by kind, and timed when they succeed', () => {
   call('write', 10);
   call('write', 5_000, new Error('late'));
   call('members', 3);
-  assert.is(countedBy(status(), 'reads'), 100);
-  assert.is(countedBy(status(), 'writes'), 1);
-  assert.is(countedBy(status(), 'failures'), 1);
+  assert.is(activityCount(status(), 'reads'), 100);
+  assert.is(activityCount(status(), 'writes'), 1);
+  assert.is(activityCount(status(), 'failures'), 1);
   const near = (ms: number | undefined, wanted: number): void =>
     assert.ok(ms! >= wanted && ms! < 1.2 * wanted, `${ms} for ${wanted}`);
-  near(timeOf(status(), 'reads', 0.5), 1);
-  near(timeOf(status(), 'reads', 0.99), 200);
-  near(timeOf(status(), 'writes', 0.99), 10);
+  near(activityLatencyMs(status(), 'reads', 0.5), 1);
+  near(activityLatencyMs(status(), 'reads', 0.99), 200);
+  near(activityLatencyMs(status(), 'writes', 0.99), 10);
 });
 
 test('what takes no time, and what takes for ever, has its place', () => {
   const { call, status } = activityAt();
   call('get', 0);
-  assert.is(timeOf(status(), 'reads', 0.99), 0.01);
+  assert.is(activityLatencyMs(status(), 'reads', 0.99), 0.01);
   call('write', 1e9);
-  assert.ok(timeOf(status(), 'writes', 0.5)! > 60_000);
+  assert.ok(activityLatencyMs(status(), 'writes', 0.5)! > 60_000);
 });
 
 test('times are those of the last seconds, counts those since the start', () => {
@@ -46,12 +46,12 @@ test('times are those of the last seconds, counts those since the start', () => 
   call('get', 100);
   time.nowMs += 10_000;
   call('get', 1);
-  assert.ok(timeOf(status(), 'reads', 0.99)! >= 100);
+  assert.ok(activityLatencyMs(status(), 'reads', 0.99)! >= 100);
   time.nowMs += 10_000;
-  assert.ok(timeOf(status(), 'reads', 0.99)! < 2);
+  assert.ok(activityLatencyMs(status(), 'reads', 0.99)! < 2);
   time.nowMs += 60_000;
-  assert.is(timeOf(status(), 'reads', 0.99), undefined);
-  assert.is(countedBy(status(), 'reads'), 2);
+  assert.is(activityLatencyMs(status(), 'reads', 0.99), undefined);
+  assert.is(activityCount(status(), 'reads'), 2);
 });
 
 test('events of watches are counted on their way to the client', async () => {
@@ -67,11 +67,11 @@ test('events of watches are counted on their way to the client', async () => {
     deliver: (batch) => got.push(batch) < 2,
     end: (error) => void got.push(error.message),
   };
-  await activity.around(service).watch({} as never, sink);
+  await activity.wrapService(service).watch({} as never, sink);
   assert.is(told!.deliver({ revision: 1, events: [{}, {}] as never }), true);
   assert.is(told!.deliver({ revision: 2, events: [{}] as never }), false);
   told!.end(new Error('over'));
-  assert.is(countedBy(status(), 'watchEvents'), 3);
+  assert.is(activityCount(status(), 'watchEvents'), 3);
   assert.is(got.length, 3);
 });
 

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { Identity } from '../../src/security/identity.ts';
 import { type Caller, callerOf } from '../../src/service/caller.ts';
-import { CallerRates } from '../../src/service/limits/caller_rates.ts';
+import { CallerRateLimiter } from '../../src/service/limits/caller_rates.ts';
 import { FailedLogins } from '../../src/service/limits/failed_logins.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
 import { test } from '../suite.ts';
@@ -27,10 +27,10 @@ function waitOf(begin: () => void): number {
 
 class Requests {
   nowMs = 1_000;
-  readonly #rates: CallerRates;
+  readonly #rates: CallerRateLimiter;
 
   constructor(userRequestsPerSecond: number, addressRequestsPerSecond: number) {
-    this.#rates = new CallerRates({ userRequestsPerSecond, addressRequestsPerSecond });
+    this.#rates = new CallerRateLimiter({ userRequestsPerSecond, addressRequestsPerSecond });
   }
   /** How many of a hundred are let through. */
   passed(user: string | undefined, address: string | undefined, operation = 'get'): number {

@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { effectiveSettings } from '../../src/cli/config/effective_settings.ts';
 import { environmentSettings, variableOf } from '../../src/cli/config/environment.ts';
+import { settingsAsJson, settingsAsYaml } from '../../src/cli/config/format_settings.ts';
 import { knownSettings } from '../../src/cli/config/known_settings.ts';
-import { settingsAsJson, settingsAsYaml } from '../../src/cli/config/shown_settings.ts';
 import { hideSecrets } from '../../src/cli/hidden_arguments.ts';
 import { parseConfig } from '../../src/config.ts';
 import { KvError } from '../../src/errors.ts';
@@ -51,7 +51,7 @@ test('no secret is printed with the settings in force, wherever it was given', (
   for (const { section, name, value } of marked) {
     // It takes no address with a password: the next test has its error.
     if (name === 'jwks') continue;
-    const file = { settings: { [section]: { [name]: value } }, placeOf: () => 'kvorum.yaml' };
+    const file = { settings: { [section]: { [name]: value } }, locationOf: () => 'kvorum.yaml' };
     for (const source of [file, environmentSettings({ [variableOf(section, name)]: value })]) {
       const settings = effectiveSettings([source]);
       const printed = settingsAsYaml(settings, false) + JSON.stringify(settingsAsJson(settings, true));

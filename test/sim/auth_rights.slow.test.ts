@@ -223,8 +223,8 @@ test('nothing goes through without a right at its moment', async () => {
 test('a store that does not look at rights when it applies is found out', async () => {
   const { apply } = StateMachine.prototype;
   StateMachine.prototype.apply = function (context, command) {
-    const { read, write } = this.auth.rightsOf('');
-    this.auth.rightsOf = () => ({ root: true, read, write });
+    const { read, write } = this.auth.permissionsOf('');
+    this.auth.permissionsOf = () => ({ root: true, read, write });
     try {
       return apply.call(this, context, command);
     } finally {

@@ -7,10 +7,10 @@ import type { StoredRecord } from '../../src/record.ts';
 import {
   describeCommand,
   describeGet,
-  describeGot,
+  describeGetResponse,
   describeResult,
   describeScan,
-  describeScanned,
+  describeScanResponse,
 } from '../../src/sim/timeline/call_text.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { bytes } from '../bytes.ts';
@@ -93,8 +93,8 @@ test('reads and what they found', () => {
     describeGet({ key: key('a'), level: 'linearizable', revision: 0, minRevision: 0 }),
     'get "a" (linearizable)',
   );
-  assert.is(describeGot({ revision: 9, record: undefined }), 'nothing at 9');
-  assert.is(describeGot({ revision: 9, record: record('a', '1') }), '"1" of 7 (version 2), at 9');
+  assert.is(describeGetResponse({ revision: 9, record: undefined }), 'nothing at 9');
+  assert.is(describeGetResponse({ revision: 9, record: record('a', '1') }), '"1" of 7 (version 2), at 9');
   const request = {
     start: key('a'),
     end: key('c'),
@@ -109,9 +109,12 @@ test('reads and what they found', () => {
   assert.is(describeScan(request), 'scan from "a" to "c" (eventual)');
   assert.is(describeScan({ ...request, end: USER_SPACE_END }), 'scan from "a" to the end (eventual)');
   assert.is(describeScan({ ...request, end: undefined }), 'scan from "a" (eventual)');
-  assert.is(describeScanned({ revision: 9, records: [], more: false }), 'nothing, at 9');
+  assert.is(describeScanResponse({ revision: 9, records: [], more: false }), 'nothing, at 9');
   const records = [record('a', '1'), record('b', '2')];
-  assert.is(describeScanned({ revision: 9, records, more: true }), '"a" = "1", "b" = "2" and more, at 9');
+  assert.is(
+    describeScanResponse({ revision: 9, records, more: true }),
+    '"a" = "1", "b" = "2" and more, at 9',
+  );
 });
 
 test('results of commands', () => {

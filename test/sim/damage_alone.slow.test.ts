@@ -1,7 +1,7 @@
 /** A store of one node whose disk is damaged has nobody to ask: it refuses to start, or answers that it cannot tell; it never answers with something else than was written. */
 
 import * as assert from 'uvu/assert';
-import { isDamage, KvError } from '../../src/errors.ts';
+import { isCorruptionError, KvError } from '../../src/errors.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { type DamageStep, damageDisk } from '../../src/sim/faults/disk_damage.ts';
 import { World } from '../../src/sim/world.ts';
@@ -58,7 +58,7 @@ async function outcomeOf(seed: number): Promise<string> {
     try {
       await world.startNode(1);
     } catch (error) {
-      assert.ok(isDamage(error), `${what}: ${String(error)}`);
+      assert.ok(isCorruptionError(error), `${what}: ${String(error)}`);
       return 'refused';
     }
     return readAll(world, written, what);

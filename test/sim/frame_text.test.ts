@@ -5,9 +5,9 @@ import { KvError } from '../../src/errors.ts';
 import type { Message } from '../../src/raft/types.ts';
 import { describeFrame, messageKindOf } from '../../src/sim/timeline/frame_text.ts';
 import {
-  encodeAnswer,
   encodeIntroduction,
   encodeRequest,
+  encodeResponse,
   PEER_WRITE,
   RAFT_PREFIX,
 } from '../../src/wire/peer_codec.ts';
@@ -102,9 +102,9 @@ test('Raft messages tell their kind, term, indexes and entries', () => {
 test('requests between nodes tell what is asked and answered', () => {
   const request = { id: 5, operation: PEER_WRITE, timeoutMs: 10, body: data } as const;
   assert.is(describeFrame(joined(encodeRequest(request))), 'rpc 5: write, 3 bytes');
-  assert.is(describeFrame(joined(encodeAnswer({ id: 5, ok: true, body: data }))), 'rpc 5: answer, 3 bytes');
+  assert.is(describeFrame(joined(encodeResponse({ id: 5, ok: true, body: data }))), 'rpc 5: answer, 3 bytes');
   const error = new KvError('NOT_LEADER', 'ask another');
-  const refused = describeFrame(joined(encodeAnswer({ id: 5, ok: false, error })));
+  const refused = describeFrame(joined(encodeResponse({ id: 5, ok: false, error })));
   assert.is(refused, 'rpc 5: NOT_LEADER');
   assert.is(messageKindOf(refused), 'rpc');
   const introduced = describeFrame(encodeIntroduction('node-1:7000'));

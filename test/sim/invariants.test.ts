@@ -5,13 +5,17 @@ import type { Message } from '../../src/raft/types.ts';
 import type { StoredRecord } from '../../src/record.ts';
 import { AppliedState } from '../../src/sim/invariants/applied_state.ts';
 import { CommittedLog } from '../../src/sim/invariants/committed_log.ts';
-import { damagesOn, describeDamages } from '../../src/sim/invariants/directory_check.ts';
+import { describeDamages, findDamage } from '../../src/sim/invariants/directory_check.ts';
 import { Elections } from '../../src/sim/invariants/elections.ts';
 import { compareStates } from '../../src/sim/invariants/full_state.ts';
-import { OneLife } from '../../src/sim/invariants/one_life.ts';
+import { MonotonicityCheck } from '../../src/sim/invariants/monotonicity_check.ts';
 import { checkQueues } from '../../src/sim/invariants/queue_bounds.ts';
-import { promiseOf } from '../../src/sim/invariants/raft_frames.ts';
-import { checkCommit, checkKept, promiseEntries } from '../../src/sim/invariants/raft_rules.ts';
+import { parseFrameClaim } from '../../src/sim/invariants/raft_frames.ts';
+import {
+  checkAcknowledgedRetained,
+  checkCommit,
+  recordAcknowledgement,
+} from '../../src/sim/invariants/raft_rules.ts';
 import type { Report } from '../../src/sim/invariants/violation.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import type { Engine } from '../../src/storage/engine/engine_port.ts';
@@ -131,16 +135,16 @@ test('commit rule: a leader counts for entries of its own term only', () => {
 test('acknowledged entries stay as long as the leader does', () => {
   const { report, take } = witness();
   const promised = { promisedIn: 0, promisedTo: 0 };
-  checkKept(1, promised, 0, 2, report);
-  promiseEntries(promised, 2, 9);
-  promiseEntries(promised, 2, 5);
-  checkKept(1, promised, 9, 2, report);
-  checkKept(1, promised, 4, 3, report);
+  checkAcknowledgedRetained(1, promised, 0, 2, report);
+  recordAcknowledgement(promised, 2, 9);
+  recordAcknowledgement(promised, 2, 5);
+  checkAcknowledgedRetained(1, promised, 9, 2, report);
+  checkAcknowledgedRetained(1, promised, 4, 3, report);
   assert.equal(take(), []);
-  checkKept(1, promised, 8, 2, report);
+  checkAcknowledgedRetained(1, promised, 8, 2, report);
   assert.equal(take(), ['acknowledged entries stay @1']);
-  promiseEntries(promised, 3, 6);
-  checkKept(1, promised, 6, 3, report);
+  recordAcknowledgement(promised, 3, 6);
+  checkAcknowledgedRetained(1, promised, 6, 3, report);
   assert.equal(take(), []);
 });
 
@@ -175,14 +179,14 @@ test('within a life nothing goes back, and nothing is applied before it is decid
   const { report, take } = witness();
   const now = { term: 2, commitIndex: 5, appliedIndex: 5, revision: 4, compactRevision: 1 };
   for (const name of ['term', 'commitIndex', 'appliedIndex', 'revision', 'compactRevision'] as const) {
-    const life = new OneLife(1, report);
-    life.seen(now);
-    life.seen({ ...now, term: 3, commitIndex: 6 });
+    const life = new MonotonicityCheck(1, report);
+    life.observe(now);
+    life.observe({ ...now, term: 3, commitIndex: 6 });
     assert.equal(take(), []);
-    life.seen({ ...now, term: 3, commitIndex: 6, appliedIndex: 5, [name]: now[name] - 1 });
+    life.observe({ ...now, term: 3, commitIndex: 6, appliedIndex: 5, [name]: now[name] - 1 });
     assert.ok(take().includes('progress @1'), name);
   }
-  new OneLife(1, report).seen({ ...now, appliedIndex: 6 });
+  new MonotonicityCheck(1, report).observe({ ...now, appliedIndex: 6 });
   assert.equal(take(), ['applied before it was decided @1']);
 });
 
@@ -204,7 +208,7 @@ test('a queue beyond its bound', () => {
 test('what a frame promises', () => {
   const base = { from: 2, to: 3, term: 9 };
   const promised = (message: Message) =>
-    promiseOf(new Uint8Array(Buffer.concat([RAFT_PREFIX, ...encodeMessage(message)])));
+    parseFrameClaim(new Uint8Array(Buffer.concat([RAFT_PREFIX, ...encodeMessage(message)])));
   assert.equal(promised({ ...base, type: 'voteRequest', lastIndex: 1, lastTerm: 1, transfer: false }), {
     type: 'vote',
     from: 2,
@@ -235,7 +239,7 @@ test('what a frame promises', () => {
     from: 2,
     term: 9,
   });
-  assert.is(promiseOf(Uint8Array.of(1, 2, 3)), undefined);
+  assert.is(parseFrameClaim(Uint8Array.of(1, 2, 3)), undefined);
 });
 
 const record = (key: string, modRevision: number): StoredRecord => ({
@@ -277,12 +281,12 @@ test('stores that differ in one record', async () => {
 
 test('a directory that is damaged, one that is not there, and one whose identity is gone', async () => {
   const disk = new MemoryDisk();
-  assert.equal(await damagesOn(disk, 'nowhere'), []);
+  assert.equal(await findDamage(disk, 'nowhere'), []);
   await disk.makeDirectory('node-1/log');
-  assert.equal(await damagesOn(disk, 'node-1'), []);
+  assert.equal(await findDamage(disk, 'node-1'), []);
   const file = await disk.open('node-1/log/0000000000000001-00000000.log', 'create');
   await file.write([new Uint8Array(10)], 0);
-  const damages = await damagesOn(disk, 'node-1');
+  const damages = await findDamage(disk, 'node-1');
   assert.is(damages.length, 1);
   assert.match(describeDamages(damages), /node-1: /);
   assert.match(describeDamages(Array(5).fill(damages[0])), /and 2 more/);

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import type { FaultPlan } from '../../src/sim/faults/fault_plan.ts';
-import { readWords, runOne, showRun } from '../../src/sim/main.ts';
+import { parseSimArgs, runOne, showRun } from '../../src/sim/main.ts';
 import { test } from '../suite.ts';
 
 const plan: FaultPlan = {
@@ -18,7 +18,7 @@ test('a run is shown as text and as a page, and is the same run when recorded', 
   try {
     const timeline = join(directory, 't.txt');
     const html = join(directory, 't.html');
-    const words = readWords([
+    const words = parseSimArgs([
       '--ops',
       '80',
       '--nodes',
@@ -48,12 +48,12 @@ test('a run is shown as text and as a page, and is the same run when recorded', 
 test('only one seed can be shrunk or shown', () => {
   for (const word of [['--shrink'], ['--timeline', 'x'], ['--html', 'x']]) {
     assert.throws(
-      () => readWords(['--seeds', '2', ...word]),
+      () => parseSimArgs(['--seeds', '2', ...word]),
       (error: unknown) => error instanceof KvError && error.code === 'INVALID_ARGUMENT',
     );
   }
-  assert.is(readWords(['--shrink']).shrink, true);
-  assert.is(readWords(['--seeds', '2']).shrink, false);
+  assert.is(parseSimArgs(['--shrink']).shrink, true);
+  assert.is(parseSimArgs(['--seeds', '2']).shrink, false);
 });
 
 test.run();

@@ -9,7 +9,7 @@ import {
 } from '../../src/history/guarantees/maintenance_check.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import type { QuotaState } from '../../src/kv/quotas.ts';
-import { QuotaLimitsKept } from '../../src/sim/invariants/quota_rules.ts';
+import { QuotaLimitCheck } from '../../src/sim/invariants/quota_rules.ts';
 import { type RunResult, runSeed } from '../../src/sim/run.ts';
 import { test } from '../suite.ts';
 
@@ -85,14 +85,14 @@ test('nothing is due while the alarm corrupt may be raised', () => {
 test('a limit that is passed is seen, where it was in force all the time', () => {
   const told: string[] = [];
   const look = (...states: Partial<QuotaState>[]): number => {
-    const limits = new QuotaLimitsKept(1, (_, __, message) => void told.push(message));
+    const limits = new QuotaLimitCheck(1, (_, __, message) => void told.push(message));
     told.length = 0;
     const none = { maxBytes: 100, maxKeys: 5, maxRequestsPerSecond: 0, countingFrom: 0, bytes: 90, keys: 5 };
     const prefix = storedKey(new TextEncoder().encode('k/'));
     const list: QuotaState[] = [];
     for (const state of states) {
       list[0] = { ...none, prefix, ...state };
-      limits.look(list);
+      limits.inspect(list);
     }
     return told.length;
   };

@@ -6,8 +6,8 @@ import type { OperationRecord } from '../../src/history/events/observations.ts';
 import { checkCompactions } from '../../src/history/guarantees/compaction_check.ts';
 import { LeaseHistory } from '../../src/history/guarantees/lease_history.ts';
 import { checkNested } from '../../src/history/guarantees/nested_check.ts';
-import { checkRights } from '../../src/history/guarantees/rights_check.ts';
-import { LOAD_PARTS } from '../../src/sim/load/model_choices.ts';
+import { checkPermissions } from '../../src/history/guarantees/permission_check.ts';
+import { LOAD_PARTS } from '../../src/sim/load/model_call_generator.ts';
 import { type RunResult, runSeed } from '../../src/sim/run.ts';
 import { test } from '../suite.ts';
 
@@ -46,7 +46,7 @@ test('a right store passes, and all of it is used', () => {
   const history = historyOf(operations);
   const { judged, undecided } = checkNested(operations, history);
   assert.ok(judged > 20 && undecided < judged / 10, `${judged} judged, ${undecided} undecided`);
-  const { allowed, refused } = checkRights(operations, watchers, history, rights!);
+  const { allowed, refused } = checkPermissions(operations, watchers, history, rights!);
   assert.ok(allowed > 20 && refused > 20, `${allowed} allowed, ${refused} refused`);
   assert.ok(operations.some(({ errorCode }) => errorCode === 'DUPLICATE_KEY'));
 });
@@ -153,12 +153,12 @@ test('what is carried out without a right, or refused in spite of one, is seen',
     ...rights!,
     changes: rights!.changes.filter(({ invokedMs }) => invokedMs > 0).slice(0, 0),
   };
-  assert.ok(checkRights(operations, watchers, history, without).violations.length > 0);
+  assert.ok(checkPermissions(operations, watchers, history, without).violations.length > 0);
   const everything = rights!.changes.filter(({ invokedMs, to }) => invokedMs === 0 && to === 'readwrite');
   const refused = operations.filter(
     ({ client, errorCode }) => rights!.userOf.has(client) && errorCode === 'PERMISSION_DENIED',
   );
-  const found = checkRights(refused, [], history, { ...rights!, changes: everything });
+  const found = checkPermissions(refused, [], history, { ...rights!, changes: everything });
   assert.ok(found.violations.length > 0);
 });
 

@@ -3,7 +3,7 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/errors.ts';
 import { NO_FAULTS } from '../../src/sim/faults/fault_plan.ts';
-import { describeFailure, readWords, runOne } from '../../src/sim/main.ts';
+import { describeFailure, parseSimArgs, runOne } from '../../src/sim/main.ts';
 import { runSeed } from '../../src/sim/run.ts';
 import { runMany, type SeedReport } from '../../src/sim/run_many.ts';
 import { test } from '../suite.ts';
@@ -33,7 +33,7 @@ test('a run that does not end is a failure with all that is needed to do it agai
   assert.is(result.ok, false);
   assert.is(result.failure?.invariant, 'simulation');
   assert.match(result.failure?.message ?? '', /not done after 1000 events/);
-  const text = describeFailure(result, readWords(['--seed', '2', '--ops', '100']));
+  const text = describeFailure(result, parseSimArgs(['--seed', '2', '--ops', '100']));
   assert.match(text, /^seed 2 FAILED: simulation: /);
   assert.match(text, /commit [0-9a-f]{7,}|commit unknown/);
   assert.match(text, /npm run sim -- --seed 2 --ops 100 --nodes 3/);
@@ -41,7 +41,7 @@ test('a run that does not end is a failure with all that is needed to do it agai
 });
 
 test('--twice runs a seed two times', async () => {
-  const words = readWords(['--twice', '--ops', '60', '--nodes', '1']);
+  const words = parseSimArgs(['--twice', '--ops', '60', '--nodes', '1']);
   const result = await runOne(words, 5, NO_FAULTS);
   assert.ok(result.ok, result.failure?.message);
 });
@@ -96,7 +96,7 @@ test('wrong words are refused', () => {
     ['--within', '0'],
   ]) {
     assert.throws(
-      () => readWords(args),
+      () => parseSimArgs(args),
       (error: unknown) => error instanceof KvError && error.code === 'INVALID_ARGUMENT',
       args.join(' '),
     );

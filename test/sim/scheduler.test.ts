@@ -3,7 +3,7 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { Scheduler, SimulationError } from '../../src/sim/core/scheduler.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
-import { MachineClock, SimProcess, WORLD_BEGINS_MS } from '../../src/sim/core/sim_process.ts';
+import { MachineClock, SIM_EPOCH_MS, SimProcess } from '../../src/sim/core/sim_process.ts';
 import { test } from '../suite.ts';
 
 function processOf(scheduler: Scheduler, clock = new MachineClock(scheduler, 1_000)): SimProcess {
@@ -179,10 +179,10 @@ test('clocks: the wall clock jumps and drifts, the monotonic one drifts only, an
   const clock = new MachineClock(scheduler, 1_000);
   const machine = processOf(scheduler, clock);
   await scheduler.drive(async () => {
-    assert.is(clock.wallMs(), WORLD_BEGINS_MS);
+    assert.is(clock.wallMs(), SIM_EPOCH_MS);
     await machine.sleep(100);
     clock.set({ offsetMs: -5_000, rate: 2 });
-    assert.is(clock.wallMs(), WORLD_BEGINS_MS + 100 - 5_000);
+    assert.is(clock.wallMs(), SIM_EPOCH_MS + 100 - 5_000);
     assert.is(clock.monotonicMs(), 1_100);
     await machine.sleep(100);
     assert.is(scheduler.nowMs, 150, 'its hundred milliseconds are fifty of the world');

@@ -6,13 +6,13 @@ import type { TraceEvent } from '../../src/sim/core/trace.ts';
 import { timelineOf } from '../../src/sim/timeline/timeline.ts';
 import { htmlTimeline, pageData } from '../../src/sim/timeline/timeline_html.ts';
 import {
-  lanesIn,
+  axisTicks,
+  layoutLanes,
+  layoutShapes,
   type PageData,
   type PageView,
   shapeAt,
-  shapesIn,
-  ticksIn,
-  zoomed,
+  zoomRange,
 } from '../../src/sim/timeline/timeline_shapes.ts';
 import { test } from '../suite.ts';
 import { eventsOfLife } from './life.ts';
@@ -70,9 +70,9 @@ function view(data: PageData, change: Partial<PageView> = {}): PageView {
 
 test('nodes, messages, calls, faults and the violation are where and what they were', () => {
   const data = pageData(timelineOf(SHORT));
-  const { shapes, leftOut } = shapesIn(data, view(data));
+  const { shapes, leftOut } = layoutShapes(data, view(data));
   assert.is(leftOut, 0);
-  const lanes = new Map(lanesIn(data, new Set()).map((at) => [data.lanes[at.lane]!.name, at]));
+  const lanes = new Map(layoutLanes(data, new Set()).map((at) => [data.lanes[at.lane]!.name, at]));
   const middle = (name: string): number => lanes.get(name)!.topPx + lanes.get(name)!.heightPx / 2;
   const find = (tone: string, form = 'box') =>
     shapes.filter((shape) => shape.tone === tone && shape.form === form && shape.text !== '');
@@ -120,20 +120,20 @@ test('hidden lanes and kinds are not drawn, nor what is out of view', () => {
   const data = pageData(timelineOf(SHORT));
   const append = data.kinds.indexOf('append');
   const arrows = (change: Partial<PageView>): number =>
-    shapesIn(data, view(data, change)).shapes.filter(({ form }) => form === 'arrow').length;
+    layoutShapes(data, view(data, change)).shapes.filter(({ form }) => form === 'arrow').length;
   assert.is(arrows({}), 2);
   assert.is(arrows({ hiddenKinds: new Set([append]) }), 0);
   const node2 = data.lanes.findIndex(({ name }) => name === 'node-2');
   assert.is(arrows({ hiddenLanes: new Set([node2]) }), 0);
   assert.is(arrows({ fromMs: 12, toMs: 15 }), 1, 'a message under way crosses the view');
   assert.is(arrows({ fromMs: 21, toMs: 29 }), 0);
-  const whole = shapesIn(data, view(data)).shapes;
+  const whole = layoutShapes(data, view(data)).shapes;
   for (const { form, x1, x2 } of whole) if (form !== 'note') assert.ok(x1 >= 0 && x1 <= 1_100 && x2 <= 1_100);
 });
 
 test('what the pointer is at: the topmost shape', () => {
   const data = pageData(timelineOf(SHORT));
-  const { shapes } = shapesIn(data, view(data));
+  const { shapes } = layoutShapes(data, view(data));
   const crash = shapes.find(({ tone }) => tone === 'crash')!;
   assert.ok(shapeAt(shapes, crash.x1 + 3, crash.y1 - 3)?.text.includes('crash torn1'));
   const arrow = shapes.find(({ form, tone }) => form === 'arrow' && tone === 'append')!;
@@ -145,18 +145,18 @@ test('what the pointer is at: the topmost shape', () => {
 });
 
 test('the axis and zooming', () => {
-  assert.equal(ticksIn(0, 100), [0, 20, 40, 60, 80, 100]);
-  assert.equal(ticksIn(1_001.6, 1_005.4), [1_002, 1_002.5, 1_003, 1_003.5, 1_004, 1_004.5, 1_005]);
+  assert.equal(axisTicks(0, 100), [0, 20, 40, 60, 80, 100]);
+  assert.equal(axisTicks(1_001.6, 1_005.4), [1_002, 1_002.5, 1_003, 1_003.5, 1_004, 1_004.5, 1_005]);
   const data = pageData(timelineOf(SHORT));
-  assert.equal(zoomed(data, 0, 100, 50, 0.5), [25, 75]);
-  assert.equal(zoomed(data, 25, 75, 50, 8), [0, 100], 'never more than the run');
-  assert.equal(zoomed(data, 90, 110, 90, 1), [80, 100], 'never beyond its end');
+  assert.equal(zoomRange(data, 0, 100, 50, 0.5), [25, 75]);
+  assert.equal(zoomRange(data, 25, 75, 50, 8), [0, 100], 'never more than the run');
+  assert.equal(zoomRange(data, 90, 110, 90, 1), [80, 100], 'never beyond its end');
   fc.assert(
     fc.property(
       fc.double({ min: 0, max: 100, noNaN: true }),
       fc.double({ min: 0.01, max: 50, noNaN: true }),
       (at, factor) => {
-        const [from, to] = zoomed(data, 20, 70, at, factor);
+        const [from, to] = zoomRange(data, 20, 70, at, factor);
         assert.ok(from >= 0 && to <= 100.001 && to > from);
       },
     ),
@@ -178,12 +178,12 @@ function crowd(count: number): TraceEvent[] {
 
 test('50,000 events: a view draws a bounded part of them, and never hides losses behind others', () => {
   const data = pageData(timelineOf(crowd(25_000)));
-  const { shapes, leftOut } = shapesIn(data, view(data, { maxArrows: 1_000 }));
+  const { shapes, leftOut } = layoutShapes(data, view(data, { maxArrows: 1_000 }));
   const arrows = shapes.filter(({ form }) => form === 'arrow');
   assert.is(arrows.length, 1_000);
   assert.is(leftOut, 24_000);
   assert.is(shapes.filter(({ form }) => form === 'cross').length, 250);
-  const near = shapesIn(data, view(data, { fromMs: 1_000, toMs: 1_100 }));
+  const near = layoutShapes(data, view(data, { fromMs: 1_000, toMs: 1_100 }));
   assert.is(near.leftOut, 0);
   assert.is(near.shapes.filter(({ form }) => form === 'arrow').length, 101);
 });
@@ -365,7 +365,7 @@ test('the script draws, zooms, moves, filters, finds and tells', () => {
   page.draw();
 
   const data = dataOf(htmlTimeline(SHORT));
-  const { shapes } = shapesIn(data, view(data, { widthPx: 1_000, leftPx: 96 }));
+  const { shapes } = layoutShapes(data, view(data, { widthPx: 1_000, leftPx: 96 }));
   const crash = shapes.find(({ tone }) => tone === 'crash')!;
   canvas.emit('pointermove', { offsetX: crash.x1, offsetY: crash.y1 });
   assert.is(page.get('tip').hidden, false);

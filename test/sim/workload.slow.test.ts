@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/config.ts';
 import { EventHistory } from '../../src/history/events/event_history.ts';
 import { checkWatches } from '../../src/history/guarantees/watch_check.ts';
-import { WORLD_BEGINS_MS } from '../../src/sim/core/sim_process.ts';
+import { SIM_EPOCH_MS } from '../../src/sim/core/sim_process.ts';
 import { judge } from '../../src/sim/judge.ts';
 import { type ClientRecorder, Recorder } from '../../src/sim/load/recorder.ts';
 import { tokenOf, valueBytes, valueToken } from '../../src/sim/load/values.ts';
@@ -44,7 +44,7 @@ async function runWorkload(
       await troubled;
       return workload.settle();
     });
-    const clocks = [1, 2, 3].map((node) => ({ node, fromMs: -1, offsetMs: WORLD_BEGINS_MS, rate: 1 }));
+    const clocks = [1, 2, 3].map((node) => ({ node, fromMs: -1, offsetMs: SIM_EPOCH_MS, rate: 1 }));
     const disturbances = trouble === undefined ? [] : [{ fromMs: 0, toMs: Number.POSITIVE_INFINITY }];
     const violations = judge(workload.recorder, {
       mustReach,

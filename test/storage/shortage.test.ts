@@ -1,6 +1,6 @@
 /** Calls that fail for want of descriptors, memory or threads are tried again; nothing else is, and a sync never. */
 import * as assert from 'uvu/assert';
-import { patiently } from '../../src/storage/disk/shortage.ts';
+import { retryOnShortage } from '../../src/storage/disk/shortage.ts';
 import { test } from '../suite.ts';
 
 function failure(code: string, syscall = 'open'): Error {
@@ -27,7 +27,7 @@ async function outcomeOf(errors: readonly Error[], lasts = false): Promise<Outco
   const wait = async (ms: number): Promise<void> => {
     waitedMs += ms;
   };
-  const result = await patiently(run, { wait, warn: (message) => warnings.push(message) }).catch(
+  const result = await retryOnShortage(run, { wait, warn: (message) => warnings.push(message) }).catch(
     (error: unknown) => error,
   );
   return { result, calls, waitedMs, warnings };

@@ -244,7 +244,7 @@ test('a finished snapshot that is damaged is sent once, and thrown away when it 
   const disk = new MemoryDisk();
   const store = await open(disk);
   const reasons: unknown[] = [];
-  store.onThrownAway = (error) => reasons.push(error);
+  store.onDiscarded = (error) => reasons.push(error);
   const { path, index, sizeBytes } = await store.create(viewAt(7));
   const whole = bytesOfSnapshot(store, index);
   bytesOfSnapshot(store, index);

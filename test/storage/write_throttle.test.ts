@@ -39,7 +39,7 @@ test('the rate follows what drains and falls with the pressure; waits stay short
   let before = Number.POSITIVE_INFINITY;
   for (const pressure of [0.1, 0.5, 0.9, 1]) {
     const throttle = new WriteThrottle();
-    for (let i = 0; i < 50; i++) throttle.drained(50_000_000, 1000);
+    for (let i = 0; i < 50; i++) throttle.recordFlush(50_000_000, 1000);
     throttle.update(pressure, 0);
     const { bytes, longestMs } = write(throttle, 0, 1000, 1024);
     assert.ok(bytes < before, `${bytes} bytes at pressure ${pressure}`);
@@ -61,7 +61,7 @@ test('a large write is let in and paid for afterwards, in waits of bounded lengt
 
 test('what was written without asking is paid for within about a second, however much it was', () => {
   const throttle = new WriteThrottle();
-  for (let i = 0; i < 50; i++) throttle.drained(1_000_000, 1000);
+  for (let i = 0; i < 50; i++) throttle.recordFlush(1_000_000, 1000);
   throttle.update(1, 0);
   throttle.spend(1_000_000_000);
   assert.is(throttle.delayMs(0), 20);

@@ -2,11 +2,16 @@
 import { Worker } from 'node:worker_threads';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { ByteRing, RING_WORDS_BYTES } from '../../src/threads/byte_ring.ts';
+import { ByteRing, RING_COUNTERS_BYTES } from '../../src/threads/byte_ring.ts';
 import { test } from '../suite.ts';
 
 function ring(sizeBytes: number): ByteRing {
-  return new ByteRing(new SharedArrayBuffer(RING_WORDS_BYTES + sizeBytes), 0, RING_WORDS_BYTES, sizeBytes);
+  return new ByteRing(
+    new SharedArrayBuffer(RING_COUNTERS_BYTES + sizeBytes),
+    0,
+    RING_COUNTERS_BYTES,
+    sizeBytes,
+  );
 }
 
 test('frames come out as they went in, or are refused for want of room', () => {
@@ -22,7 +27,7 @@ test('frames come out as they went in, or are refused for want of room', () => {
       for (const { push, bytes } of steps) {
         if (push) {
           kind++;
-          const promised = subject.hasRoom(bytes.length);
+          const promised = subject.hasCapacity(bytes.length);
           const taken = subject.push(kind, kind * 3, bytes);
           assert.is(taken, promised);
           if (model.length === 0) assert.ok(taken, 'an empty ring takes what is no larger than the promise');
@@ -43,11 +48,11 @@ test('frames come out as they went in, or are refused for want of room', () => {
 });
 
 test('the counters go round', () => {
-  const buffer = new SharedArrayBuffer(RING_WORDS_BYTES + 256);
+  const buffer = new SharedArrayBuffer(RING_COUNTERS_BYTES + 256);
   const words = new Int32Array(buffer);
   words[0] = -64;
-  words[RING_WORDS_BYTES / 8] = -64;
-  const subject = new ByteRing(buffer, 0, RING_WORDS_BYTES, 256);
+  words[RING_COUNTERS_BYTES / 8] = -64;
+  const subject = new ByteRing(buffer, 0, RING_COUNTERS_BYTES, 256);
   for (let i = 0; i < 20; i++) {
     assert.ok(subject.push(1, i, Uint8Array.of(i, i, i)));
     assert.ok(subject.next());
@@ -69,10 +74,10 @@ test('a payload up to the promised size fits an empty ring wherever its end is; 
     assert.is(subject.payload.length, largest.length);
     subject.release();
   }
-  const buffer = new SharedArrayBuffer(RING_WORDS_BYTES + 64);
-  const damaged = new ByteRing(buffer, 0, RING_WORDS_BYTES, 64);
+  const buffer = new SharedArrayBuffer(RING_COUNTERS_BYTES + 64);
+  const damaged = new ByteRing(buffer, 0, RING_COUNTERS_BYTES, 64);
   damaged.push(1, 1, new Uint8Array(4));
-  new Int32Array(buffer)[RING_WORDS_BYTES / 4] = 1000;
+  new Int32Array(buffer)[RING_COUNTERS_BYTES / 4] = 1000;
   assert.throws(() => damaged.next(), /a frame of 1000 bytes/);
 });
 
@@ -87,7 +92,7 @@ for (let i = 0; i < workerData.frames; ) {
 `;
 
 test('one thread puts in while another takes out', async () => {
-  const buffer = new SharedArrayBuffer(RING_WORDS_BYTES + 4096);
+  const buffer = new SharedArrayBuffer(RING_COUNTERS_BYTES + 4096);
   const frames = 20_000;
   const module = new URL('../../src/threads/byte_ring.js', import.meta.url).href;
   const worker = new Worker(new URL(`data:text/javascript,${encodeURIComponent(PUTTER)}`), {
@@ -97,7 +102,7 @@ test('one thread puts in while another takes out', async () => {
   worker.on('error', (error) => {
     failure = error;
   });
-  const subject = new ByteRing(buffer, 0, RING_WORDS_BYTES, 4096);
+  const subject = new ByteRing(buffer, 0, RING_COUNTERS_BYTES, 4096);
   for (let i = 0; i < frames; ) {
     if (failure !== undefined) throw failure;
     if (!subject.next()) {

@@ -42,10 +42,10 @@ function lab(service: Partial<Service> = {}): Lab {
   };
   const state = { closed: false, told: 0 };
   const client = new MailboxClient(handle, clock, () => state.closed);
-  port2.on('message', (message: unknown) => client.take(message));
+  port2.on('message', (message: unknown) => client.handleMessage(message));
   const whole = { ...NO_SERVICE, ...service } as Partial<Service> as Service;
   const server = new MailboxServer(new Mailbox(buffer), port1, whole, () => state.told++);
-  port1.on('message', (message: unknown) => server.take(message));
+  port1.on('message', (message: unknown) => server.handleMessage(message));
   return {
     client,
     server,

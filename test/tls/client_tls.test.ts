@@ -39,7 +39,7 @@ test('settings that protect less than they seem to are refused', async () => {
 
 test('true and false mean yes and no', () => {
   const { config } = effectiveSettings([
-    { settings: { door: { insecure: true }, tls: { clientCertAuth: false } }, placeOf: () => 'a file' },
+    { settings: { door: { insecure: true }, tls: { clientCertAuth: false } }, locationOf: () => 'a file' },
     environmentSettings({ KVORUM_TLS_CLIENT_CERT_AUTH: 'true' }),
   ]);
   assert.is(config.server.insecure, 'yes');

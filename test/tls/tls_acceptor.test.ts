@@ -31,10 +31,10 @@ const acceptorOf = (plain: boolean): TlsAcceptor =>
     handshakeTimeoutMs: 1_000,
     protocols: ['h2', 'http/1.1'],
     accept,
-    refused: (reason) => refusals.push(reason),
+    onRejected: (reason) => refusals.push(reason),
   });
 const [both, only] = [acceptorOf(true), acceptorOf(false)];
-const listener = createServer((socket) => (takesPlain ? both : only).take(socket));
+const listener = createServer((socket) => (takesPlain ? both : only).handleConnection(socket));
 listener.listen(0, '127.0.0.1');
 await once(listener, 'listening');
 const { port } = listener.address() as AddressInfo;

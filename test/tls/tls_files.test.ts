@@ -2,7 +2,7 @@
 import { chmodSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { readTlsFiles, type TlsFiles, versionOf } from '../../src/tls/tls_files.ts';
+import { filesVersion, readTlsFiles, type TlsFiles } from '../../src/tls/tls_files.ts';
 import { testCertificates } from '../certificates.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
@@ -60,10 +60,10 @@ test('a key that others can read is refused', async () => {
 
 test('a version tells whether a file was replaced', () => {
   const caFile = fileOf('changing.pem', ca.certificatePem);
-  const before = versionOf({ caFile });
-  assert.is(versionOf({ caFile }), before);
+  const before = filesVersion({ caFile });
+  assert.is(filesVersion({ caFile }), before);
   writeFileSync(caFile, ca.certificatePem + server.certificatePem);
-  assert.is.not(versionOf({ caFile }), before);
+  assert.is.not(filesVersion({ caFile }), before);
 });
 
 test.after(() => certificates.remove());

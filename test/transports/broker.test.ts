@@ -1,6 +1,6 @@
 /** The way over NATS against the simulated message broker: the suite that all transports run, in virtual time that passes as the suite waits. */
 import type { SimProcess } from '../../src/sim/core/sim_process.ts';
-import { NatsWay } from '../../transports/nats.ts';
+import { NatsConnector } from '../../transports/nats.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { BrokerLab } from '../sim/broker_lab.ts';
 import { test } from '../suite.ts';
@@ -30,7 +30,7 @@ transportConformance(test, async (options) => {
       processes.set(id, process);
       const { ports } = process;
       const name = names.get(id) ?? `node-${id}`;
-      const ways = [new NatsWay({ bus: broker.bus(process), cluster: 'test', name, ports })];
+      const ways = [new NatsConnector({ bus: broker.bus(process), cluster: 'test', name, ports })];
       const transport = new StreamTransport({ ...QUICK, ...options, id, ports, ways });
       created.push(transport);
       return transport;

@@ -6,9 +6,9 @@ import * as assert from 'uvu/assert';
 import { messageOf } from '../../src/errors.ts';
 import type { SimProcess } from '../../src/sim/core/sim_process.ts';
 import type { MessageBroker } from '../../src/sim/machines/message_broker.ts';
-import { NatsWay } from '../../transports/nats.ts';
+import type { PeerConnector } from '../../transports/connector.ts';
+import { NatsConnector } from '../../transports/nats.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
-import type { PeerWay } from '../../transports/way.ts';
 import { firstSeed } from '../budget.ts';
 import { BrokerLab } from '../sim/broker_lab.ts';
 import { test } from '../suite.ts';
@@ -24,7 +24,7 @@ const hostOf = (id: number): string => `node-${id}`;
 const bestPlaceOf = (id: number): string => `${hostOf(id)}:1`;
 
 /** A way over a broker that has addresses like TCP. */
-function betterWay(way: NatsWay, id: number): PeerWay {
+function betterWay(way: NatsConnector, id: number): PeerConnector {
   return {
     scheme: 'tcp',
     dial: (address, ready) => way.dial(`nats://${address.replace(/:1$/, '')}`, ready),
@@ -58,7 +58,7 @@ class Cluster {
     const process = this.lab.process(hostOf(id));
     const { ports } = process;
     const [better, other] = this.brokers.map(
-      (broker) => new NatsWay({ bus: broker.bus(process), cluster: 'test', name: hostOf(id), ports }),
+      (broker) => new NatsConnector({ bus: broker.bus(process), cluster: 'test', name: hostOf(id), ports }),
     );
     const transport = new StreamTransport({
       id,

@@ -3,7 +3,7 @@
 
 import { NatsBus } from '../../src/nats/nats_bus.ts';
 import { realPorts } from '../../src/real_ports.ts';
-import { NatsWay } from '../../transports/nats.ts';
+import { NatsConnector } from '../../transports/nats.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { requireBinaries } from '../binaries.ts';
 import { NatsServer } from '../nats/nats_server.ts';
@@ -37,7 +37,7 @@ if (binaries !== undefined) {
         const ports = realPorts();
         const name = names.get(id) ?? `node-${id}`;
         const bus = new NatsBus({ servers: [proxies[id - 1]!.address], name, ports });
-        const ways = [new NatsWay({ bus, cluster, name, ports })];
+        const ways = [new NatsConnector({ bus, cluster, name, ports })];
         const transport = new StreamTransport({ ...QUICK, ...options, id, ports, ways });
         created.push({ bus, transport });
         return transport;

@@ -2,9 +2,9 @@
 import { X509Certificate } from 'node:crypto';
 import * as assert from 'uvu/assert';
 import type { CertificateOptions } from '../../src/certificates/authority.ts';
-import { certificateObjection, type PeerCertificateRules } from '../../transports/peer_certificate.ts';
+import type { PeerClaim } from '../../transports/connector.ts';
+import { checkPeerCertificate, type PeerCertificateRules } from '../../transports/peer_certificate.ts';
 import { FIRST_PROBE_ID } from '../../transports/probe.ts';
-import type { PeerClaim } from '../../transports/way.ts';
 import { testCertificates } from '../certificates.ts';
 import { test } from '../suite.ts';
 
@@ -19,7 +19,7 @@ const objection = (
   rules: Partial<PeerCertificateRules> = {},
   invalid?: string,
 ): string | undefined =>
-  certificateObjection({ certificate, invalid }, claim, { cluster: 'main', ...rules })?.message;
+  checkPeerCertificate({ certificate, invalid }, claim, { cluster: 'main', ...rules })?.message;
 
 const at = (id: number, ...places: string[]): PeerClaim => ({ id, places });
 

@@ -4,7 +4,7 @@ import { parseAddress } from '../../src/foundation/address.ts';
 import { FrameDecoder } from '../../src/wire/bytes/frame.ts';
 import type { PeerEvent, StreamTransportOptions } from '../../transports/stream_options.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
-import { TcpWay, type TcpWayOptions } from '../../transports/tcp.ts';
+import { TcpConnector, type TcpConnectorOptions } from '../../transports/tcp.ts';
 import { testPorts } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 import { TestNode } from './conformance.ts';
@@ -18,11 +18,11 @@ export const QUICK = {
   refusedRetryMs: 50,
 } as const;
 
-export type TcpOptions = Omit<StreamTransportOptions, 'ways'> & TcpWayOptions;
+export type TcpOptions = Omit<StreamTransportOptions, 'ways'> & TcpConnectorOptions;
 
 /** A transport whose only way is TCP. */
 export function tcpTransport({ listen, advertise, sockets, ...options }: TcpOptions): StreamTransport {
-  return new StreamTransport({ ...options, ways: [new TcpWay({ listen, advertise, sockets })] });
+  return new StreamTransport({ ...options, ways: [new TcpConnector({ listen, advertise, sockets })] });
 }
 
 type AddTest = (name: string, run: () => Promise<void>) => void;

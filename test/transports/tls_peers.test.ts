@@ -43,7 +43,7 @@ test.after(() => {
 
 const scenario = scenariosOf(test);
 const tls = (lab: Lab, id: number, files: CertificateFiles, options: Partial<TlsNodeOptions> = {}) =>
-  lab.node(id, { sockets: tlsSockets(files, { ca, ...options }), betterWayMs: 30 });
+  lab.node(id, { sockets: tlsSockets(files, { ca, ...options }), preferredEndpointRetryMs: 30 });
 
 /** What the dialing and the accepting end have to say of a refusal. */
 function refusals(lab: Lab): { dialer: string; acceptor: string } {

@@ -6,7 +6,7 @@ import { until } from '../waiting.ts';
 import { type Lab, scenariosOf } from './tcp_lab.ts';
 
 const scenario = scenariosOf(test);
-const QUICKLY = { betterWayMs: 50 };
+const QUICKLY = { preferredEndpointRetryMs: 50 };
 
 /** A peer behind two proxies, and a node that knows them as `best` and `second`. */
 async function peerAtTwoPlaces(lab: Lab) {

@@ -4,12 +4,12 @@ import * as assert from 'uvu/assert';
 import type { Command, PlainCommand } from '../../src/kv/model/command.ts';
 import type { StateMachineLimits } from '../../src/kv/model/limits.ts';
 import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
-import { EntryBuilder, EntryReader, SingleEntry } from '../../src/wire/commands/entry_codec.ts';
+import { EntryBuilder, EntryReader, SingleCommandEntry } from '../../src/wire/commands/entry_codec.ts';
 import {
   decodeLimits,
   dependsOnLimits,
   encodeLimits,
-  namesLimits,
+  isLimitsRecord,
 } from '../../src/wire/commands/entry_limits.ts';
 import { encodeState } from '../../src/wire/state_codec.ts';
 import { LIMITS, NO_ID, put, Store, write } from '../kv/commands.ts';
@@ -56,7 +56,7 @@ test('limits come back as they were written, and hold for the commands after the
   fc.assert(
     fc.property(limits, (given) => {
       const bytes = encodeLimits(given);
-      assert.ok(namesLimits(bytes, 0, bytes.length));
+      assert.ok(isLimitsRecord(bytes, 0, bytes.length));
       assert.equal(decodeLimits(bytes, 0, bytes.length), given);
       const builder = new EntryBuilder();
       for (const one of [command, bytes, command, command]) builder.add(one);
@@ -66,7 +66,7 @@ test('limits come back as they were written, and hold for the commands after the
         assert.equal(Uint8Array.from(reader.command()), command);
       assert.equal(found, [undefined, given, given]);
 
-      const single = new SingleEntry(500);
+      const single = new SingleCommandEntry(500);
       const at = single.begin(command.length, 5, bytes);
       single.bytes.set(command, at);
       const alone = new EntryReader(single.end(at + command.length));

@@ -6,7 +6,7 @@ import {
   FRAME_HEADER_BYTES,
   FrameDecoder,
   FrameWriter,
-  GATHER_COPY_BYTES,
+  MAX_COALESCED_PART_BYTES,
   type WritableSocket,
 } from '../../src/wire/bytes/frame.ts';
 import { codeOfSync } from '../outcomes.ts';
@@ -174,7 +174,7 @@ test('what a writer writes, a decoder reads, for any mix of small and large part
   const part = fc.oneof(
     fc.uint8Array({ maxLength: 50 }),
     fc
-      .integer({ min: GATHER_COPY_BYTES - 2, max: GATHER_COPY_BYTES + 2 })
+      .integer({ min: MAX_COALESCED_PART_BYTES - 2, max: MAX_COALESCED_PART_BYTES + 2 })
       .map((n) => new Uint8Array(n).fill(n)),
   );
   fc.assert(
@@ -208,7 +208,7 @@ test('the frames of one turn leave in one write; large parts are not copied', ()
   assert.is(writer.queuedBytes, 100 * 28);
   endTurn();
   assert.is(socket.writes.length, 1);
-  const large = Buffer.alloc(GATHER_COPY_BYTES + 1);
+  const large = Buffer.alloc(MAX_COALESCED_PART_BYTES + 1);
   writer.writeFrame([Buffer.from('head'), large, Buffer.from('tail')]);
   writer.flush();
   endTurn();

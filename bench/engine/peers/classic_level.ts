@@ -3,8 +3,8 @@
  * Larger files, write buffer and cache performed best among the settings tried, including the defaults.
  */
 import { ClassicLevel } from 'classic-level';
-import type { Data } from '../data.ts';
-import { type Durability, type EngineStore, inFlight, mustBeAbsent, type Totals } from '../peer.ts';
+import type { Dataset } from '../data.ts';
+import { assertAbsent, type Durability, type EngineStore, inFlight, type ScanTotals } from '../peer.ts';
 
 const MIB = 1024 * 1024;
 const LOAD_BATCH = 1_000;
@@ -33,12 +33,12 @@ export async function openClassicLevelDatabase(
 export async function openClassicLevel(
   directory: string,
   durability: Durability,
-  data: Data,
+  data: Dataset,
 ): Promise<EngineStore> {
   const database = await openClassicLevelDatabase(directory, false);
   const sync = durability === 'fsync';
   const { keys } = data;
-  const batchOf = (from: Data, start: number, end: number): Promise<void> => {
+  const writeBatch = (from: Dataset, start: number, end: number): Promise<void> => {
     const operations: { type: 'put'; key: Uint8Array; value: Uint8Array }[] = [];
     for (let n = start; n < end; n++)
       operations.push({ type: 'put', key: from.keys.at(n), value: from.valueOf(n) });
@@ -55,11 +55,11 @@ export async function openClassicLevel(
     getNote: 'getSync',
     getAbsent: (absent) => ({
       kind: 'now',
-      run: (n) => mustBeAbsent(database.getSync(absent.keys.at(n))),
+      run: (n) => assertAbsent(database.getSync(absent.keys.at(n))),
     }),
-    batch: (size) => ({ kind: 'promise', run: (n) => batchOf(data, n * size, (n + 1) * size) }),
+    batch: (size) => ({ kind: 'promise', run: (n) => writeBatch(data, n * size, (n + 1) * size) }),
     batchNote: 'await batch',
-    async scan(): Promise<Totals> {
+    async scan(): Promise<ScanTotals> {
       let entries = 0;
       let bytes = 0;
       const iterator = database.iterator({ highWaterMarkBytes: 4 * MIB });
@@ -75,7 +75,7 @@ export async function openClassicLevel(
     load: (sorted) => {
       const { count } = sorted.keys;
       return inFlight(Math.ceil(count / LOAD_BATCH), LOADS_IN_FLIGHT, (i) =>
-        batchOf(sorted, i * LOAD_BATCH, Math.min((i + 1) * LOAD_BATCH, count)),
+        writeBatch(sorted, i * LOAD_BATCH, Math.min((i + 1) * LOAD_BATCH, count)),
       );
     },
     loadNote: `batches of ${LOAD_BATCH}, ${LOADS_IN_FLIGHT} in flight`,

@@ -2,19 +2,23 @@
  * A baseline without persistence: a JavaScript Map that copies values in and out. The measurement includes
  * converting the byte keys to strings.
  */
-import type { Data } from '../data.ts';
-import { type EngineStore, mustBeAbsent, type Totals } from '../peer.ts';
+import type { Dataset } from '../data.ts';
+import { assertAbsent, type EngineStore, type ScanTotals } from '../peer.ts';
 
 /** Contents of the most recently closed store, by directory, so that reopening restores them. */
 const closed = new Map<string, Map<string, Buffer>>();
 
-export async function openJsMap(directory: string, _durability: unknown, data: Data): Promise<EngineStore> {
+export async function openJsMap(
+  directory: string,
+  _durability: unknown,
+  data: Dataset,
+): Promise<EngineStore> {
   const map = closed.get(directory) ?? new Map<string, Buffer>();
   closed.clear();
-  const put = (from: Data, n: number): void => {
+  const put = (from: Dataset, n: number): void => {
     map.set(from.keys.at(n).toString('latin1'), Buffer.from(from.valueOf(n)));
   };
-  const get = (from: Data, n: number): Buffer | undefined => {
+  const get = (from: Dataset, n: number): Buffer | undefined => {
     const value = map.get(from.keys.at(n).toString('latin1'));
     return value === undefined ? undefined : Buffer.from(value);
   };
@@ -22,7 +26,7 @@ export async function openJsMap(directory: string, _durability: unknown, data: D
     puts: [{ note: 'set, in memory only', operation: { kind: 'now', run: (n) => put(data, n) } }],
     get: { kind: 'now', run: (n) => data.check(n, get(data, n)) },
     getNote: 'get and copy',
-    getAbsent: (absent) => ({ kind: 'now', run: (n) => mustBeAbsent(get(absent, n)) }),
+    getAbsent: (absent) => ({ kind: 'now', run: (n) => assertAbsent(get(absent, n)) }),
     batch: (size) => ({
       kind: 'now',
       run(n) {
@@ -30,7 +34,7 @@ export async function openJsMap(directory: string, _durability: unknown, data: D
       },
     }),
     batchNote: 'a loop',
-    async scan(): Promise<Totals> {
+    async scan(): Promise<ScanTotals> {
       let entries = 0;
       let bytes = 0;
       for (const key of [...map.keys()].sort()) {
@@ -39,7 +43,7 @@ export async function openJsMap(directory: string, _durability: unknown, data: D
       }
       return { entries, bytes };
     },
-    async load(sorted: Data): Promise<void> {
+    async load(sorted: Dataset): Promise<void> {
       for (let n = 0; n < sorted.keys.count; n++) put(sorted, n);
     },
     loadNote: 'a loop',

@@ -5,14 +5,14 @@
 
 import { z } from 'zod';
 import { type ConfigInput, open } from '../../../src/index.ts';
-import type { Data } from '../data.ts';
+import type { Dataset } from '../data.ts';
 import {
+  assertAbsent,
   type Durability,
   type EngineStore,
   inFlight,
   LOAD_BATCH,
-  mustBeAbsent,
-  type Totals,
+  type ScanTotals,
 } from '../peer.ts';
 
 const LOADS_IN_FLIGHT = 1;
@@ -30,11 +30,11 @@ export function kvorumConfig(durability: Durability): ConfigInput {
 export async function openKvorum(
   directory: string,
   durability: Durability,
-  data: Data,
+  data: Dataset,
 ): Promise<EngineStore> {
   const store = await open({ path: directory, config: kvorumConfig(durability) });
   const { keys } = data;
-  const batchOf = (from: Data, start: number, end: number): Promise<unknown> => {
+  const writeBatch = (from: Dataset, start: number, end: number): Promise<unknown> => {
     const operations: { type: 'put'; key: Uint8Array; value: Uint8Array }[] = [];
     for (let n = start; n < end; n++)
       operations.push({ type: 'put', key: from.keys.at(n), value: from.valueOf(n) });
@@ -52,11 +52,11 @@ export async function openKvorum(
     getAbsent: (absent) => ({
       kind: 'read',
       run: (n) => store.get(absent.keys.at(n)),
-      check: (_n, answer) => mustBeAbsent(answer),
+      check: (_n, answer) => assertAbsent(answer),
     }),
-    batch: (size) => ({ kind: 'promise', run: (n) => batchOf(data, n * size, (n + 1) * size) }),
+    batch: (size) => ({ kind: 'promise', run: (n) => writeBatch(data, n * size, (n + 1) * size) }),
     batchNote: 'await batch',
-    async scan(): Promise<Totals> {
+    async scan(): Promise<ScanTotals> {
       let entries = 0;
       let bytes = 0;
       for await (const { key, value } of store.scan()) {
@@ -68,7 +68,7 @@ export async function openKvorum(
     load: (sorted) => {
       const { count } = sorted.keys;
       return inFlight(Math.ceil(count / LOAD_BATCH), LOADS_IN_FLIGHT, (i) =>
-        batchOf(sorted, i * LOAD_BATCH, Math.min((i + 1) * LOAD_BATCH, count)),
+        writeBatch(sorted, i * LOAD_BATCH, Math.min((i + 1) * LOAD_BATCH, count)),
       );
     },
     loadNote: `batches of ${LOAD_BATCH}, ${LOADS_IN_FLIGHT} in flight`,

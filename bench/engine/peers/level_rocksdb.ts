@@ -4,8 +4,8 @@
  * can crash the process, so the parent probes it first.
  */
 import { z } from 'zod';
-import type { Data } from '../data.ts';
-import { type Durability, type EngineStore, inFlight, mustBeAbsent, type Totals } from '../peer.ts';
+import type { Dataset } from '../data.ts';
+import { assertAbsent, type Durability, type EngineStore, inFlight, type ScanTotals } from '../peer.ts';
 
 const MIB = 1024 * 1024;
 const LOAD_BATCH = 1_000;
@@ -61,7 +61,7 @@ async function openDatabase(directory: string): Promise<Database> {
   });
 }
 
-async function getOrNothing(database: Database, key: Uint8Array): Promise<Buffer | undefined> {
+async function getOrUndefined(database: Database, key: Uint8Array): Promise<Buffer | undefined> {
   try {
     return await database.get(key);
   } catch (error) {
@@ -71,7 +71,7 @@ async function getOrNothing(database: Database, key: Uint8Array): Promise<Buffer
 }
 
 /** Scans the whole database. It uses callbacks because most rows come straight from the read-ahead buffer. */
-function scanDatabase(database: Database): Promise<Totals> {
+function scanDatabase(database: Database): Promise<ScanTotals> {
   const iterator = database.iterator({ highWaterMark: 4 * MIB });
   let entries = 0;
   let bytes = 0;
@@ -92,12 +92,12 @@ function scanDatabase(database: Database): Promise<Totals> {
 export async function openLevelRocksDb(
   directory: string,
   durability: Durability,
-  data: Data,
+  data: Dataset,
 ): Promise<EngineStore> {
   const database = await openDatabase(directory);
   const options = { sync: durability === 'fsync' };
   const { keys } = data;
-  const batchOf = (from: Data, start: number, end: number): Promise<void> => {
+  const writeBatch = (from: Dataset, start: number, end: number): Promise<void> => {
     const operations: PutOperation[] = [];
     for (let n = start; n < end; n++)
       operations.push({ type: 'put', key: from.keys.at(n), value: from.valueOf(n) });
@@ -114,16 +114,16 @@ export async function openLevelRocksDb(
     getNote: 'await get',
     getAbsent: (absent) => ({
       kind: 'read',
-      run: (n) => getOrNothing(database, absent.keys.at(n)),
-      check: (_n, answer) => mustBeAbsent(answer),
+      run: (n) => getOrUndefined(database, absent.keys.at(n)),
+      check: (_n, answer) => assertAbsent(answer),
     }),
-    batch: (size) => ({ kind: 'promise', run: (n) => batchOf(data, n * size, (n + 1) * size) }),
+    batch: (size) => ({ kind: 'promise', run: (n) => writeBatch(data, n * size, (n + 1) * size) }),
     batchNote: 'await batch',
     scan: () => scanDatabase(database),
     load: (sorted) => {
       const { count } = sorted.keys;
       return inFlight(Math.ceil(count / LOAD_BATCH), LOADS_IN_FLIGHT, (i) =>
-        batchOf(sorted, i * LOAD_BATCH, Math.min((i + 1) * LOAD_BATCH, count)),
+        writeBatch(sorted, i * LOAD_BATCH, Math.min((i + 1) * LOAD_BATCH, count)),
       );
     },
     loadNote: `batches of ${LOAD_BATCH}, ${LOADS_IN_FLIGHT} in flight`,

@@ -4,8 +4,8 @@
  * put before it is on disk.
  */
 import { open } from 'lmdb';
-import type { Data } from '../data.ts';
-import { type Durability, type EngineStore, mustBeAbsent, type PutMode, type Totals } from '../peer.ts';
+import type { Dataset } from '../data.ts';
+import { assertAbsent, type Durability, type EngineStore, type PutMode, type ScanTotals } from '../peer.ts';
 
 const LOAD_BATCH = 10_000;
 
@@ -21,7 +21,11 @@ export function openLmdbDatabase(directory: string, durability: Durability) {
   });
 }
 
-export async function openLmdb(directory: string, durability: Durability, data: Data): Promise<EngineStore> {
+export async function openLmdb(
+  directory: string,
+  durability: Durability,
+  data: Dataset,
+): Promise<EngineStore> {
   const database = openLmdbDatabase(directory, durability);
   const { keys } = data;
   const asynchronous: PutMode = {
@@ -38,7 +42,7 @@ export async function openLmdb(directory: string, durability: Durability, data: 
     getNote: 'getBinary',
     getAbsent: (absent) => ({
       kind: 'now',
-      run: (n) => mustBeAbsent(database.getBinary(absent.keys.at(n))),
+      run: (n) => assertAbsent(database.getBinary(absent.keys.at(n))),
     }),
     batch: (size) => ({
       kind: 'now',
@@ -48,7 +52,7 @@ export async function openLmdb(directory: string, durability: Durability, data: 
         }),
     }),
     batchNote: 'transactionSync, noSync',
-    async scan(): Promise<Totals> {
+    async scan(): Promise<ScanTotals> {
       let entries = 0;
       let bytes = 0;
       for (const { key, value } of database.getRange({})) {
@@ -57,7 +61,7 @@ export async function openLmdb(directory: string, durability: Durability, data: 
       }
       return { entries, bytes };
     },
-    async load(sorted: Data): Promise<void> {
+    async load(sorted: Dataset): Promise<void> {
       const { count } = sorted.keys;
       for (let start = 0; start < count; start += LOAD_BATCH) {
         const end = Math.min(start + LOAD_BATCH, count);

@@ -2,21 +2,21 @@
 import { z } from 'zod';
 import { openClassicLevelDatabase } from '../peers/classic_level.ts';
 import type { ThreadedPeer } from './threaded_peer.ts';
-import { WINDOW, WriteWindow } from './write_window.ts';
+import { WRITE_WINDOW_SIZE, WriteWindow } from './write_window.ts';
 
 export const classicLevelThreads: ThreadedPeer = {
   async openOwner(directory, data) {
     const database = await openClassicLevelDatabase(directory, true);
     return {
-      note: `getSync; put, at most ${WINDOW} a thread not acknowledged`,
+      note: `getSync; put, at most ${WRITE_WINDOW_SIZE} a thread not acknowledged`,
       put: (n) => database.put(data.keys.at(n), data.valueOf(n)),
       handle: async () => ({ message: directory }),
       close: () => database.close(),
     };
   },
-  async openEnd(message) {
+  async openInWorker(message) {
     const database = await openClassicLevelDatabase(z.string().parse(message), true);
-    const window = new WriteWindow(WINDOW);
+    const window = new WriteWindow(WRITE_WINDOW_SIZE);
     return {
       get: (key) => database.getSync(key),
       put: (key, value) => window.add(database.put(key, value)),

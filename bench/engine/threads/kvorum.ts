@@ -6,7 +6,7 @@ import { z } from 'zod';
 import { attachReader } from '../../../src/readers.ts';
 import type { ReaderHandle } from '../../../src/threads/mailbox.ts';
 import { MAX_THREADS, type ThreadedPeer } from './threaded_peer.ts';
-import { WINDOW, WriteWindow } from './write_window.ts';
+import { WRITE_WINDOW_SIZE, WriteWindow } from './write_window.ts';
 
 const handleSchema = z.custom<ReaderHandle>(
   (value) => typeof value === 'object' && value !== null && 'port' in value && 'shared' in value,
@@ -19,7 +19,7 @@ export const kvorumThreads: ThreadedPeer = {
     const { kvorumConfig } = await import('../peers/kvorum.ts');
     const store = await open({ path: directory, config: kvorumConfig('os'), readers: MAX_THREADS });
     return {
-      note: `reader threads: get; put, at most ${WINDOW} a thread not acknowledged; durability os`,
+      note: `reader threads: get; put, at most ${WRITE_WINDOW_SIZE} a thread not acknowledged; durability os`,
       put: (n) => store.put(data.keys.at(n), data.valueOf(n)),
       async handle(index) {
         const handle = store.readers[index]!.handle();
@@ -28,9 +28,9 @@ export const kvorumThreads: ThreadedPeer = {
       close: () => store.close(),
     };
   },
-  async openEnd(message) {
+  async openInWorker(message) {
     const reader = attachReader(handleSchema.parse(message));
-    const window = new WriteWindow(WINDOW);
+    const window = new WriteWindow(WRITE_WINDOW_SIZE);
     return {
       get: (key) => reader.get(key),
       put: (key, value) => window.add(reader.put(key, value)),

@@ -3,11 +3,11 @@
  * `THREADED_PEERS`.
  *
  * The main thread calls `openOwner` and loads the keys. It sends the result of `handle` to each worker, which
- * passes it to `openEnd`.
+ * passes it to `openInWorker`.
  */
 import type { Transferable } from 'node:worker_threads';
-import type { Data } from '../data.ts';
-import type { Answer } from '../stretch.ts';
+import type { Dataset } from '../data.ts';
+import type { ReadValue } from '../timed_run.ts';
 
 export const MAX_THREADS = 8;
 
@@ -27,8 +27,8 @@ export interface ThreadOwner {
 }
 
 /** A worker's view of the store. Results are awaited only if they are promises. */
-export interface ThreadEnd {
-  get(key: Uint8Array): Answer | Promise<Answer>;
+export interface WorkerStore {
+  get(key: Uint8Array): ReadValue | Promise<ReadValue>;
   /** Completes when the write is acknowledged or added to the window of in-flight writes. */
   put(key: Uint8Array, value: Uint8Array): unknown;
   /** Resolves when all writes are acknowledged. Required if `put` uses a write window. */
@@ -37,6 +37,6 @@ export interface ThreadEnd {
 }
 
 export interface ThreadedPeer {
-  openOwner(directory: string, data: Data): Promise<ThreadOwner>;
-  openEnd(message: unknown): Promise<ThreadEnd>;
+  openOwner(directory: string, data: Dataset): Promise<ThreadOwner>;
+  openInWorker(message: unknown): Promise<WorkerStore>;
 }

@@ -9,9 +9,9 @@
 import { parentPort, workerData } from 'node:worker_threads';
 import { z } from 'zod';
 import { LatencyHistogram } from '../../latency.ts';
-import { Data, KeySet } from '../data.ts';
+import { Dataset, KeySet } from '../data.ts';
 import { PEER_NAMES } from '../peer.ts';
-import type { ThreadEnd } from './threaded_peer.ts';
+import type { WorkerStore } from './threaded_peer.ts';
 import { THREADED_PEERS } from './threaded_peers.ts';
 
 const taskSchema = z.object({
@@ -25,7 +25,7 @@ const taskSchema = z.object({
 const requestSchema = z.union([z.object({ go: z.number() }), z.object({ stop: z.literal(true) })]);
 
 const task = taskSchema.parse(workerData);
-const data = new Data(new KeySet(task.keys, 'shuffled'));
+const data = new Dataset(new KeySet(task.keys, 'shuffled'));
 let state = task.seed;
 
 /** Returns a number in [0, 1) from a linear congruential generator. */
@@ -34,7 +34,7 @@ function random(): number {
   return state / 2 ** 32;
 }
 
-async function measure(end: ThreadEnd, readShare: number) {
+async function measure(store: WorkerStore, readShare: number) {
   const latency = new LatencyHistogram();
   const startedMs = performance.now();
   const endMs = startedMs + task.seconds * 1_000;
@@ -43,10 +43,10 @@ async function measure(end: ThreadEnd, readShare: number) {
   while (before < endMs) {
     const n = Math.floor(random() * task.keys);
     if (random() < readShare) {
-      const answer = end.get(data.keys.at(n));
-      data.check(n, answer instanceof Promise ? await answer : answer);
+      const value = store.get(data.keys.at(n));
+      data.check(n, value instanceof Promise ? await value : value);
     } else {
-      const done = end.put(data.keys.at(n), data.valueOf(n));
+      const done = store.put(data.keys.at(n), data.valueOf(n));
       if (done instanceof Promise) await done;
     }
     operations++;
@@ -54,19 +54,19 @@ async function measure(end: ThreadEnd, readShare: number) {
     latency.recordMs(now - before);
     before = now;
   }
-  await end.drain?.();
+  await store.drain?.();
   return { operations, elapsedMs: performance.now() - startedMs, counts: latency.toCounts() };
 }
 
 const open = THREADED_PEERS[task.peer];
 if (open === undefined) throw new Error(`${task.peer} cannot be used from several threads`);
-const end = await (await open()).openEnd(task.message);
+const store = await (await open()).openInWorker(task.message);
 // An exception here reaches the parent as the worker's `error` event.
 parentPort?.on('message', async (message) => {
   const request = requestSchema.parse(message);
-  if ('go' in request) parentPort?.postMessage(await measure(end, request.go));
+  if ('go' in request) parentPort?.postMessage(await measure(store, request.go));
   else {
-    await end.close();
+    await store.close();
     parentPort?.close();
   }
 });

@@ -1,7 +1,7 @@
 /** Pipelines a thread's writes, with at most `size` in flight. `drain` resolves when all are acknowledged. */
 export class WriteWindow {
   readonly #size: number;
-  #waiting: Promise<unknown>[] = [];
+  #inFlight: Promise<unknown>[] = [];
 
   constructor(size: number) {
     this.#size = size;
@@ -9,16 +9,16 @@ export class WriteWindow {
 
   /** Adds a write. If the window is now full, returns a promise for all its writes. */
   add(write: Promise<unknown>): Promise<void> | undefined {
-    this.#waiting.push(write);
-    return this.#waiting.length < this.#size ? undefined : this.drain();
+    this.#inFlight.push(write);
+    return this.#inFlight.length < this.#size ? undefined : this.drain();
   }
 
   async drain(): Promise<void> {
-    const waiting = this.#waiting;
-    this.#waiting = [];
+    const waiting = this.#inFlight;
+    this.#inFlight = [];
     await Promise.all(waiting);
   }
 }
 
 /** Maximum number of unacknowledged writes per thread. */
-export const WINDOW = 64;
+export const WRITE_WINDOW_SIZE = 64;

@@ -27,7 +27,7 @@ export interface DashboardFile {
 }
 
 /** Substitutes dashboard variables as Grafana does with all clusters and nodes selected. */
-export function fillIn(expr: string, job: string, rateInterval: string): string {
+export function substituteVariables(expr: string, job: string, rateInterval: string): string {
   return expr
     .replaceAll('$__rate_interval', rateInterval)
     .replaceAll('$cluster', '.*')
@@ -36,6 +36,6 @@ export function fillIn(expr: string, job: string, rateInterval: string): string 
 }
 
 /** Replaces placeholders such as `{{instance}}` with label values. */
-export function legendOf(format: string, labels: Readonly<Record<string, string>>): string {
+export function formatLegend(format: string, labels: Readonly<Record<string, string>>): string {
   return format.replaceAll(/\{\{\s*(\w+)\s*\}\}/g, (_all, name: string) => labels[name] ?? '');
 }

@@ -7,7 +7,7 @@
 import { escapeXml } from '../../../bench/engine/chart.ts';
 import type { DashboardFile, FilePanel } from './dashboard_file.ts';
 import type { Point, Range } from './prometheus_client.ts';
-import { formatValue, stepFor, ticks } from './units.ts';
+import { formatValue, scaleFor, ticks } from './units.ts';
 
 /** A time series and its legend name. Stat panels show only the last point. */
 export interface Curve {
@@ -21,8 +21,8 @@ export interface PanelData {
 }
 
 const WIDTH = 1_000;
-const COLUMN = WIDTH / 24;
-const LINE = 26;
+const COLUMN_WIDTH = WIDTH / 24;
+const GRID_ROW_HEIGHT = 26;
 const GAP = 8;
 const TOP = 40;
 /** Padding between a chart and its panel's border. */
@@ -62,19 +62,19 @@ interface Box {
   readonly height: number;
 }
 
-const short = (value: number): string => String(Number(value.toFixed(1)));
+const oneDecimal = (value: number): string => String(Number(value.toFixed(1)));
 
 function text(x: number, y: number, style: string, content: string, anchor = 'start'): string {
-  const where = anchor === 'start' ? '' : ` text-anchor="${anchor}"`;
-  return `<text class="${style}" x="${short(x)}" y="${short(y)}"${where}>${escapeXml(content)}</text>`;
+  const anchorAttribute = anchor === 'start' ? '' : ` text-anchor="${anchor}"`;
+  return `<text class="${style}" x="${oneDecimal(x)}" y="${oneDecimal(y)}"${anchorAttribute}>${escapeXml(content)}</text>`;
 }
 
 function boxOf({ gridPos: { x, y, w, h } }: FilePanel): Box {
   return {
-    x: x * COLUMN + GAP / 2,
-    y: TOP + y * LINE + GAP / 2,
-    width: w * COLUMN - GAP,
-    height: h * LINE - GAP,
+    x: x * COLUMN_WIDTH + GAP / 2,
+    y: TOP + y * GRID_ROW_HEIGHT + GAP / 2,
+    width: w * COLUMN_WIDTH - GAP,
+    height: h * GRID_ROW_HEIGHT - GAP,
   };
 }
 
@@ -84,7 +84,7 @@ function drawNumber({ panel, curves }: PanelData, box: Box): string[] {
   if (value === undefined) return [text(middle, box.y + 66, 'quiet', 'no data', 'middle')];
   const { unit, thresholds, mappings } = panel.fieldConfig!.defaults;
   const color = thresholds.steps.findLast((step) => step.value === null || value >= step.value)?.color;
-  const shown = mappings[0]?.options[String(value)]?.text ?? formatValue(value, stepFor(unit, value));
+  const shown = mappings[0]?.options[String(value)]?.text ?? formatValue(value, scaleFor(unit, value));
   return [text(middle, box.y + 66, `number ${color}`, shown, 'middle')];
 }
 
@@ -99,7 +99,7 @@ function path(points: readonly Point[], at: (point: Point) => readonly [number, 
       }
       const command = isDrawing ? ' ' : 'M';
       isDrawing = true;
-      return command + at(point).map(short).join(' ');
+      return command + at(point).map(oneDecimal).join(' ');
     })
     .join('');
 }
@@ -115,7 +115,9 @@ function drawLegend(curves: readonly Curve[], x: number, y: number, right: numbe
       break;
     }
     const color = CURVE_COLORS[at % CURVE_COLORS.length];
-    drawn.push(`<rect x="${short(left)}" y="${short(y - 5)}" width="12" height="3" fill="${color}"/>`);
+    drawn.push(
+      `<rect x="${oneDecimal(left)}" y="${oneDecimal(y - 5)}" width="12" height="3" fill="${color}"/>`,
+    );
     drawn.push(text(left + 16, y, 'quiet', name));
     left += width;
   }
@@ -133,13 +135,13 @@ function drawLines({ panel, curves }: PanelData, box: Box, range: Range): string
   const atTime = (time: number): number => left + ((time - range.startSeconds) / seconds) * (right - left);
   const atValue = (value: number): number => bottom - (value / highest) * (bottom - top);
   const grid = marks.flatMap((mark) => [
-    `<path class="grid" d="M${short(left)} ${short(atValue(mark))}H${short(right)}"/>`,
-    text(left - 6, atValue(mark) + 4, 'quiet', formatValue(mark, stepFor(unit, highest)), 'end'),
+    `<path class="grid" d="M${oneDecimal(left)} ${oneDecimal(atValue(mark))}H${oneDecimal(right)}"/>`,
+    text(left - 6, atValue(mark) + 4, 'quiet', formatValue(mark, scaleFor(unit, highest)), 'end'),
   ]);
   const minutes = Math.round(seconds / 60);
   const times = [
     text(left, bottom + 15, 'quiet', `${minutes} min ago`),
-    text((left + right) / 2, bottom + 15, 'quiet', `${short(minutes / 2)} min ago`, 'middle'),
+    text((left + right) / 2, bottom + 15, 'quiet', `${oneDecimal(minutes / 2)} min ago`, 'middle'),
     text(right, bottom + 15, 'quiet', 'now', 'end'),
   ];
   const drawn = curves.map(({ points }, at) => {
@@ -154,7 +156,7 @@ function drawPanel(data: PanelData, range: Range): string[] {
   const box = boxOf(panel);
   if (panel.type === 'row') return [text(box.x + 2, box.y + 15, 'row', panel.title)];
   const { x, y, width, height } = box;
-  const frame = `<rect class="panel" x="${short(x)}" y="${short(y)}" width="${short(width)}" height="${short(height)}" rx="5"/>`;
+  const frame = `<rect class="panel" x="${oneDecimal(x)}" y="${oneDecimal(y)}" width="${oneDecimal(width)}" height="${oneDecimal(height)}" rx="5"/>`;
   if (panel.type === 'stat')
     return [frame, text(x + width / 2, y + 22, 'title', panel.title, 'middle'), ...drawNumber(data, box)];
   return [frame, text(x + 12, y + 21, 'title', panel.title), ...drawLines(data, box, range)];
@@ -163,7 +165,7 @@ function drawPanel(data: PanelData, range: Range): string[] {
 /** Renders all panels into one SVG document. */
 export function drawDashboard(file: DashboardFile, panels: readonly PanelData[], range: Range): string {
   const lowest = Math.max(...file.panels.map(({ gridPos }) => gridPos.y + gridPos.h));
-  const height = TOP + lowest * LINE + GAP / 2;
+  const height = TOP + lowest * GRID_ROW_HEIGHT + GAP / 2;
   return `${[
     `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${WIDTH} ${height}" width="${WIDTH}" height="${height}" role="img" aria-labelledby="title">`,
     `<title id="title">${escapeXml(file.title)}</title>`,

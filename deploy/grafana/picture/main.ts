@@ -6,9 +6,9 @@
  */
 import { readFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
-import { pictureOf } from './ask_dashboard.ts';
 import type { DashboardFile } from './dashboard_file.ts';
 import { PrometheusClient } from './prometheus_client.ts';
+import { renderDashboard } from './query_dashboard.ts';
 
 const { values } = parseArgs({
   options: {
@@ -22,4 +22,6 @@ const file = JSON.parse(readFileSync(values.dashboard, 'utf8')) as DashboardFile
 const prometheus = new PrometheusClient(values.prometheus);
 const minutes = Number(values.minutes);
 if (!(minutes > 0)) throw new Error(`--minutes is ${values.minutes}, allowed: a number above 0`);
-process.stdout.write(await pictureOf(file, { prometheus, job: values.job, minutes, nowMs: Date.now() }));
+process.stdout.write(
+  await renderDashboard(file, { prometheus, job: values.job, minutes, nowMs: Date.now() }),
+);

@@ -10,7 +10,7 @@ export interface Sample {
 /** A Unix timestamp in seconds, and a value that may be NaN. */
 export type Point = readonly [timeSeconds: number, value: number];
 
-export interface Line {
+export interface Series {
   readonly labels: Labels;
   readonly points: readonly Point[];
 }
@@ -21,7 +21,7 @@ export interface Range {
   readonly stepSeconds: number;
 }
 
-type Answer<Data> =
+type ApiResponse<Data> =
   | { readonly status: 'success'; readonly data: Data }
   | { readonly status: 'error'; readonly error: string };
 
@@ -43,7 +43,7 @@ export class PrometheusClient {
     return result.map(({ metric, value }) => ({ labels: metric, value: Number(value[1]) }));
   }
 
-  async queryRange(expr: string, range: Range): Promise<Line[]> {
+  async queryRange(expr: string, range: Range): Promise<Series[]> {
     const { result } = await this.get<Result<{ values: [number, string][] }>>('query_range', {
       query: expr,
       start: String(range.startSeconds),
@@ -59,8 +59,8 @@ export class PrometheusClient {
   /** @throws Error with Prometheus's error message if the request fails */
   async get<Data>(path: string, parameters: Readonly<Record<string, string>> = {}): Promise<Data> {
     const url = `${this.#address}/api/v1/${path}?${new URLSearchParams(parameters)}`;
-    const answer = (await (await fetch(url)).json()) as Answer<Data>;
-    if (answer.status === 'success') return answer.data;
-    throw new Error(`Prometheus does not answer ${parameters['query'] ?? path}: ${answer.error}`);
+    const response = (await (await fetch(url)).json()) as ApiResponse<Data>;
+    if (response.status === 'success') return response.data;
+    throw new Error(`Prometheus does not answer ${parameters['query'] ?? path}: ${response.error}`);
   }
 }

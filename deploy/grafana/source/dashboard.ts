@@ -79,12 +79,12 @@ export function mean(histogram: string, by: string, labels = ''): string {
   return `${rate(`${histogram}_sum`, by, labels)} / ${rate(`${histogram}_count`, by, labels)}`;
 }
 
-export function lines(
+export function timeSeriesPanel(
   title: string,
   unit: Unit,
   description: string,
   queries: readonly (readonly [legend: string, expr: string])[],
-  more: Partial<Panel> = {},
+  overrides: Partial<Panel> = {},
 ): Panel {
   return {
     title,
@@ -92,18 +92,18 @@ export function lines(
     description,
     kind: 'lines',
     queries: queries.map(([legend, expr]) => ({ legend, expr })),
-    ...more,
+    ...overrides,
   };
 }
 
-export function number(
+export function statPanel(
   title: string,
   unit: Unit,
   description: string,
   expr: string,
-  more: Partial<Panel> = {},
+  overrides: Partial<Panel> = {},
 ): Panel {
-  return { title, unit, description, kind: 'number', queries: [{ legend: title, expr }], ...more };
+  return { title, unit, description, kind: 'number', queries: [{ legend: title, expr }], ...overrides };
 }
 
 /** Thresholds for values that are 0 when healthy. */

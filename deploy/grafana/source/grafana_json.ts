@@ -26,20 +26,20 @@ export interface GridPosition {
   readonly h: number;
 }
 
-const SOURCE = { type: 'prometheus', uid: '$datasource' };
+const DATA_SOURCE = { type: 'prometheus', uid: '$datasource' };
 
-function variable(name: string, label: string, query: string, more: Record<string, Json>): Json {
+function variable(name: string, label: string, query: string, extra: Record<string, Json>): Json {
   return {
     name,
     label,
     type: 'query',
-    datasource: SOURCE,
+    datasource: DATA_SOURCE,
     definition: query,
     query: { query, refId: name },
     // Refresh when the time range changes, because the set of nodes varies over time.
     refresh: 2,
     sort: 1,
-    ...more,
+    ...extra,
   };
 }
 
@@ -129,10 +129,10 @@ function panelJson(panel: Panel, id: number, gridPos: GridPosition): Json {
     title: panel.title,
     description: panel.description,
     gridPos: { ...gridPos },
-    datasource: SOURCE,
+    datasource: DATA_SOURCE,
     targets: panel.queries.map(({ expr, legend }, at) => ({
       refId: String.fromCharCode(65 + at),
-      datasource: SOURCE,
+      datasource: DATA_SOURCE,
       expr,
       legendFormat: legend,
       ...(isNumber ? { instant: true, range: false } : { instant: false, range: true }),
@@ -156,8 +156,8 @@ function layOut(panels: readonly Panel[], top: number): { places: GridPosition[]
       y += height;
       x = 0;
     }
-    const isAlone = x === 0 && at === panels.length - 1;
-    const linesWidth = isAlone ? COLUMNS : LINES_WIDTH;
+    const isFullWidth = x === 0 && at === panels.length - 1;
+    const linesWidth = isFullWidth ? COLUMNS : LINES_WIDTH;
     const w = kind === 'number' ? numberWidth : linesWidth;
     places.push({ x, y, w, h });
     height = h;

@@ -1,5 +1,14 @@
 /** The overview dashboard: cluster health, load and resource use. */
-import { cluster, type Dashboard, lines, nodes, number, quantile, RED_FROM_ONE, rate } from './dashboard.ts';
+import {
+  cluster,
+  type Dashboard,
+  nodes,
+  quantile,
+  RED_FROM_ONE,
+  rate,
+  statPanel,
+  timeSeriesPanel,
+} from './dashboard.ts';
 
 const CALLS = 'kvorum_calls_total';
 const READS = 'get|scan|range|rangePage';
@@ -12,35 +21,41 @@ export const OVERVIEW: Dashboard = {
     {
       title: 'Cluster',
       panels: [
-        number('Leader', 'none', 'Id of the node that leads.', `max(${cluster('kvorum_raft_leader_id')})`, {
-          texts: { '0': 'none' },
-          thresholds: [
-            { from: 0, color: 'red' },
-            { from: 1, color: 'green' },
-          ],
-        }),
-        number(
+        statPanel(
+          'Leader',
+          'none',
+          'Id of the node that leads.',
+          `max(${cluster('kvorum_raft_leader_id')})`,
+          {
+            texts: { '0': 'none' },
+            thresholds: [
+              { from: 0, color: 'red' },
+              { from: 1, color: 'green' },
+            ],
+          },
+        ),
+        statPanel(
           'Members down',
           'none',
           'Members of the cluster that Prometheus does not reach.',
           `max(sum by (instance) (${cluster('kvorum_raft_members')})) - count(${cluster('kvorum_up')})`,
           { thresholds: RED_FROM_ONE },
         ),
-        number(
+        statPanel(
           'Alarms',
           'none',
           'Active alarms: while there is one, the cluster rejects some or all writes.',
           `sum(max by (type) (${cluster('kvorum_alarms')}))`,
           { thresholds: RED_FROM_ONE },
         ),
-        number('Calls per second', 'short', 'Calls of clients to all nodes.', rate(CALLS, 'job')),
-        number(
+        statPanel('Calls per second', 'short', 'Calls of clients to all nodes.', rate(CALLS, 'job')),
+        statPanel(
           'Data',
           'bytes',
           'Tables, memtables and log of the largest node.',
           `max(${cluster('kvorum_data_bytes')})`,
         ),
-        number(
+        statPanel(
           'Free disk',
           'bytes',
           'Free space on the fullest disk.',
@@ -51,27 +66,37 @@ export const OVERVIEW: Dashboard = {
     {
       title: 'Calls',
       panels: [
-        lines('Calls per second', 'ops', 'Calls that ended. The dashboard of clients has them by method.', [
-          ['writes', rate(CALLS, 'job', 'method="write"')],
-          ['reads', rate(CALLS, 'job', `method=~"${READS}"`)],
-          ['others', rate(CALLS, 'job', `method!~"write|${READS}"`)],
-        ]),
-        lines('Duration of calls', 's', 'Half of all calls, and 99 of 100, take at most this long.', [
-          ['99 %', quantile(0.99, 'kvorum_call_duration_seconds', '', 'method!="watch"')],
-          ['50 %', quantile(0.5, 'kvorum_call_duration_seconds', '', 'method!="watch"')],
-        ]),
+        timeSeriesPanel(
+          'Calls per second',
+          'ops',
+          'Calls that ended. The dashboard of clients has them by method.',
+          [
+            ['writes', rate(CALLS, 'job', 'method="write"')],
+            ['reads', rate(CALLS, 'job', `method=~"${READS}"`)],
+            ['others', rate(CALLS, 'job', `method!~"write|${READS}"`)],
+          ],
+        ),
+        timeSeriesPanel(
+          'Duration of calls',
+          's',
+          'Half of all calls, and 99 of 100, take at most this long.',
+          [
+            ['99 %', quantile(0.99, 'kvorum_call_duration_seconds', '', 'method!="watch"')],
+            ['50 %', quantile(0.5, 'kvorum_call_duration_seconds', '', 'method!="watch"')],
+          ],
+        ),
       ],
     },
     {
       title: 'Replication',
       panels: [
-        lines(
+        timeSeriesPanel(
           'Time to sync the log (99 %)',
           's',
           'How long the disk takes to make writes durable. Every write waits for it.',
           [['{{instance}}', quantile(0.99, 'kvorum_log_fsync_duration_seconds', 'instance')]],
         ),
-        lines(
+        timeSeriesPanel(
           'Round trip between nodes (99 %)',
           's',
           'Time between a message to another node and its answer.',
@@ -82,10 +107,10 @@ export const OVERVIEW: Dashboard = {
     {
       title: 'Resources',
       panels: [
-        lines('Processor', 'percentunit', 'Share of one core. A node uses little more than one.', [
+        timeSeriesPanel('Processor', 'percentunit', 'Share of one core. A node uses little more than one.', [
           ['{{instance}}', rate('process_cpu_seconds_total', 'instance')],
         ]),
-        lines('Memory', 'bytes', 'Resident memory of the process.', [
+        timeSeriesPanel('Memory', 'bytes', 'Resident memory of the process.', [
           ['{{instance}}', nodes('process_resident_memory_bytes')],
         ]),
       ],

@@ -1,5 +1,5 @@
 /** The storage dashboard: each node's data size, flush and compaction backlog, and block cache hits. */
-import { type Dashboard, lines, mean, nodes, quantile, rate } from './dashboard.ts';
+import { type Dashboard, mean, nodes, quantile, rate, timeSeriesPanel } from './dashboard.ts';
 
 const NODE = '{{instance}}';
 const HITS = 'kvorum_storage_block_cache_hits_total';
@@ -13,24 +13,32 @@ export const STORAGE: Dashboard = {
     {
       title: 'Size',
       panels: [
-        lines('Data', 'bytes', 'Tables, memtables and log.', [[NODE, nodes('kvorum_data_bytes')]]),
-        lines('Tables and memtables', 'bytes', 'Where the data is: on disk, or in memory and the log.', [
-          [`${NODE}: tables`, nodes('kvorum_storage_tree_bytes')],
-          [`${NODE}: memtables`, nodes('kvorum_storage_memtable_bytes')],
-        ]),
-        lines(
+        timeSeriesPanel('Data', 'bytes', 'Tables, memtables and log.', [[NODE, nodes('kvorum_data_bytes')]]),
+        timeSeriesPanel(
+          'Tables and memtables',
+          'bytes',
+          'Where the data is: on disk, or in memory and the log.',
+          [
+            [`${NODE}: tables`, nodes('kvorum_storage_tree_bytes')],
+            [`${NODE}: memtables`, nodes('kvorum_storage_memtable_bytes')],
+          ],
+        ),
+        timeSeriesPanel(
           'Bytes by level',
           'bytes',
           'The mean over the nodes. Each level holds about ten times the one above.',
           [['level {{level}}', `avg by (level) (${nodes('kvorum_storage_level_bytes')})`]],
         ),
-        lines('Records in tables', 'short', 'Versions and deletes that compaction has not dropped.', [
-          [NODE, nodes('kvorum_storage_tree_records')],
-        ]),
-        lines('Revisions kept', 'short', 'Changes that can still be read as history.', [
+        timeSeriesPanel(
+          'Records in tables',
+          'short',
+          'Versions and deletes that compaction has not dropped.',
+          [[NODE, nodes('kvorum_storage_tree_records')]],
+        ),
+        timeSeriesPanel('Revisions kept', 'short', 'Changes that can still be read as history.', [
           [NODE, `${nodes('kvorum_revision')} - ${nodes('kvorum_compact_revision')}`],
         ]),
-        lines('Space amplification', 'short', 'Bytes of tables for each live byte, by estimate.', [
+        timeSeriesPanel('Space amplification', 'short', 'Bytes of tables for each live byte, by estimate.', [
           [NODE, nodes('kvorum_storage_space_amplification')],
         ]),
       ],
@@ -38,33 +46,33 @@ export const STORAGE: Dashboard = {
     {
       title: 'Flushes and compaction',
       panels: [
-        lines('Written', 'Bps', 'Bytes that flushes and compactions write to disk.', [
+        timeSeriesPanel('Written', 'Bps', 'Bytes that flushes and compactions write to disk.', [
           [`${NODE}: flushes`, rate('kvorum_storage_flushed_bytes_total', 'instance')],
           [`${NODE}: compaction`, rate('kvorum_storage_compacted_bytes_total', 'instance')],
         ]),
-        lines('Time to flush a memtable', 's', 'The mean.', [
+        timeSeriesPanel('Time to flush a memtable', 's', 'The mean.', [
           [NODE, mean('kvorum_storage_flush_duration_seconds', 'instance')],
         ]),
-        lines('Bytes to compact', 'bytes', 'What waits for compaction.', [
+        timeSeriesPanel('Bytes to compact', 'bytes', 'What waits for compaction.', [
           [NODE, nodes('kvorum_storage_pending_compaction_bytes')],
         ]),
-        lines(
+        timeSeriesPanel(
           'Write amplification',
           'short',
           'Bytes written by flushes and compactions for each byte flushed.',
           [[NODE, nodes('kvorum_storage_write_amplification')]],
         ),
-        lines('Pressure', 'short', 'How far compaction is behind. From 1 on writes are slowed.', [
+        timeSeriesPanel('Pressure', 'short', 'How far compaction is behind. From 1 on writes are slowed.', [
           [NODE, nodes('kvorum_storage_pressure')],
         ]),
-        lines('Limit for writes', 'Bps', 'What writes are slowed to. Empty while they are not.', [
+        timeSeriesPanel('Limit for writes', 'Bps', 'What writes are slowed to. Empty while they are not.', [
           [NODE, nodes('kvorum_storage_write_limit_bytes_per_second')],
         ]),
-        lines('Flushes that wait', 'none', 'Full memtables, and flushed tables in level 0.', [
+        timeSeriesPanel('Flushes that wait', 'none', 'Full memtables, and flushed tables in level 0.', [
           [`${NODE}: memtables`, nodes('kvorum_storage_frozen_memtables')],
           [`${NODE}: level 0`, nodes('kvorum_storage_level0_runs')],
         ]),
-        lines(
+        timeSeriesPanel(
           'Damaged tables',
           'none',
           'Tables in which the node has met damage. It repairs them from other nodes.',
@@ -75,23 +83,36 @@ export const STORAGE: Dashboard = {
     {
       title: 'Reads',
       panels: [
-        lines('Block cache: hits', 'percentunit', 'Share of the blocks that were read from memory.', [
-          [NODE, `${rate(HITS, 'instance')} / (${rate(HITS, 'instance')} + ${rate(MISSES, 'instance')})`],
-        ]),
-        lines(
+        timeSeriesPanel(
+          'Block cache: hits',
+          'percentunit',
+          'Share of the blocks that were read from memory.',
+          [[NODE, `${rate(HITS, 'instance')} / (${rate(HITS, 'instance')} + ${rate(MISSES, 'instance')})`]],
+        ),
+        timeSeriesPanel(
           'Blocks read from files per second',
           'ops',
           'Each is a read of the disk, or of its page cache.',
           [[NODE, rate(MISSES, 'instance')]],
         ),
-        lines('Memory for tables', 'bytes', 'Cached blocks, and filters and indexes of open tables.', [
-          [`${NODE}: blocks`, nodes('kvorum_storage_block_cache_bytes')],
-          [`${NODE}: filters and indexes`, nodes('kvorum_storage_table_meta_bytes')],
-        ]),
-        lines('Time to sync the log', 's', 'Half of all syncs, and 99 of 100, take at most this long.', [
-          [`${NODE}: 99 %`, quantile(0.99, 'kvorum_log_fsync_duration_seconds', 'instance')],
-          [`${NODE}: 50 %`, quantile(0.5, 'kvorum_log_fsync_duration_seconds', 'instance')],
-        ]),
+        timeSeriesPanel(
+          'Memory for tables',
+          'bytes',
+          'Cached blocks, and filters and indexes of open tables.',
+          [
+            [`${NODE}: blocks`, nodes('kvorum_storage_block_cache_bytes')],
+            [`${NODE}: filters and indexes`, nodes('kvorum_storage_table_meta_bytes')],
+          ],
+        ),
+        timeSeriesPanel(
+          'Time to sync the log',
+          's',
+          'Half of all syncs, and 99 of 100, take at most this long.',
+          [
+            [`${NODE}: 99 %`, quantile(0.99, 'kvorum_log_fsync_duration_seconds', 'instance')],
+            [`${NODE}: 50 %`, quantile(0.5, 'kvorum_log_fsync_duration_seconds', 'instance')],
+          ],
+        ),
       ],
     },
   ],

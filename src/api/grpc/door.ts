@@ -16,18 +16,18 @@ import { callerOf } from '../../service/caller.ts';
 import type { Service } from '../../service/service.ts';
 import type { ByteStream, Listen, StreamListener } from '../../streams/byte_stream.ts';
 import { listenTcp, peek } from '../../streams/net_streams.ts';
-import { AnswerBudget } from '../answer_budget.ts';
 import { ByteBudget } from '../byte_budget.ts';
 import { ConnectionCounts } from '../connection_counts.ts';
 import type { Http1, Http1Options, HttpHandler } from '../http/exchange.ts';
 import { beginExchange } from '../http/http2.ts';
-import { guardAgainstPages } from '../http/web_guard.ts';
+import { withOriginGuard } from '../http/web_guard.ts';
 import { Http2Connection, type Http2Limits } from '../http2/connection.ts';
-import { fieldOf } from '../http2/request_head.ts';
-import { CERTIFICATES_CHANGED, LeavingClients, showedCertificate } from '../leaving_clients.ts';
-import { MetBounds } from '../met_bounds.ts';
-import type { NodeLife } from '../probes/node_life.ts';
+import { findHeader } from '../http2/request_head.ts';
+import type { NodeLifecycle } from '../probes/node_lifecycle.ts';
+import { CERTIFICATES_CHANGED, hasClientCertificate, ReconnectQueue } from '../reconnect_queue.ts';
+import { RejectionLog } from '../rejection_log.ts';
 import { RequestIds } from '../request_contexts.ts';
+import { ResponseBudget } from '../response_budget.ts';
 import { gateway } from './gateway/gateway.ts';
 import { beginCall, isGrpc, RunningCalls } from './grpc_call.ts';
 import { GrpcCounts } from './grpc_counts.ts';
@@ -43,13 +43,13 @@ const MESSAGE_OVERHEAD_BYTES = 512 * 1024;
 /** Extra bytes that one compare plus one operation per branch take in protobuf, relative to a command. */
 const OPERATION_OVERHEAD_BYTES = 32;
 /** Budget for the incomplete requests of all connections, in maximum-size messages. */
-const UNFINISHED_MESSAGES = 8;
+const MAX_PARTIAL_MESSAGES = 8;
 /**
  * The stream limit, as a multiple of the native protocol's request limit per connection. Most streams
  * (watches, keep-alives, locks) are idle and cheap.
  */
 const STREAMS_PER_REQUEST = 16;
-const HTTP2_BEGINS = Buffer.from('PRI ', 'latin1');
+const HTTP2_PREFIX = Buffer.from('PRI ', 'latin1');
 
 export interface EtcdDoorOptions {
   readonly service: Service;
@@ -63,16 +63,16 @@ export interface EtcdDoorOptions {
   /** Returns the body of `/metrics` in the Prometheus text format. */
   readonly metrics?: (() => string) | undefined;
   /** The node's lifecycle state for health probes. Default: started. */
-  readonly life?: NodeLife | undefined;
+  readonly life?: NodeLifecycle | undefined;
   /** Default: listen on TCP. */
   readonly listen?: Listen | undefined;
   readonly log?: ((message: string, details?: Readonly<Record<string, unknown>>) => void) | undefined;
   /** The response memory budget shared with other doors. Default: a separate one for this door. */
-  readonly answers?: AnswerBudget | undefined;
+  readonly answers?: ResponseBudget | undefined;
   /** Per-address connection counts shared with other doors. Default: separate counts for this door. */
   readonly addresses?: ConnectionCounts | undefined;
   /** Logs clients rejected by a limit; shared with other doors. Default: a separate one for this door. */
-  readonly bounds?: MetBounds | undefined;
+  readonly bounds?: RejectionLog | undefined;
   readonly handshakeTimeoutMs?: number | undefined;
   readonly closeTimeoutMs?: number | undefined;
 }
@@ -85,32 +85,35 @@ export class EtcdDoor {
   readonly #http2Limits: Http2Limits;
   readonly #maxMessageBytes: number;
   readonly #addresses: ConnectionCounts;
-  readonly #answers: AnswerBudget;
-  readonly #bounds: MetBounds;
+  readonly #responseBudget: ResponseBudget;
+  readonly #rejections: RejectionLog;
   readonly #ids: RequestIds;
   readonly #http1: Http1 | undefined;
   readonly #handler: ReturnType<typeof gateway>;
   readonly #http2 = new Set<Http2Connection>();
   /** HTTP/1.1 connections, and connections whose protocol is not yet detected. */
   readonly #sockets = new Set<ByteStream>();
-  readonly #leaving = new LeavingClients<Http2Connection>((one) => one.announceGoAway(CERTIFICATES_CHANGED));
+  readonly #reconnectQueue = new ReconnectQueue<Http2Connection>((one) =>
+    one.announceGoAway(CERTIFICATES_CHANGED),
+  );
   readonly #listeners: StreamListener[] = [];
   readonly #sweeper: TimerHandle;
   #closing: Promise<void> | undefined;
-  #whenEmpty: (() => void) | undefined;
+  #onEmpty: (() => void) | undefined;
 
   constructor(options: EtcdDoorOptions) {
     const { service, config, limits, ports, handshakeTimeoutMs = HANDSHAKE_TIMEOUT_MS } = options;
     this.#options = options;
     this.#addresses = options.addresses ?? new ConnectionCounts(config.maxConnectionsPerAddress);
-    this.#answers = options.answers ?? new AnswerBudget({ ...options, limitBytes: config.maxQueuedBytes });
-    this.#bounds = options.bounds ?? new MetBounds(ports, options.log);
+    this.#responseBudget =
+      options.answers ?? new ResponseBudget({ ...options, limitBytes: config.maxQueuedBytes });
+    this.#rejections = options.bounds ?? new RejectionLog(ports, options.log);
     const methods = etcdMethods({ service, limits }, ports);
     this.counts = new GrpcCounts(methods, ports.clock);
     this.#ids = new RequestIds(ports.random);
     this.#maxMessageBytes =
       limits.maxCommandBytes + MESSAGE_OVERHEAD_BYTES + limits.maxTxnOperations * OPERATION_OVERHEAD_BYTES;
-    this.#budget = new ByteBudget(UNFINISHED_MESSAGES * this.#maxMessageBytes);
+    this.#budget = new ByteBudget(MAX_PARTIAL_MESSAGES * this.#maxMessageBytes);
     this.#http2Limits = {
       maxStreams: STREAMS_PER_REQUEST * config.maxRequestsPerConnection,
       maxQueuedBytes: config.maxQueuedBytesPerConnection,
@@ -118,16 +121,16 @@ export class EtcdDoor {
       handshakeTimeoutMs,
       requestTimeoutMs: REQUEST_TIMEOUT_MS,
     };
-    const pages = gateway({
+    const httpHandler = gateway({
       service,
       metrics: options.metrics,
       life: options.life,
       methods,
-      failed: (error, requestId) => this.#failed(error, requestId),
+      onError: (error, requestId) => this.#logError(error, requestId),
     });
     const { allowedOrigins, allowedHosts } = config;
     const { moreHttp = (others: HttpHandler) => others } = options;
-    this.#handler = guardAgainstPages(moreHttp(pages), {
+    this.#handler = withOriginGuard(moreHttp(httpHandler), {
       allowedOrigins,
       allowedHosts,
       addresses: () => service.knownMembers().map(({ clientAddress }) => clientAddress),
@@ -136,7 +139,7 @@ export class EtcdDoor {
       handler: this.#handler,
       maxBodyBytes: 2 * this.#maxMessageBytes,
       timers: ports.timers,
-      answers: this.#answers,
+      answers: this.#responseBudget,
       ids: this.#ids,
     });
     const sweepMs = Math.min(MAX_SWEEP_MS, config.idleTimeoutMs / 4, handshakeTimeoutMs / 2);
@@ -144,7 +147,7 @@ export class EtcdDoor {
   }
 
   /** The HTTP handler, for requests that arrive through another listener. */
-  get pages(): HttpHandler {
+  get httpHandler(): HttpHandler {
     return this.#handler;
   }
 
@@ -173,10 +176,10 @@ export class EtcdDoor {
     let refusal: string | undefined;
     if (this.connections >= maxConnections) {
       refusal = `all ${maxConnections} connections are in use`;
-      this.#bounds.met('connections', refusal, stream.remoteAddress);
-    } else if (this.#closing === undefined && this.#addresses.take(stream) === undefined) {
-      refusal = this.#addresses.refusal;
-      this.#bounds.met('connections_per_address', refusal, stream.remoteAddress);
+      this.#rejections.record('connections', refusal, stream.remoteAddress);
+    } else if (this.#closing === undefined && this.#addresses.tryAcquire(stream) === undefined) {
+      refusal = this.#addresses.limitMessage;
+      this.#rejections.record('connections_per_address', refusal, stream.remoteAddress);
     }
     if (this.#closing !== undefined || refusal !== undefined) {
       // Close without a reason: no error format suits every client protocol.
@@ -186,26 +189,27 @@ export class EtcdDoor {
     }
     this.#sockets.add(stream);
     stream.on('error', () => stream.destroy());
-    stream.on('close', () => this.#gone(stream));
+    stream.on('close', () => this.#onSocketClosed(stream));
     const timer = this.#options.ports.timers.after(
       this.#options.handshakeTimeoutMs ?? HANDSHAKE_TIMEOUT_MS,
       () => stream.destroy(),
     );
     stream.on('close', () => timer.cancel());
-    peek(stream, HTTP2_BEGINS.length, (head) => {
+    peek(stream, HTTP2_PREFIX.length, (head) => {
       timer.cancel();
       if (this.#closing !== undefined) stream.destroy();
-      else if (head.length === 0 || HTTP2_BEGINS.equals(head.subarray(0, HTTP2_BEGINS.length))) {
-        this.#takeHttp2(stream);
-      } else if (this.#http1 !== undefined) this.#http1.take(stream);
+      else if (head.length === 0 || HTTP2_PREFIX.equals(head.subarray(0, HTTP2_PREFIX.length))) {
+        this.#acceptHttp2(stream);
+      } else if (this.#http1 !== undefined) this.#http1.accept(stream);
       else stream.destroy();
     });
   }
 
   /** Asks clients that presented a certificate to reconnect, so that it is verified again. */
   recheckCertificates(): void {
-    this.#leaving.begin([...this.#http2].filter(({ remote }) => showedCertificate(remote)));
-    for (const stream of this.#sockets) if (showedCertificate(stream)) this.#http1?.leave(stream);
+    this.#reconnectQueue.begin([...this.#http2].filter(({ remote }) => hasClientCertificate(remote)));
+    for (const stream of this.#sockets)
+      if (hasClientCertificate(stream)) this.#http1?.closeAfterResponse(stream);
   }
 
   close(): Promise<void> {
@@ -213,9 +217,11 @@ export class EtcdDoor {
     return this.#closing;
   }
 
-  #takeHttp2(stream: ByteStream): void {
+  #acceptHttp2(stream: ByteStream): void {
     const running = new RunningCalls(this.#http2Limits.maxStreams);
-    const answers = this.#answers.connect(stream.remoteAddress, (reason) => connection.endUnread(reason));
+    const answers = this.#responseBudget.connect(stream.remoteAddress, (reason) =>
+      connection.closeStalled(reason),
+    );
     const caller = callerOf('grpc', stream);
     const host = {
       caller,
@@ -225,7 +231,7 @@ export class EtcdDoor {
       running,
       reachedAt: stream.localAddress,
       room: answers,
-      failed: (error: unknown, requestId?: string) => this.#failed(error, requestId),
+      onError: (error: unknown, requestId?: string) => this.#logError(error, requestId),
     };
     const exchanges = {
       handler: this.#handler,
@@ -241,11 +247,11 @@ export class EtcdDoor {
       ports: this.#options.ports,
       answers,
       request: (one, head, end) =>
-        isGrpc(fieldOf(head.fields, 'content-type'))
+        isGrpc(findHeader(head.fields, 'content-type'))
           ? beginCall(host, one, head)
           : beginExchange(exchanges, one, head, end),
-      boundMet: (bound) => this.#bounds.met('streams', bound, stream.remoteAddress),
-      failed: (error) => this.#failed(error),
+      onLimitHit: (bound) => this.#rejections.record('streams', bound, stream.remoteAddress),
+      onError: (error) => this.#logError(error),
       closed: (gone) => {
         this.#http2.delete(gone);
         this.#checkEmpty();
@@ -264,7 +270,7 @@ export class EtcdDoor {
     const { ports, closeTimeoutMs = CLOSE_TIMEOUT_MS } = this.#options;
     const stopped = Promise.all(this.#listeners.map((listener) => listener.close()));
     const empty = new Promise<void>((resolve) => {
-      this.#whenEmpty = resolve;
+      this.#onEmpty = resolve;
     });
     this.#http1?.goAway();
     for (const connection of [...this.#http2]) connection.goAway();
@@ -280,22 +286,22 @@ export class EtcdDoor {
     await stopped;
   }
 
-  #gone(stream: ByteStream): void {
+  #onSocketClosed(stream: ByteStream): void {
     this.#sockets.delete(stream);
     this.#checkEmpty();
   }
 
   #checkEmpty(): void {
-    if (this.connections === 0) this.#whenEmpty?.();
+    if (this.connections === 0) this.#onEmpty?.();
   }
 
   #sweep(): void {
     const now = this.#options.ports.clock.monotonicMs();
     for (const connection of [...this.#http2]) connection.checkLiveness(now);
-    this.#leaving.askSome();
+    this.#reconnectQueue.runBatch();
   }
 
-  #failed(error: unknown, requestId?: string): void {
+  #logError(error: unknown, requestId?: string): void {
     const details = requestId === undefined ? { error } : { error, requestId };
     this.#options.log?.('a call of a client of etcd failed', details);
   }

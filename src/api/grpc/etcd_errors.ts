@@ -83,7 +83,7 @@ export function etcdError(name: EtcdErrorName): GrpcError {
 }
 
 /** Kvorum errors that have an etcd equivalent. */
-const NAMED: Partial<Record<ErrorCode, EtcdErrorName>> = {
+const ETCD_EQUIVALENTS: Partial<Record<ErrorCode, EtcdErrorName>> = {
   KEY_TOO_LARGE: 'RequestTooLarge',
   VALUE_TOO_LARGE: 'RequestTooLarge',
   REQUEST_TOO_LARGE: 'RequestTooLarge',
@@ -129,7 +129,7 @@ const NAMED: Partial<Record<ErrorCode, EtcdErrorName>> = {
 };
 
 /** gRPC codes for the remaining errors, which keep their Kvorum message. */
-const CODES: Partial<Record<ErrorCode, Code>> = {
+const FALLBACK_CODES: Partial<Record<ErrorCode, Code>> = {
   INVALID_ARGUMENT,
   CANCELLED,
   UNAVAILABLE,
@@ -146,12 +146,12 @@ const CODES: Partial<Record<ErrorCode, Code>> = {
 
 /**
  * Converts any error to the gRPC error that etcd clients expect.
- * @param deadline true if the client set a deadline; TIMEOUT then maps to DEADLINE_EXCEEDED
+ * @param hasDeadline true if the client set a deadline; TIMEOUT then maps to DEADLINE_EXCEEDED
  */
-export function grpcErrorOf(error: unknown, deadline = false): GrpcError {
+export function toGrpcError(error: unknown, hasDeadline = false): GrpcError {
   if (error instanceof GrpcError) return error;
   if (!(error instanceof KvError)) return new GrpcError(CODE.INTERNAL, 'internal error');
-  if (error.code === 'TIMEOUT' && deadline) {
+  if (error.code === 'TIMEOUT' && hasDeadline) {
     return new GrpcError(CODE.DEADLINE_EXCEEDED, 'context deadline exceeded');
   }
   if (error.code === 'PROTOCOL') {
@@ -159,7 +159,7 @@ export function grpcErrorOf(error: unknown, deadline = false): GrpcError {
   }
   // The leader failed or became unreachable while a write was in flight.
   if (error.code === 'UNAVAILABLE' && error.maybeApplied) return etcdError('TimeoutDueToLeaderFail');
-  const name = NAMED[error.code];
+  const name = ETCD_EQUIVALENTS[error.code];
   if (name !== undefined) return etcdError(name);
-  return new GrpcError(CODES[error.code] ?? UNKNOWN, `etcdserver: ${error.message}`);
+  return new GrpcError(FALLBACK_CODES[error.code] ?? UNKNOWN, `etcdserver: ${error.message}`);
 }

@@ -7,16 +7,16 @@
 
 import type { Caller } from '../../service/caller.ts';
 import type { RequestContext } from '../../service/request_context.ts';
-import type { AnswerRoom } from '../../service/service.ts';
+import type { ResponseMemory } from '../../service/service.ts';
+import { BackpressureGate } from '../backpressure_gate.ts';
 import type { ByteBudget } from '../byte_budget.ts';
-import { fieldOf, type RequestHead } from '../http2/request_head.ts';
+import { findHeader, type RequestHead } from '../http2/request_head.ts';
 import type { Http2Stream, StreamReceiver } from '../http2/stream.ts';
 import { LazySignal } from '../lazy_signal.ts';
 import { requestContextOf } from '../request_contexts.ts';
-import { Turnstile } from '../turnstile.ts';
-import { etcdError, grpcErrorOf } from './etcd_errors.ts';
+import { etcdError, toGrpcError } from './etcd_errors.ts';
 import type { CountedMethod, GrpcCounts } from './grpc_counts.ts';
-import { LongAnswer, sendLongMessage } from './long_answer.ts';
+import { LargeResponse, sendLargeMessage } from './large_response.ts';
 import { MessageAssembler } from './message_assembler.ts';
 import type { CallContext, Method, StreamCall, StreamHandler, StreamMethod, UnaryMethod } from './method.ts';
 import type { GenericMessage } from './protobuf/message_type.ts';
@@ -34,9 +34,9 @@ export interface CallHost {
   readonly reachedAt?: string | undefined;
   readonly caller?: Caller | undefined;
   /** The memory budget for large responses. */
-  readonly room?: AnswerRoom | undefined;
+  readonly room?: ResponseMemory | undefined;
   /** Logs an internal error. */
-  failed(error: unknown, requestId?: string): void;
+  onError(error: unknown, requestId?: string): void;
 }
 
 /** Limits concurrent handlers. A handler counts until it ends, even after a reset or disconnect. */
@@ -84,9 +84,9 @@ export function beginCall(
     const counted = host.counts.methods.get(head.path);
     if (counted === undefined) throw unknownMethod(head.path);
     const { method } = counted;
-    const encoding = fieldOf(head.fields, 'grpc-encoding') ?? 'identity';
+    const encoding = findHeader(head.fields, 'grpc-encoding') ?? 'identity';
     if (encoding !== 'identity' && encoding !== 'gzip') {
-      refuse(stream, unsupportedEncoding(encoding), ACCEPTED_ENCODINGS);
+      sendError(stream, unsupportedEncoding(encoding), ACCEPTED_ENCODINGS);
       return undefined;
     }
     const context = new GrpcContext(head, host);
@@ -94,13 +94,13 @@ export function beginCall(
     if (method.kind === 'unary') return new UnaryCall(host, stream, method, counted, context, assembler);
     return new StreamingCall(host, stream, method, counted, context, assembler);
   } catch (error) {
-    refuse(stream, grpcErrorOf(error));
+    sendError(stream, toGrpcError(error));
     return undefined;
   }
 }
 
 /** Sends a trailers-only error response. */
-function refuse(stream: Http2Stream, error: GrpcError, more: readonly string[] = []): void {
+function sendError(stream: Http2Stream, error: GrpcError, more: readonly string[] = []): void {
   stream.headers(200, ['content-type', 'application/grpc', ...errorTrailers(error), ...more], true);
 }
 
@@ -120,7 +120,7 @@ class GrpcContext extends LazySignal implements CallContext {
   readonly timeoutMs: number | undefined;
   readonly reachedAt: string | undefined;
   readonly caller: Caller | undefined;
-  readonly room: AnswerRoom | undefined;
+  readonly room: ResponseMemory | undefined;
   readonly request: RequestContext | undefined;
   readonly #head: RequestHead;
 
@@ -131,13 +131,13 @@ class GrpcContext extends LazySignal implements CallContext {
     this.reachedAt = reachedAt;
     this.caller = caller;
     this.room = room;
-    this.request = requestContextOf((name) => fieldOf(head.fields, name));
-    const timeout = fieldOf(head.fields, 'grpc-timeout');
+    this.request = requestContextOf((name) => findHeader(head.fields, name));
+    const timeout = findHeader(head.fields, 'grpc-timeout');
     this.timeoutMs = timeout === undefined ? undefined : Math.min(timeoutMsOf(timeout), MAX_TIMEOUT_MS);
   }
 
   metadata(name: string): string | undefined {
-    return fieldOf(this.#head.fields, name);
+    return findHeader(this.#head.fields, name);
   }
 }
 
@@ -171,7 +171,7 @@ class UnaryCall implements StreamReceiver {
   #startedMs: number;
   #message: Buffer | undefined;
   /** Applies backpressure while a large response is streamed. */
-  #turnstile: Turnstile | undefined;
+  #turnstile: BackpressureGate | undefined;
 
   constructor(
     host: CallHost,
@@ -193,9 +193,9 @@ class UnaryCall implements StreamReceiver {
   }
 
   data(bytes: Buffer, end: boolean): void {
-    if (this.#stream.isOver) return;
+    if (this.#stream.isClosed) return;
     try {
-      this.#assembler.push(bytes, (message) => this.#take(message));
+      this.#assembler.push(bytes, (message) => this.#onMessage(message));
       if (end) this.#begin();
     } catch (error) {
       this.#assembler.release();
@@ -205,12 +205,12 @@ class UnaryCall implements StreamReceiver {
 
   aborted(): void {
     this.#assembler.release();
-    this.#ended(CODE.CANCELLED);
+    this.#recordEnd(CODE.CANCELLED);
     this.#context.clientGone();
     this.#turnstile?.open();
   }
 
-  roomAgain(): void {
+  onDrain(): void {
     this.#turnstile?.open();
   }
 
@@ -218,7 +218,7 @@ class UnaryCall implements StreamReceiver {
     this.#context.closing();
   }
 
-  #take(message: Buffer): void {
+  #onMessage(message: Buffer): void {
     if (this.#message !== undefined) {
       throw new GrpcError(CODE.INTERNAL, 'grpc: a unary call has one message');
     }
@@ -226,7 +226,7 @@ class UnaryCall implements StreamReceiver {
     this.#host.counts.receivedBytes += message.length;
   }
 
-  #ended(code: Code): void {
+  #recordEnd(code: Code): void {
     this.#startedMs = this.#counted.end(this.#startedMs, code);
   }
 
@@ -239,26 +239,26 @@ class UnaryCall implements StreamReceiver {
     const request = this.#method.request.decodeFrom(new WireReader(message), 0);
     const { running } = this.#host;
     if (!running.begin()) throw new GrpcError(CODE.RESOURCE_EXHAUSTED, 'etcdserver: too many requests');
-    let answer: ReturnType<UnaryMethod['handle']>;
+    let result: ReturnType<UnaryMethod['handle']>;
     try {
-      answer = this.#method.handle(request, this.#context);
+      result = this.#method.handle(request, this.#context);
     } catch (error) {
       running.end();
       throw error;
     }
-    if (!(answer instanceof Promise)) {
+    if (!(result instanceof Promise)) {
       running.end();
-      this.#answer(answer);
+      this.#respond(result);
       return;
     }
-    answer.then(
-      (late) => {
-        if (late instanceof LongAnswer) {
-          this.#send(late).finally(() => running.end());
+    result.then(
+      (response) => {
+        if (response instanceof LargeResponse) {
+          this.#sendLarge(response).finally(() => running.end());
           return;
         }
         running.end();
-        this.#answer(late);
+        this.#respond(response);
       },
       (error) => {
         running.end();
@@ -267,9 +267,9 @@ class UnaryCall implements StreamReceiver {
     );
   }
 
-  #answer(message: object): void {
+  #respond(message: object): void {
     const stream = this.#stream;
-    if (stream.isOver) return;
+    if (stream.isClosed) return;
     if (stream.isOverloaded) {
       this.#fail(new GrpcError(CODE.RESOURCE_EXHAUSTED, 'grpc: too many answers wait to be read'));
       return;
@@ -280,36 +280,36 @@ class UnaryCall implements StreamReceiver {
       stream.grpcHeaders();
       writeMessage(stream, this.#method, message, this.#host.counts);
     } catch (error) {
-      this.#ended(CODE.INTERNAL);
+      this.#recordEnd(CODE.INTERNAL);
       // Keep any headers already written, because they may have changed the HPACK table.
-      this.#host.failed(error, this.#context.request?.id);
-      if (out.length === start) refuse(stream, grpcErrorOf(error));
-      else stream.trailers(errorTrailers(grpcErrorOf(error)));
+      this.#host.onError(error, this.#context.request?.id);
+      if (out.length === start) sendError(stream, toGrpcError(error));
+      else stream.trailers(errorTrailers(toGrpcError(error)));
       return;
     }
     stream.trailers(undefined);
-    this.#ended(CODE.OK);
+    this.#recordEnd(CODE.OK);
   }
 
-  async #send(answer: LongAnswer): Promise<void> {
-    if (this.#stream.isOver) return;
-    this.#turnstile = new Turnstile();
+  async #sendLarge(result: LargeResponse): Promise<void> {
+    if (this.#stream.isClosed) return;
+    this.#turnstile = new BackpressureGate();
     try {
-      const bytes = await sendLongMessage(this.#stream, this.#method.response, answer, this.#turnstile);
+      const bytes = await sendLargeMessage(this.#stream, this.#method.response, result, this.#turnstile);
       this.#host.counts.sentBytes += bytes;
-      this.#ended(CODE.OK);
+      this.#recordEnd(CODE.OK);
     } catch (error) {
-      this.#ended(CODE.INTERNAL);
-      this.#host.failed(error, this.#context.request?.id);
+      this.#recordEnd(CODE.INTERNAL);
+      this.#host.onError(error, this.#context.request?.id);
     }
   }
 
   #fail(cause: unknown): void {
-    if (this.#stream.isOver) return;
-    const error = grpcErrorOf(cause, this.#context.timeoutMs !== undefined);
-    this.#ended(error.code);
-    if (error.code === CODE.INTERNAL && error !== cause) this.#host.failed(cause, this.#context.request?.id);
-    refuse(this.#stream, error);
+    if (this.#stream.isClosed) return;
+    const error = toGrpcError(cause, this.#context.timeoutMs !== undefined);
+    this.#recordEnd(error.code);
+    if (error.code === CODE.INTERNAL && error !== cause) this.#host.onError(cause, this.#context.request?.id);
+    sendError(this.#stream, error);
   }
 }
 
@@ -323,8 +323,8 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
   readonly #startedMs: number;
   #handler: StreamHandler<GenericMessage> | undefined;
   #requests = 0;
-  #answered = false;
-  #over = false;
+  #headersSent = false;
+  #closed = false;
   #isRunning = false;
 
   constructor(
@@ -349,7 +349,7 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
     }
     try {
       const handler = method.open(this);
-      if (this.#over) handler.over();
+      if (this.#closed) handler.onClose();
       else this.#handler = handler;
     } catch (error) {
       this.end(error);
@@ -363,10 +363,10 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
   }
 
   send(message: object): void {
-    if (this.#over) return;
+    if (this.#closed) return;
     try {
-      if (!this.#answered) {
-        this.#answered = true;
+      if (!this.#headersSent) {
+        this.#headersSent = true;
         this.#stream.grpcHeaders();
       }
       writeMessage(this.#stream, this.#method, message, this.#host.counts);
@@ -376,26 +376,26 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
   }
 
   end(cause?: unknown): void {
-    if (this.#over) return;
-    const error = cause === undefined ? undefined : grpcErrorOf(cause);
-    if (error?.code === CODE.INTERNAL && error !== cause) this.#host.failed(cause, this.context.request?.id);
-    if (error !== undefined && !this.#answered) refuse(this.#stream, error);
+    if (this.#closed) return;
+    const error = cause === undefined ? undefined : toGrpcError(cause);
+    if (error?.code === CODE.INTERNAL && error !== cause) this.#host.onError(cause, this.context.request?.id);
+    if (error !== undefined && !this.#headersSent) sendError(this.#stream, error);
     else {
-      if (!this.#answered) this.#stream.grpcHeaders();
+      if (!this.#headersSent) this.#stream.grpcHeaders();
       this.#stream.trailers(error === undefined ? undefined : errorTrailers(error));
     }
-    this.#letGo(error?.code ?? CODE.OK);
+    this.#release(error?.code ?? CODE.OK);
   }
 
   data(bytes: Buffer, end: boolean): void {
-    if (this.#over) return;
+    if (this.#closed) return;
     try {
-      this.#assembler.push(bytes, (message) => this.#take(message));
-      if (!end || this.#over) return;
+      this.#assembler.push(bytes, (message) => this.#onMessage(message));
+      if (!end || this.#closed) return;
       if (this.#assembler.isPartial || (!this.#method.clientStreams && this.#requests === 0)) {
         throw new GrpcError(CODE.INTERNAL, 'grpc: the request ended without a whole message');
       }
-      this.#handler?.clientEnded();
+      this.#handler?.onHalfClose();
     } catch (error) {
       this.end(error);
     }
@@ -403,13 +403,13 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
 
   aborted(): void {
     this.context.clientGone();
-    this.#letGo(CODE.CANCELLED);
+    this.#release(CODE.CANCELLED);
   }
 
-  roomAgain(): void {
-    if (this.#over) return;
+  onDrain(): void {
+    if (this.#closed) return;
     try {
-      this.#handler?.roomAgain();
+      this.#handler?.onDrain();
     } catch (error) {
       this.end(error);
     }
@@ -420,8 +420,8 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
     this.end(etcdError('Stopped'));
   }
 
-  #take(bytes: Buffer): void {
-    if (this.#over) return;
+  #onMessage(bytes: Buffer): void {
+    if (this.#closed) return;
     // Reject a client that keeps sending requests without reading the responses.
     if (this.#stream.isOverloaded) {
       throw new GrpcError(CODE.RESOURCE_EXHAUSTED, 'grpc: too many answers wait to be read');
@@ -434,14 +434,14 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
     this.#handler?.message(this.#method.request.decodeFrom(new WireReader(bytes), 0));
   }
 
-  #letGo(code: Code): void {
-    if (this.#over) return;
-    this.#over = true;
+  #release(code: Code): void {
+    if (this.#closed) return;
+    this.#closed = true;
     this.#countedMethod.end(this.#startedMs, code);
     this.#assembler.release();
     if (this.#isRunning) this.#host.running.end();
     const handler = this.#handler;
     this.#handler = undefined;
-    handler?.over();
+    handler?.onClose();
   }
 }

@@ -8,7 +8,7 @@ import type { Method } from './method.ts';
 import { CODE, type Code } from './status.ts';
 
 /** Histogram bucket bounds in seconds, the same as in gRPC for Go. */
-const HANDLING_BOUNDS = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
+const DURATION_BUCKETS = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 const HAS_ENDED = -1;
 
 /** A method and its call metrics. */
@@ -19,7 +19,7 @@ export class CountedMethod {
   started = 0;
   /** Completed calls, indexed by status code. */
   readonly handled = new Float64Array(Object.keys(CODE).length);
-  readonly seconds = new Histogram(HANDLING_BOUNDS);
+  readonly seconds = new Histogram(DURATION_BUCKETS);
   readonly #clock: Clock;
 
   constructor(service: string, method: Method, clock: Clock) {

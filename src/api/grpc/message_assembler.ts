@@ -20,7 +20,7 @@ export class MessageAssembler {
   readonly #budget: ByteBudget;
   readonly #gzip: boolean;
   #parts: Buffer[] = [];
-  #held = 0;
+  #bufferedBytes = 0;
 
   /** @param gzip whether the client declared gzip as the encoding of compressed messages */
   constructor(maxBytes: number, budget: ByteBudget, gzip: boolean) {
@@ -31,40 +31,40 @@ export class MessageAssembler {
 
   /** True if an incomplete message is buffered. */
   get isPartial(): boolean {
-    return this.#held > 0;
+    return this.#bufferedBytes > 0;
   }
 
   /**
-   * Adds bytes and calls `take` for each complete message, which may be a view of `bytes`.
+   * Adds bytes and calls `tryReserve` for each complete message, which may be a view of `bytes`.
    * @throws GrpcError
    */
-  push(bytes: Buffer, take: (message: Buffer) => void): void {
+  push(bytes: Buffer, onMessage: (message: Buffer) => void): void {
     if (bytes.length === 0) return;
-    if (this.#held === 0) {
-      const rest = this.#whole(bytes, take);
-      if (rest.length > 0) this.#hold(rest);
+    if (this.#bufferedBytes === 0) {
+      const rest = this.#emitComplete(bytes, onMessage);
+      if (rest.length > 0) this.#buffer(rest);
       return;
     }
-    this.#hold(bytes);
-    if (this.#held < PREFIX_BYTES) return;
+    this.#buffer(bytes);
+    if (this.#bufferedBytes < PREFIX_BYTES) return;
     const first = this.#parts[0]!;
     if (first.length < PREFIX_BYTES) this.#join();
-    if (this.#held < PREFIX_BYTES + this.#lengthOf(this.#parts[0]!)) return;
+    if (this.#bufferedBytes < PREFIX_BYTES + this.#lengthOf(this.#parts[0]!)) return;
     const all = this.#join();
     this.release();
-    const rest = this.#whole(all, take);
-    if (rest.length > 0) this.#hold(rest);
+    const rest = this.#emitComplete(all, onMessage);
+    if (rest.length > 0) this.#buffer(rest);
   }
 
   /** Discards the buffered bytes and returns them to the budget. */
   release(): void {
-    this.#budget.give(this.#held);
-    this.#held = 0;
+    this.#budget.release(this.#bufferedBytes);
+    this.#bufferedBytes = 0;
     this.#parts = [];
   }
 
   /** Emits the complete messages at the start of `bytes` and returns the remainder. */
-  #whole(bytes: Buffer, take: (message: Buffer) => void): Buffer {
+  #emitComplete(bytes: Buffer, onMessage: (message: Buffer) => void): Buffer {
     let at = 0;
     while (bytes.length - at >= PREFIX_BYTES) {
       const rest = at === 0 ? bytes : bytes.subarray(at);
@@ -72,7 +72,7 @@ export class MessageAssembler {
       if (rest.length < PREFIX_BYTES + length) break;
       at += PREFIX_BYTES + length;
       const message = rest.subarray(PREFIX_BYTES, PREFIX_BYTES + length);
-      take(rest[0] === 0 ? message : this.#decompress(message));
+      onMessage(rest[0] === 0 ? message : this.#decompress(message));
     }
     return at === 0 ? bytes : bytes.subarray(at);
   }
@@ -89,11 +89,11 @@ export class MessageAssembler {
     return length;
   }
 
-  #hold(bytes: Buffer): void {
-    if (!this.#budget.take(bytes.length)) {
+  #buffer(bytes: Buffer): void {
+    if (!this.#budget.tryReserve(bytes.length)) {
       throw new GrpcError(CODE.RESOURCE_EXHAUSTED, 'grpc: too many requests are being received');
     }
-    this.#held += bytes.length;
+    this.#bufferedBytes += bytes.length;
     // Copy, so that a small part does not retain the whole received chunk.
     this.#parts.push(Buffer.from(bytes));
   }

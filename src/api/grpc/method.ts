@@ -6,12 +6,12 @@ import type { MaybePromise } from '../../record.ts';
 import type { Identity } from '../../security/identity.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { RequestContext } from '../../service/request_context.ts';
-import type { AnswerRoom } from '../../service/service.ts';
-import type { LongAnswer } from './long_answer.ts';
+import type { ResponseMemory } from '../../service/service.ts';
+import type { LargeResponse } from './large_response.ts';
 import {
   type AnyMessageType,
+  asGeneric,
   type GenericMessage,
-  genericOf,
   type MessageType,
 } from './protobuf/message_type.ts';
 
@@ -19,7 +19,7 @@ import {
  * Returns the caller's identity, or undefined for an unauthenticated caller.
  * @throws KvError if the client's token is rejected
  */
-export type Asker = () => Identity | undefined;
+export type IdentityGetter = () => Identity | undefined;
 
 /** The per-call information that a method receives with its request. */
 export interface CallContext {
@@ -28,7 +28,7 @@ export interface CallContext {
   /**
    * Set if the client's token was verified before the method started (services/context/caller_identity.ts).
    */
-  asker?: Asker | undefined;
+  asker?: IdentityGetter | undefined;
   /** The client's timeout. Undefined means no deadline. */
   readonly timeoutMs: number | undefined;
   /** The local address that the client connected to, if known. */
@@ -37,7 +37,7 @@ export interface CallContext {
   /** The request id and trace context, if any. */
   readonly request?: RequestContext | undefined;
   /** The memory budget for large responses. */
-  readonly room?: AnswerRoom | undefined;
+  readonly room?: ResponseMemory | undefined;
   /** Cancels blocking calls. Aborts with a KvError when the client disconnects or the node is closing. */
   readonly signal: AbortSignal;
 }
@@ -45,7 +45,7 @@ export interface CallContext {
 /** The response side of a streaming call. */
 export interface StreamCall<Response> {
   readonly context: CallContext;
-  /** False under backpressure: hold back deferrable messages until `roomAgain` is called. */
+  /** False under backpressure: hold back deferrable messages until `onDrain` is called. */
   readonly hasRoom: boolean;
   send(response: Response): void;
   /** Ends the call. Nothing can be sent afterwards. */
@@ -56,10 +56,10 @@ export interface StreamCall<Response> {
 export interface StreamHandler<Request> {
   message(request: Request): void;
   /** Called when the client half-closes the stream. */
-  clientEnded(): void;
+  onHalfClose(): void;
   /** Called exactly once when the call ends for any reason. Must release all resources. */
-  over(): void;
-  roomAgain(): void;
+  onClose(): void;
+  onDrain(): void;
 }
 
 export interface UnaryMethod {
@@ -67,7 +67,7 @@ export interface UnaryMethod {
   readonly name: string;
   readonly request: AnyMessageType;
   readonly response: AnyMessageType;
-  /** Returns a response message or a `LongAnswer`. */
+  /** Returns a response message or a `LargeResponse`. */
   handle(request: GenericMessage, context: CallContext): MaybePromise<object>;
   /** Estimates a response's size in bytes. Defined for methods whose responses may be large. */
   weigh?(response: object): number;
@@ -93,7 +93,7 @@ export function unary<Request extends object, Response extends object>(
   name: string,
   request: MessageType<Request>,
   response: MessageType<Response>,
-  handle: (request: Request, context: CallContext) => MaybePromise<Response | LongAnswer>,
+  handle: (request: Request, context: CallContext) => MaybePromise<Response | LargeResponse>,
   weigh?: (response: Response) => number,
 ): UnaryMethod {
   return {
@@ -102,7 +102,7 @@ export function unary<Request extends object, Response extends object>(
     request,
     response,
     handle: (message, context) => handle(request.typed(message), context),
-    ...(weigh === undefined ? undefined : { weigh: (message) => weigh(response.typed(genericOf(message))) }),
+    ...(weigh === undefined ? undefined : { weigh: (message) => weigh(response.typed(asGeneric(message))) }),
   };
 }
 
@@ -123,9 +123,9 @@ export function streaming<Request extends object, Response extends object>(
       const handler = open(call);
       return {
         message: (message) => handler.message(request.typed(message)),
-        clientEnded: () => handler.clientEnded(),
-        over: () => handler.over(),
-        roomAgain: () => handler.roomAgain(),
+        onHalfClose: () => handler.onHalfClose(),
+        onClose: () => handler.onClose(),
+        onDrain: () => handler.onDrain(),
       };
     },
   };

@@ -3,10 +3,10 @@
 import type { Timers } from '../../ports.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
 import type { RequestContext } from '../../service/request_context.ts';
-import type { AnswerRoom } from '../../service/service.ts';
+import type { ResponseMemory } from '../../service/service.ts';
 import type { ByteStream } from '../../streams/byte_stream.ts';
-import type { AnswerBudget } from '../answer_budget.ts';
 import type { RequestIds } from '../request_contexts.ts';
+import type { ResponseBudget } from '../response_budget.ts';
 
 const NO_QUERY = new URLSearchParams();
 
@@ -23,7 +23,7 @@ export interface HttpRequest {
   readonly reachedAt: string | undefined;
   readonly remote: RemoteEnd;
   /** The memory budget for large responses. */
-  readonly room: AnswerRoom | undefined;
+  readonly room: ResponseMemory | undefined;
   /** The request id, which the response echoes, and the trace context. */
   readonly context: RequestContext | undefined;
 }
@@ -31,39 +31,39 @@ export interface HttpRequest {
 /** Header values by lower-case name. */
 export type HttpHeaders = Readonly<Record<string, string>>;
 
-export interface HttpAnswer {
+export interface HttpResponse {
   /** The request id sent in the response headers. */
   readonly requestId?: string | undefined;
   /** Sends a complete response. Only the first call has an effect. */
   send(status: number, contentType: string, body: string | Buffer, headers?: HttpHeaders): void;
   /** Starts a streaming response, as an alternative to `send`. */
-  begin(status: number, contentType: string, headers?: HttpHeaders): HttpParts;
+  begin(status: number, contentType: string, headers?: HttpHeaders): HttpBodyStream;
   /** Registers a callback for when the client disconnects. */
   onAborted(run: () => void): void;
   /** Registers a callback for when backpressure ends. */
-  onRoom(run: () => void): void;
+  onDrain(run: () => void): void;
   /** Registers a callback for server shutdown, which should end a streaming response. */
   onGoingAway(run: () => void): void;
 }
 
-export interface HttpParts {
+export interface HttpBodyStream {
   readonly hasRoom: boolean;
   /** Writes a chunk. The caller must not modify the bytes until they are sent. */
-  part(part: string | Uint8Array): void;
+  chunk(chunk: string | Uint8Array): void;
   end(): void;
   /** Aborts the response, so that the client cannot mistake it for a complete one. */
   abort(): void;
 }
 
 /** Handles a request. Must not throw. */
-export type HttpHandler = (request: HttpRequest, answer: HttpAnswer) => void;
+export type HttpHandler = (request: HttpRequest, response: HttpResponse) => void;
 
 /** An HTTP/1.1 server for connections accepted elsewhere. */
 export interface Http1 {
   /** Serves a connection. Any bytes peeked from it must have been pushed back. */
-  take(stream: ByteStream): void;
+  accept(stream: ByteStream): void;
   /** Ends a connection's streaming responses, and closes it after its next response. */
-  leave(stream: ByteStream): void;
+  closeAfterResponse(stream: ByteStream): void;
   /** Closes idle connections and ends streaming responses. Other requests complete first. */
   goAway(): void;
   destroy(): void;
@@ -72,12 +72,12 @@ export interface Http1 {
 export interface Http1Options {
   readonly handler: HttpHandler;
   readonly maxBodyBytes: number;
-  readonly answers: AnswerBudget;
+  readonly answers: ResponseBudget;
   readonly timers: Timers;
   readonly ids: RequestIds;
 }
 
-export function partsOfUrl(url: string): Pick<HttpRequest, 'path' | 'query'> {
+export function splitUrl(url: string): Pick<HttpRequest, 'path' | 'query'> {
   const at = url.indexOf('?');
   if (at < 0) return { path: url, query: NO_QUERY };
   return { path: url.slice(0, at), query: new URLSearchParams(url.slice(at + 1)) };

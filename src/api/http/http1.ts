@@ -3,9 +3,15 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { Socket } from 'node:net';
 import type { ByteStream } from '../../streams/byte_stream.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
-import { AnswerTurn } from './answer_turn.ts';
-import { type Http1, type Http1Options, type HttpAnswer, type HttpParts, partsOfUrl } from './exchange.ts';
+import {
+  type Http1,
+  type Http1Options,
+  type HttpBodyStream,
+  type HttpResponse,
+  splitUrl,
+} from './exchange.ts';
 import { Http1Output } from './http1_output.ts';
+import { ResponseBatcher } from './response_batcher.ts';
 
 const MAX_HEADER_BYTES = 16 * 1024;
 const HEADERS_TIMEOUT_MS = 10_000;
@@ -21,15 +27,15 @@ export function http1Server(options: Http1Options): Http1 {
 class Http1Server implements Http1 {
   readonly #server: Server;
   readonly #options: Http1Options;
-  readonly #turn: AnswerTurn;
+  readonly #batcher: ResponseBatcher;
   /** Callbacks that end long-lived responses, each with its socket. */
-  readonly #goingAway = new Map<() => void, Socket>();
-  readonly #leaving = new WeakSet<ByteStream>();
+  readonly #shutdownCallbacks = new Map<() => void, Socket>();
+  readonly #closeRequested = new WeakSet<ByteStream>();
   readonly #outputs = new WeakMap<Socket, Http1Output>();
 
   constructor(options: Http1Options) {
     this.#options = options;
-    this.#turn = new AnswerTurn(options.timers);
+    this.#batcher = new ResponseBatcher(options.timers);
     this.#server = createServer(
       {
         maxHeaderSize: MAX_HEADER_BYTES,
@@ -38,30 +44,30 @@ class Http1Server implements Http1 {
         keepAliveTimeout: KEEP_ALIVE_MS,
         connectionsCheckingInterval: HEADERS_TIMEOUT_MS / 2,
       },
-      (request, response) => this.#read(request, response),
+      (request, response) => this.#onRequest(request, response),
     );
     // This server never calls listen(). Without the event, Node would not track connections or enforce the
     // idle and request timeouts.
     this.#server.emit('listening');
   }
 
-  take(stream: ByteStream): void {
+  accept(stream: ByteStream): void {
     if (!(stream instanceof Socket)) {
       stream.destroy();
       return;
     }
-    this.#outputs.set(stream, new Http1Output(stream, this.#options.answers, this.#turn));
+    this.#outputs.set(stream, new Http1Output(stream, this.#options.answers, this.#batcher));
     this.#server.emit('connection', stream);
   }
 
-  leave(stream: ByteStream): void {
-    this.#leaving.add(stream);
-    for (const [run, socket] of [...this.#goingAway]) if (socket === stream) run();
+  closeAfterResponse(stream: ByteStream): void {
+    this.#closeRequested.add(stream);
+    for (const [run, socket] of [...this.#shutdownCallbacks]) if (socket === stream) run();
   }
 
   goAway(): void {
     this.#server.close();
-    for (const run of [...this.#goingAway.keys()]) run();
+    for (const run of [...this.#shutdownCallbacks.keys()]) run();
     this.#server.closeIdleConnections();
   }
 
@@ -70,10 +76,10 @@ class Http1Server implements Http1 {
     this.#server.closeAllConnections();
   }
 
-  #read(request: IncomingMessage, response: ServerResponse): void {
+  #onRequest(request: IncomingMessage, response: ServerResponse): void {
     const output = this.#outputs.get(request.socket);
     if (output === undefined) throw new TypeError('a request of a connection that was not taken');
-    if (this.#leaving.has(request.socket)) response.setHeader('connection', 'close');
+    if (this.#closeRequested.has(request.socket)) response.setHeader('connection', 'close');
     // Ignore the error here, because the response is notified too.
     request.on('error', () => undefined);
     const header = (name: string): string | undefined => {
@@ -85,15 +91,15 @@ class Http1Server implements Http1 {
       this.#options.handler(
         {
           method: request.method ?? '',
-          ...partsOfUrl(request.url ?? ''),
+          ...splitUrl(request.url ?? ''),
           header,
           body,
           reachedAt: request.socket.localAddress,
           remote: request.socket,
-          room: output.answers,
+          room: output.memory,
           context,
         },
-        this.#answerOf(response, output, context.id),
+        this.#wrapResponse(response, output, context.id),
       );
     };
     const { 'content-length': length, 'transfer-encoding': coding } = request.headers;
@@ -121,7 +127,7 @@ class Http1Server implements Http1 {
     });
   }
 
-  #answerOf(response: ServerResponse, output: Http1Output, requestId: string): HttpAnswer {
+  #wrapResponse(response: ServerResponse, output: Http1Output, requestId: string): HttpResponse {
     return {
       requestId,
       send(status, contentType, body, headers) {
@@ -135,26 +141,26 @@ class Http1Server implements Http1 {
         });
         output.sendBody(response, body);
       },
-      begin(status, contentType, headers): HttpParts {
+      begin(status, contentType, headers): HttpBodyStream {
         response.writeHead(status, { 'content-type': contentType, [REQUEST_ID]: requestId, ...headers });
         response.flushHeaders();
         return {
           get hasRoom() {
             return !response.destroyed && response.writableLength < QUEUE_BYTES && output.hasRoom;
           },
-          part(part) {
+          chunk(part) {
             response.write(part);
-            output.report();
+            output.reportBacklog();
           },
           end: () => void response.end(),
           abort: () => void response.destroy(),
         };
       },
       onAborted: (run) => void response.on('close', run),
-      onRoom: (run) => void response.on('drain', run),
+      onDrain: (run) => void response.on('drain', run),
       onGoingAway: (run) => {
-        this.#goingAway.set(run, response.req.socket);
-        response.on('close', () => this.#goingAway.delete(run));
+        this.#shutdownCallbacks.set(run, response.req.socket);
+        response.on('close', () => this.#shutdownCallbacks.delete(run));
       },
     };
   }

@@ -6,38 +6,38 @@
  */
 import type { ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import type { AnswerBudget, ConnectionAnswers } from '../answer_budget.ts';
-import type { AnswerTurn } from './answer_turn.ts';
+import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
+import type { ResponseBatcher } from './response_batcher.ts';
 
-const PIECE_BYTES = 256 * 1024;
-const SMALL_BYTES = 8 * 1024;
+const CHUNK_BYTES = 256 * 1024;
+const MAX_BATCHED_BYTES = 8 * 1024;
 
 export class Http1Output {
-  readonly answers: ConnectionAnswers;
+  readonly memory: ConnectionBudget;
   readonly #socket: Socket;
-  readonly #turn: AnswerTurn;
+  readonly #batcher: ResponseBatcher;
   /** Body bytes not yet written to the socket. */
   #waitingBytes = 0;
 
-  constructor(socket: Socket, budget: AnswerBudget, turn: AnswerTurn) {
+  constructor(socket: Socket, budget: ResponseBudget, batcher: ResponseBatcher) {
     this.#socket = socket;
-    this.#turn = turn;
-    this.answers = budget.connect(socket.remoteAddress, () => socket.destroy());
+    this.#batcher = batcher;
+    this.memory = budget.connect(socket.remoteAddress, () => socket.destroy());
     socket.on('drain', () => {
-      this.answers.moved();
-      this.report();
+      this.memory.recordProgress();
+      this.reportBacklog();
     });
-    socket.on('close', () => this.answers.close());
+    socket.on('close', () => this.memory.close());
   }
 
   /** False under backpressure: deferrable writes should wait. */
   get hasRoom(): boolean {
-    return this.answers.mayAddTo(this.#unreadBytes);
+    return this.memory.mayAddTo(this.#unreadBytes);
   }
 
   /** Reports the unread output to the budget. Call it after every write. */
-  report(): void {
-    this.answers.setOutput(this.#unreadBytes);
+  reportBacklog(): void {
+    this.memory.setOutput(this.#unreadBytes);
   }
 
   get #unreadBytes(): number {
@@ -46,28 +46,28 @@ export class Http1Output {
 
   /** Sends the body and ends a response whose headers are set. */
   sendBody(response: ServerResponse, body: string | Buffer): void {
-    this.answers.writtenBytes += body.length;
-    if (body.length <= SMALL_BYTES) {
-      this.#turn.end(response, body, () => this.report());
+    this.memory.writtenBytes += body.length;
+    if (body.length <= MAX_BATCHED_BYTES) {
+      this.#batcher.end(response, body, () => this.reportBacklog());
       return;
     }
-    if (typeof body === 'string' || body.length <= PIECE_BYTES) response.end(body);
-    else this.#sendPieces(response, body);
-    this.report();
+    if (typeof body === 'string' || body.length <= CHUNK_BYTES) response.end(body);
+    else this.#sendChunks(response, body);
+    this.reportBacklog();
   }
 
-  #sendPieces(response: ServerResponse, body: Buffer): void {
+  #sendChunks(response: ServerResponse, body: Buffer): void {
     let left = body;
     this.#waitingBytes += left.length;
     const proceed = (): void => {
       while (left.length > 0) {
-        const piece = left.subarray(0, PIECE_BYTES);
-        left = left.subarray(piece.length);
-        this.#waitingBytes -= piece.length;
-        if (left.length === 0) response.end(piece);
-        else if (!response.write(piece)) break;
+        const chunk = left.subarray(0, CHUNK_BYTES);
+        left = left.subarray(chunk.length);
+        this.#waitingBytes -= chunk.length;
+        if (left.length === 0) response.end(chunk);
+        else if (!response.write(chunk)) break;
       }
-      this.report();
+      this.reportBacklog();
     };
     response.on('drain', proceed);
     response.on('close', () => {

@@ -1,12 +1,12 @@
 /** Serves the gateway's non-gRPC requests over HTTP/2. */
 import type { RemoteEnd } from '../../service/caller.ts';
-import type { AnswerRoom } from '../../service/service.ts';
+import type { ResponseMemory } from '../../service/service.ts';
 import type { ByteBudget } from '../byte_budget.ts';
 import { REASON } from '../http2/http2_error.ts';
-import { fieldOf, type RequestHead } from '../http2/request_head.ts';
+import { findHeader, type RequestHead } from '../http2/request_head.ts';
 import type { Http2Stream, StreamReceiver } from '../http2/stream.ts';
 import { REQUEST_ID, type RequestIds } from '../request_contexts.ts';
-import { type HttpAnswer, type HttpHandler, partsOfUrl } from './exchange.ts';
+import { type HttpHandler, type HttpResponse, splitUrl } from './exchange.ts';
 
 export interface Http2GatewayOptions {
   readonly handler: HttpHandler;
@@ -17,7 +17,7 @@ export interface Http2GatewayOptions {
   readonly reachedAt?: string | undefined;
   readonly remote: RemoteEnd;
   /** The memory budget for large responses. */
-  readonly room?: AnswerRoom | undefined;
+  readonly room?: ResponseMemory | undefined;
 }
 
 /** Returns a receiver that buffers the request body and then calls the handler. */
@@ -40,7 +40,7 @@ class Exchange implements StreamReceiver {
   #parts: Buffer[] = [];
   #size = 0;
   #onAborted: (() => void) | undefined;
-  #onRoom: (() => void) | undefined;
+  #onDrain: (() => void) | undefined;
   #onGoingAway: (() => void) | undefined;
 
   constructor(options: Http2GatewayOptions, stream: Http2Stream, head: RequestHead) {
@@ -50,9 +50,9 @@ class Exchange implements StreamReceiver {
   }
 
   data(bytes: Buffer, end: boolean): void {
-    if (this.#stream.isOver) return;
+    if (this.#stream.isClosed) return;
     const { budget, maxBodyBytes, handler, reachedAt, remote, room, ids } = this.#options;
-    if (this.#size + bytes.length > maxBodyBytes || !budget.take(bytes.length)) {
+    if (this.#size + bytes.length > maxBodyBytes || !budget.tryReserve(bytes.length)) {
       this.#release();
       this.#stream.headers(413, ['content-length', '0'], true);
       return;
@@ -63,11 +63,11 @@ class Exchange implements StreamReceiver {
     const body = Buffer.concat(this.#parts);
     this.#release();
     const { method, path, fields } = this.#head;
-    const header = (name: string): string | undefined => fieldOf(fields, name);
+    const header = (name: string): string | undefined => findHeader(fields, name);
     const context = ids.contextOf(header);
     handler(
-      { method, ...partsOfUrl(path), header, body, reachedAt, remote, room, context },
-      this.#answer(context.id),
+      { method, ...splitUrl(path), header, body, reachedAt, remote, room, context },
+      this.#createResponse(context.id),
     );
   }
 
@@ -76,8 +76,8 @@ class Exchange implements StreamReceiver {
     this.#onAborted?.();
   }
 
-  roomAgain(): void {
-    this.#onRoom?.();
+  onDrain(): void {
+    this.#onDrain?.();
   }
 
   goingAway(): void {
@@ -85,16 +85,16 @@ class Exchange implements StreamReceiver {
   }
 
   #release(): void {
-    this.#options.budget.give(this.#size);
+    this.#options.budget.release(this.#size);
     this.#size = 0;
     this.#parts = [];
   }
 
-  #answer(requestId: string): HttpAnswer {
+  #createResponse(requestId: string): HttpResponse {
     const stream = this.#stream;
-    let begun = false;
+    let headersSent = false;
     const write = (body: string | Uint8Array, end: boolean): void => {
-      if (stream.isOver) return;
+      if (stream.isClosed) return;
       const start = stream.beginData();
       if (typeof body === 'string') stream.out.utf8(body);
       else stream.out.bytes(body);
@@ -103,8 +103,8 @@ class Exchange implements StreamReceiver {
     return {
       requestId,
       send(status, contentType, body, headers = {}) {
-        if (begun) return;
-        begun = true;
+        if (headersSent) return;
+        headersSent = true;
         const length = String(Buffer.byteLength(body));
         const fields = {
           'content-type': contentType,
@@ -116,14 +116,14 @@ class Exchange implements StreamReceiver {
         write(body, true);
       },
       begin(status, contentType, headers = {}) {
-        begun = true;
+        headersSent = true;
         const fields = { 'content-type': contentType, [REQUEST_ID]: requestId, ...headers };
         stream.headers(status, Object.entries(fields).flat(), false);
         return {
           get hasRoom() {
             return stream.hasRoom;
           },
-          part: (part) => write(part, false),
+          chunk: (part) => write(part, false),
           end: () => write('', true),
           abort: () => stream.reset(REASON.INTERNAL_ERROR),
         };
@@ -131,8 +131,8 @@ class Exchange implements StreamReceiver {
       onAborted: (run) => {
         this.#onAborted = run;
       },
-      onRoom: (run) => {
-        this.#onRoom = run;
+      onDrain: (run) => {
+        this.#onDrain = run;
       },
       onGoingAway: (run) => {
         this.#onGoingAway = run;

@@ -10,7 +10,7 @@
  *
  * Programs send none of these headers, and notice nothing.
  */
-import type { HttpAnswer, HttpHandler, HttpRequest } from './exchange.ts';
+import type { HttpHandler, HttpRequest, HttpResponse } from './exchange.ts';
 
 /** etcd's JSON errors carry the gRPC status code. */
 const GRPC_PERMISSION_DENIED = 7;
@@ -26,47 +26,47 @@ export interface WebGuardOptions {
 
 const ANY = '*';
 /** Matches an IPv4 address, or an IPv6 address without brackets. */
-const ADDRESS = /^[\d.]+$|:/;
+const IP_ADDRESS = /^[\d.]+$|:/;
 const MAX_AGE_SECONDS = '600';
 
-export function guardAgainstPages(handler: HttpHandler, options: WebGuardOptions): HttpHandler {
-  const origins = listOf(options.allowedOrigins).map((origin) => origin.replace(/\/$/, ''));
-  const hosts = listOf(options.allowedHosts);
+export function withOriginGuard(handler: HttpHandler, options: WebGuardOptions): HttpHandler {
+  const origins = parseList(options.allowedOrigins).map((origin) => origin.replace(/\/$/, ''));
+  const hosts = parseList(options.allowedHosts);
   const isAllowedOrigin = (origin: string): boolean => origins.includes(ANY) || origins.includes(origin);
   const isKnownHost = (host: string): boolean => {
-    if (ADDRESS.test(host) || host === 'localhost' || host.endsWith('.localhost')) return true;
+    if (IP_ADDRESS.test(host) || host === 'localhost' || host.endsWith('.localhost')) return true;
     if (hosts.includes(ANY) || hosts.includes(host) || origins.includes(ANY)) return true;
     for (const address of options.addresses()) if (hostOf(address) === host) return true;
     return false;
   };
 
-  return (request, answer) => {
+  return (request, response) => {
     const origin = request.header('origin')?.toLowerCase();
     if (origin !== undefined && isAllowedOrigin(origin)) {
-      const shared = withOrigin(answer, origin);
-      if (request.method === 'OPTIONS') sendPreflight(request, shared);
-      else handler(request, shared);
+      const cors = withCorsHeaders(response, origin);
+      if (request.method === 'OPTIONS') sendPreflight(request, cors);
+      else handler(request, cors);
       return;
     }
-    const refusal = refusalOf(request, origin, isKnownHost);
-    if (refusal === undefined) handler(request, answer);
+    const reason = rejectionReason(request, origin, isKnownHost);
+    if (reason === undefined) handler(request, response);
     else {
-      const body = JSON.stringify({ error: refusal, message: refusal, code: GRPC_PERMISSION_DENIED });
-      answer.send(403, 'application/json', body);
+      const body = JSON.stringify({ error: reason, message: reason, code: GRPC_PERMISSION_DENIED });
+      response.send(403, 'application/json', body);
     }
   };
 }
 
-function refusalOf(
+function rejectionReason(
   request: HttpRequest,
   origin: string | undefined,
   isKnownHost: (host: string) => boolean,
 ): string | undefined {
   const site = request.header('sec-fetch-site')?.toLowerCase();
   const authority = request.header('host')?.toLowerCase();
-  const isOwn =
+  const isSameOrigin =
     origin === undefined || (authority !== undefined && /^https?:\/\/(.*)$/.exec(origin)?.[1] === authority);
-  if (!isOwn || site === 'cross-site' || site === 'same-site')
+  if (!isSameOrigin || site === 'cross-site' || site === 'same-site')
     return `web pages${origin === undefined ? '' : ` of ${origin}`} may not use this port: server.allowedOrigins allows them`;
   if (authority === undefined) return undefined;
   const isBrowser =
@@ -78,24 +78,24 @@ function refusalOf(
   return `this node is not known as ${host}: server.allowedHosts names it`;
 }
 
-function withOrigin(answer: HttpAnswer, origin: string): HttpAnswer {
-  const shared = { 'access-control-allow-origin': origin, vary: 'origin' };
+function withCorsHeaders(response: HttpResponse, origin: string): HttpResponse {
+  const cors = { 'access-control-allow-origin': origin, vary: 'origin' };
   return {
-    ...answer,
-    send: (status, type, body, headers) => answer.send(status, type, body, { ...headers, ...shared }),
-    begin: (status, type, headers) => answer.begin(status, type, { ...headers, ...shared }),
+    ...response,
+    send: (status, type, body, headers) => response.send(status, type, body, { ...headers, ...cors }),
+    begin: (status, type, headers) => response.begin(status, type, { ...headers, ...cors }),
   };
 }
 
-function sendPreflight(request: HttpRequest, answer: HttpAnswer): void {
-  answer.send(204, 'text/plain', '', {
+function sendPreflight(request: HttpRequest, response: HttpResponse): void {
+  response.send(204, 'text/plain', '', {
     'access-control-allow-methods': 'GET, HEAD, PUT, POST, DELETE',
     'access-control-allow-headers': request.header('access-control-request-headers') ?? '',
     'access-control-max-age': MAX_AGE_SECONDS,
   });
 }
 
-const listOf = (text: string): string[] =>
+const parseList = (text: string): string[] =>
   text
     .split(',')
     .map((one) => one.trim().toLowerCase())

@@ -9,11 +9,11 @@ import { putVarint } from '../../wire/bytes/varint.ts';
 const MIN_CAPACITY = 1024;
 const NEW_CAPACITY = 16 * 1024;
 /** `takeFrom` copies smaller ranges, so that they do not retain a large buffer. */
-const MIN_TAKEN_BYTES = 256 * 1024;
+const MIN_ZERO_COPY_BYTES = 256 * 1024;
 /** Maximum encoded size of a uint64. */
 const MAX_VARINT_BYTES = 10;
 /** Up to this length, a byte loop is faster than `buffer.set`. */
-const SHORT_BYTES = 24;
+const MAX_LOOP_COPY_BYTES = 24;
 const MASK_64 = (1n << 64n) - 1n;
 
 export class ByteOutput {
@@ -62,7 +62,7 @@ export class ByteOutput {
   bytes(bytes: Uint8Array): void {
     this.ensure(bytes.length);
     const { buffer, length } = this;
-    if (bytes.length > SHORT_BYTES) buffer.set(bytes, length);
+    if (bytes.length > MAX_LOOP_COPY_BYTES) buffer.set(bytes, length);
     else for (let i = 0; i < bytes.length; i++) buffer[length + i] = bytes[i]!;
     this.length = length + bytes.length;
   }
@@ -129,7 +129,7 @@ export class ByteOutput {
    * copied.
    */
   takeFrom(start: number): Buffer {
-    const taken = this.length - start < MIN_TAKEN_BYTES ? this.copyFrom(start) : this.#splitAt(start);
+    const taken = this.length - start < MIN_ZERO_COPY_BYTES ? this.copyFrom(start) : this.#splitAt(start);
     this.length = start;
     return taken;
   }

@@ -2,7 +2,7 @@
  * The server side of one HTTP/2 connection (RFC 9113), with prior knowledge as gRPC uses it. It does not
  * handle TLS, ignores priorities and never pushes.
  *
- * It bounds streams, header blocks and lists, frame sizes, CONTINUATIONs and queued output. `Allowance`
+ * It bounds streams, header blocks and lists, frame sizes, CONTINUATIONs and queued output. `FloodLimiter`
  * rate-limits frames that do not advance a request.
  *
  * Invariants:
@@ -15,9 +15,9 @@ import { PendingMap } from '../../foundation/pending_map.ts';
 import type { Ports } from '../../ports.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
 import type { ByteStream } from '../../streams/byte_stream.ts';
-import type { ConnectionAnswers } from '../answer_budget.ts';
-import { CLOSING } from '../leaving_clients.ts';
-import { Allowance } from './allowance.ts';
+import { CLOSING } from '../reconnect_queue.ts';
+import type { ConnectionBudget } from '../response_budget.ts';
+import { FloodLimiter } from './flood_limiter.ts';
 import { FrameReader, PREFACE, writeGoAway, writePing, writeReset } from './frames.ts';
 import { Http2Error, REASON } from './http2_error.ts';
 import { type FrameHost, IncomingFrames } from './incoming_frames.ts';
@@ -41,16 +41,16 @@ export interface Http2Options {
   readonly limits: Http2Limits;
   readonly ports: Ports;
   /** This connection's share of the response memory budget. */
-  readonly answers: ConnectionAnswers;
+  readonly answers: ConnectionBudget;
   /**
    * Called for each new request. Returns the receiver for its body, or undefined if the response was already
    * sent.
    */
   request(stream: Http2Stream, head: RequestHead, end: boolean): StreamReceiver | undefined;
   /** Called when the client hits a limit. The message comes from a small fixed set. */
-  boundMet(bound: string): void;
+  onLimitHit(message: string): void;
   /** Reports an internal error: a receiver threw, and the connection is being closed. */
-  failed(error: unknown): void;
+  onError(error: unknown): void;
   /** Called exactly once when the connection closes. */
   closed(connection: Http2Connection, reason: string): void;
 }
@@ -62,10 +62,10 @@ const RESETS_PER_SECOND = 1_000;
 const IDLE_FRAME_BURST = 20_000;
 const IDLE_FRAMES_PER_SECOND = 10_000;
 /** Tokens for unproductive frames that the client earns per response frame. */
-const IDLE_FRAMES_PER_ANSWER_FRAME = 4;
-const LAST_WORDS_MS = 1_000;
+const TOKENS_PER_RESPONSE_FRAME = 4;
+const LINGER_MS = 1_000;
 /** Time allowed after the first GOAWAY for requests already in transit to arrive. */
-const ON_THE_WAY_MS = 1_000;
+const GOAWAY_GRACE_MS = 1_000;
 const MAX_STREAM_ID = 2 ** 31 - 1;
 const PING_BYTES = Buffer.from('kvorum?!', 'latin1');
 
@@ -80,18 +80,18 @@ export class Http2Connection implements FrameHost {
   readonly #socket: ByteStream;
   readonly #frames = new FrameReader();
   readonly #incoming: IncomingFrames;
-  readonly #resets: Allowance;
-  readonly #idleFrames: Allowance;
+  readonly #resetLimiter: FloodLimiter;
+  readonly #idleFrameLimiter: FloodLimiter;
   readonly #now: () => number;
-  readonly #endTurnLater = () => this.#endTurn();
+  readonly #flushCallback = () => this.#flush();
   /** Number of response frames for which the client has already earned tokens. */
-  #earnedFor = 0;
-  #preface = 0;
+  #creditedFrames = 0;
+  #prefaceBytes = 0;
   #reading = false;
   #paused = false;
-  #turnOwed = false;
+  #flushScheduled = false;
   #ending = false;
-  #gone = false;
+  #destroyed = false;
   #lastReceivedMs: number;
   #pinged = false;
 
@@ -102,15 +102,15 @@ export class Http2Connection implements FrameHost {
     this.sender = new Sender(socket);
     this.#now = () => clock.monotonicMs();
     this.#lastReceivedMs = this.#now();
-    this.#resets = new Allowance(
+    this.#resetLimiter = new FloodLimiter(
       Math.min(MAX_RESET_BURST, RESET_BURST + options.limits.maxStreams),
       RESETS_PER_SECOND,
       this.#lastReceivedMs,
     );
-    this.#idleFrames = new Allowance(IDLE_FRAME_BURST, IDLE_FRAMES_PER_SECOND, this.#lastReceivedMs);
+    this.#idleFrameLimiter = new FloodLimiter(IDLE_FRAME_BURST, IDLE_FRAMES_PER_SECOND, this.#lastReceivedMs);
     this.#incoming = new IncomingFrames(this);
     this.#incoming.begin();
-    this.#endTurnSoon();
+    this.#scheduleFlush();
   }
 
   get maxQueuedBytes(): number {
@@ -136,7 +136,7 @@ export class Http2Connection implements FrameHost {
 
   /** Processes bytes from the socket, starting with the connection preface. */
   receive(chunk: Uint8Array): void {
-    if (this.#gone || this.#ending) return;
+    if (this.#destroyed || this.#ending) return;
     this.#lastReceivedMs = this.#now();
     this.#pinged = false;
     this.#frames.push(this.#withoutPreface(chunk));
@@ -147,15 +147,15 @@ export class Http2Connection implements FrameHost {
   drained(): void {
     // A client that reads its responses counts as alive.
     this.#lastReceivedMs = this.#now();
-    if (!this.sender.hasWaiting) this.options.answers.moved();
-    this.#endTurn();
+    if (!this.sender.hasWaiting) this.options.answers.recordProgress();
+    this.#flush();
   }
 
   /**
    * Handles a stalled client. Closes the connection if the socket is blocked, and otherwise resets the
    * streams blocked by flow control.
    */
-  endUnread(reason: string): void {
+  closeStalled(reason: string): void {
     if (this.sender.socketBytes > 0) {
       this.destroy(reason);
       return;
@@ -163,7 +163,7 @@ export class Http2Connection implements FrameHost {
     for (const stream of [...this.streams.values()]) {
       if (stream.queuedBytes > 0) stream.fail(REASON.ENHANCE_YOUR_CALM);
     }
-    this.#endTurn();
+    this.#flush();
   }
 
   /**
@@ -175,7 +175,7 @@ export class Http2Connection implements FrameHost {
     const silentMs = nowMs - this.#lastReceivedMs;
     // Refresh the backlog, because a TLS socket flushes small writes later without emitting an event.
     this.options.answers.setOutput(this.sender.queuedBytes);
-    if (!this.#incoming.greeted) {
+    if (!this.#incoming.hasSettings) {
       if (silentMs >= handshakeTimeoutMs) this.destroy('no settings in time');
       return;
     }
@@ -188,7 +188,7 @@ export class Http2Connection implements FrameHost {
     } else if (silentMs >= idleTimeoutMs / 2 && !this.#pinged) {
       this.#pinged = true;
       writePing(this.sender.out, 0, PING_BYTES);
-      this.#endTurn();
+      this.#flush();
     }
   }
 
@@ -198,25 +198,25 @@ export class Http2Connection implements FrameHost {
 
   /** Like `goAway`, but still accepts streams already in transit, so the client need not retry them. */
   announceGoAway(reason: string): void {
-    if (this.#gone || this.leaving) return;
+    if (this.#destroyed || this.leaving) return;
     writeGoAway(this.sender.out, MAX_STREAM_ID, REASON.NO_ERROR, reason);
-    this.#endTurn();
-    const timer = this.options.ports.timers.after(ON_THE_WAY_MS, () => this.goAway(reason));
+    this.#flush();
+    const timer = this.options.ports.timers.after(GOAWAY_GRACE_MS, () => this.goAway(reason));
     this.#socket.on('close', () => timer.cancel());
   }
 
   /** Rejects new streams and closes the connection once the open ones complete. */
   goAway(reason = CLOSING): void {
-    if (this.#gone || this.leaving) return;
+    if (this.#destroyed || this.leaving) return;
     this.leaving = true;
     writeGoAway(this.sender.out, this.lastStreamId, REASON.NO_ERROR, reason);
     for (const stream of [...this.streams.values()]) stream.receiver?.goingAway();
-    this.#endTurn();
+    this.#flush();
   }
 
   destroy(reason: string): void {
-    if (this.#gone) return;
-    this.#gone = true;
+    if (this.#destroyed) return;
+    this.#destroyed = true;
     this.#abortStreams();
     this.options.answers.close();
     this.#socket.destroy();
@@ -224,16 +224,16 @@ export class Http2Connection implements FrameHost {
   }
 
   flushSoon(): void {
-    if (!this.#turnOwed && !this.#reading) this.#endTurnSoon();
+    if (!this.#flushScheduled && !this.#reading) this.#scheduleFlush();
   }
 
-  finished(stream: Http2Stream, byUs: boolean): void {
+  finished(stream: Http2Stream, resetLocally: boolean): void {
     this.streams.delete(stream.id);
-    if (byUs) this.#incoming.resetByUs(stream.id);
+    if (resetLocally) this.#incoming.recordLocalReset(stream.id);
   }
 
-  boundMet(bound: string): void {
-    this.options.boundMet(bound);
+  onLimitHit(message: string): void {
+    this.options.onLimitHit(message);
   }
 
   /**
@@ -241,7 +241,7 @@ export class Http2Connection implements FrameHost {
    * @throws Http2Error ENHANCE_YOUR_CALM
    */
   chargeReset(): void {
-    if (!this.#resets.take(1, this.#now)) throw this.#calm('too many streams were reset');
+    if (!this.#resetLimiter.take(1, this.#now)) throw this.#floodError('too many streams were reset');
   }
 
   /**
@@ -249,22 +249,23 @@ export class Http2Connection implements FrameHost {
    * @throws Http2Error ENHANCE_YOUR_CALM
    */
   chargeIdle(cost: number): void {
-    const { answerFrames } = this.sender;
-    this.#idleFrames.earn(IDLE_FRAMES_PER_ANSWER_FRAME * (answerFrames - this.#earnedFor));
-    this.#earnedFor = answerFrames;
-    if (!this.#idleFrames.take(cost, this.#now)) throw this.#calm('too many frames that ask for nothing');
+    const { responseFrames } = this.sender;
+    this.#idleFrameLimiter.refill(TOKENS_PER_RESPONSE_FRAME * (responseFrames - this.#creditedFrames));
+    this.#creditedFrames = responseFrames;
+    if (!this.#idleFrameLimiter.take(cost, this.#now))
+      throw this.#floodError('too many frames that ask for nothing');
   }
 
-  #calm(what: string): Http2Error {
-    this.boundMet(what);
+  #floodError(what: string): Http2Error {
+    this.onLimitHit(what);
     return new Http2Error(REASON.ENHANCE_YOUR_CALM, what);
   }
 
   #withoutPreface(chunk: Uint8Array): Uint8Array {
     let at = 0;
-    while (this.#preface < PREFACE.length && at < chunk.length) {
-      if (chunk[at++] === PREFACE[this.#preface]) {
-        this.#preface++;
+    while (this.#prefaceBytes < PREFACE.length && at < chunk.length) {
+      if (chunk[at++] === PREFACE[this.#prefaceBytes]) {
+        this.#prefaceBytes++;
         continue;
       }
       this.#fail(new Http2Error(REASON.PROTOCOL_ERROR, 'this is no HTTP/2'));
@@ -274,13 +275,13 @@ export class Http2Connection implements FrameHost {
   }
 
   #readFrames(): void {
-    if (this.#reading || this.#gone || this.#ending) return;
+    if (this.#reading || this.#destroyed || this.#ending) return;
     this.#reading = true;
     let blocked = false;
     try {
       for (;;) {
         blocked = this.sender.socketBytes >= this.maxQueuedBytes;
-        if (blocked || this.#gone || !this.#frames.next()) break;
+        if (blocked || this.#destroyed || !this.#frames.next()) break;
         this.#handleFrame();
         if (this.sender.isFull) this.sender.flush();
       }
@@ -289,13 +290,13 @@ export class Http2Connection implements FrameHost {
       this.#fail(error);
     }
     this.#reading = false;
-    if (this.#gone || this.#ending) return;
+    if (this.#destroyed || this.#ending) return;
     if (blocked !== this.#paused) {
       this.#paused = blocked;
       if (blocked) this.#socket.pause();
       else this.#socket.resume();
     }
-    this.#endTurn();
+    this.#flush();
   }
 
   #handleFrame(): void {
@@ -307,34 +308,34 @@ export class Http2Connection implements FrameHost {
       const stream = this.streams.get(error.streamId);
       if (stream === undefined) {
         writeReset(this.sender.out, error.streamId, error.reason);
-        this.#incoming.resetByUs(error.streamId);
+        this.#incoming.recordLocalReset(error.streamId);
       } else {
         stream.fail(error.reason);
       }
     }
   }
 
-  #endTurnSoon(): void {
-    this.#turnOwed = true;
-    this.options.ports.timers.soon(this.#endTurnLater);
+  #scheduleFlush(): void {
+    this.#flushScheduled = true;
+    this.options.ports.timers.soon(this.#flushCallback);
   }
 
-  #endTurn(): void {
-    this.#turnOwed = false;
-    if (this.#gone) return;
+  #flush(): void {
+    this.#flushScheduled = false;
+    if (this.#destroyed) return;
     const { answers } = this.options;
     const sentBytes = this.sender.pump();
-    if (sentBytes > 0) answers.moved();
+    if (sentBytes > 0) answers.recordProgress();
     answers.writtenBytes += sentBytes;
     this.sender.flush();
     answers.setOutput(this.sender.queuedBytes);
     // A socket that accepted everything emits no `drain`, so schedule the next send after other I/O.
     if (sentBytes > 0 && this.sender.hasWaiting && this.sender.socketBytes === 0)
-      this.options.ports.timers.afterIo(this.#endTurnLater);
+      this.options.ports.timers.afterIo(this.#flushCallback);
     if (this.#paused && this.sender.socketBytes < this.maxQueuedBytes) this.#readFrames();
-    if (this.sender.someHeld && this.hasRoom) {
-      this.sender.someHeld = false;
-      for (const stream of this.streams.values()) stream.checkRoom();
+    if (this.sender.hasPausedStreams && this.hasRoom) {
+      this.sender.hasPausedStreams = false;
+      for (const stream of this.streams.values()) stream.notifyIfDrained();
       this.sender.flush();
       answers.setOutput(this.sender.queuedBytes);
     }
@@ -343,14 +344,14 @@ export class Http2Connection implements FrameHost {
 
   /** Handles a connection error: sends GOAWAY, aborts all streams and closes. */
   #fail(error: unknown): void {
-    if (this.#gone) return;
+    if (this.#destroyed) return;
     const { reason, message } =
       error instanceof Http2Error ? error : new Http2Error(REASON.INTERNAL_ERROR, 'internal error');
     writeGoAway(this.sender.out, this.lastStreamId, reason, message);
     this.sender.flush();
     this.#abortStreams();
     this.#end(message, true);
-    if (!(error instanceof Http2Error)) this.options.failed(error);
+    if (!(error instanceof Http2Error)) this.options.onError(error);
   }
 
   /**
@@ -359,10 +360,10 @@ export class Http2Connection implements FrameHost {
    * could lose the GOAWAY
    */
   #end(reason: string, linger: boolean): void {
-    if (this.#ending || this.#gone) return;
+    if (this.#ending || this.#destroyed) return;
     this.#ending = true;
     this.sender.flush();
-    const timer = this.options.ports.timers.after(LAST_WORDS_MS, () => this.destroy(reason));
+    const timer = this.options.ports.timers.after(LINGER_MS, () => this.destroy(reason));
     this.#socket.on('close', () => timer.cancel());
     this.#socket.resume();
     this.#socket.end(() => {

@@ -24,7 +24,7 @@ import {
 } from './frames.ts';
 import { HeaderDecoder, type HeaderList } from './hpack/decoder.ts';
 import { Http2Error, REASON } from './http2_error.ts';
-import { areTrailers, fieldOf, type RequestHead, requestHeadOf } from './request_head.ts';
+import { areTrailers, findHeader, parseRequestHead, type RequestHead } from './request_head.ts';
 import { Http2Stream, type StreamHost, type StreamReceiver } from './stream.ts';
 
 const HEADER_TABLE_BYTES = 4_096;
@@ -41,7 +41,7 @@ const DEFAULT_WINDOW = 65_535;
 const RAPID_RESET_MS = 50;
 
 /** A header block that awaits CONTINUATION frames. */
-interface OpenBlock {
+interface PartialHeaderBlock {
   readonly streamId: number;
   readonly end: boolean;
   readonly parts: Buffer[];
@@ -63,7 +63,7 @@ export interface FrameHost extends StreamHost {
    */
   request(stream: Http2Stream, head: RequestHead, end: boolean): StreamReceiver | undefined;
   /** Reports that the client hit a limit. */
-  boundMet(bound: string): void;
+  onLimitHit(message: string): void;
   /**
    * Charges the client for a rapid reset, or for a reset that it provoked.
    * @throws Http2Error ENHANCE_YOUR_CALM
@@ -78,13 +78,13 @@ export interface FrameHost extends StreamHost {
 
 export class IncomingFrames {
   /** True once the client's first SETTINGS frame has arrived. */
-  greeted = false;
+  hasSettings = false;
   readonly #connection: FrameHost;
   readonly #decoder = new HeaderDecoder({
     maxTableBytes: HEADER_TABLE_BYTES,
     maxListBytes: MAX_HEADER_LIST_BYTES,
   });
-  #block: OpenBlock | undefined;
+  #block: PartialHeaderBlock | undefined;
   #window = CONNECTION_WINDOW;
   /**
    * The highest stream id that the server has reset. Frames for closed streams up to this id may have crossed
@@ -107,7 +107,7 @@ export class IncomingFrames {
     writeWindowUpdate(sender.out, 0, CONNECTION_WINDOW - DEFAULT_WINDOW);
   }
 
-  resetByUs(streamId: number): void {
+  recordLocalReset(streamId: number): void {
     if (streamId > this.#resetUpTo) this.#resetUpTo = streamId;
   }
 
@@ -115,9 +115,9 @@ export class IncomingFrames {
   handle(frame: FrameReader): void {
     const { type } = frame;
     if (this.#block !== undefined && type !== FRAME.CONTINUATION) {
-      throw wrong('a header block that is not finished');
+      throw protocolError('a header block that is not finished');
     }
-    if (!this.greeted && type !== FRAME.SETTINGS) throw wrong('settings must come first');
+    if (!this.hasSettings && type !== FRAME.SETTINGS) throw protocolError('settings must come first');
     switch (type) {
       case FRAME.DATA:
         return this.#data(frame);
@@ -130,7 +130,7 @@ export class IncomingFrames {
       case FRAME.SETTINGS:
         return this.#settings(frame);
       case FRAME.PUSH_PROMISE:
-        throw wrong('clients push nothing');
+        throw protocolError('clients push nothing');
       case FRAME.PING:
         return this.#ping(frame);
       case FRAME.GOAWAY:
@@ -147,7 +147,7 @@ export class IncomingFrames {
 
   #data(frame: FrameReader): void {
     const { streamId, flags, payload } = frame;
-    if (streamId === 0) throw wrong('DATA without a stream');
+    if (streamId === 0) throw protocolError('DATA without a stream');
     const length = payload.length;
     this.#window -= length;
     if (this.#window < 0) throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'more data than the window allows');
@@ -164,7 +164,7 @@ export class IncomingFrames {
       throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'more data than the window allows', streamId);
     }
     stream.receivedBytes += data.length;
-    if (stream.contentLength >= 0 && wrongLength(stream, end)) {
+    if (stream.contentLength >= 0 && hasLengthMismatch(stream, end)) {
       throw new Http2Error(REASON.PROTOCOL_ERROR, 'data are not as long as was said', streamId);
     }
     if (end) stream.remoteEnd();
@@ -178,21 +178,22 @@ export class IncomingFrames {
 
   #headers(frame: FrameReader): void {
     const { streamId, flags } = frame;
-    if (streamId % 2 === 0) throw wrong(`HEADERS on stream ${streamId}`);
+    if (streamId % 2 === 0) throw protocolError(`HEADERS on stream ${streamId}`);
     let { payload } = frame;
     if ((flags & FLAG.PADDED) !== 0) payload = withoutPadding(payload);
     if ((flags & FLAG.PRIORITY) !== 0) {
-      if (payload.length < 5) throw wrong('HEADERS that are cut off');
+      if (payload.length < 5) throw protocolError('HEADERS that are cut off');
       payload = payload.subarray(5);
     }
     const end = (flags & FLAG.END_STREAM) !== 0;
-    if ((flags & FLAG.END_HEADERS) !== 0) this.#blockDone(streamId, end, payload);
+    if ((flags & FLAG.END_HEADERS) !== 0) this.#onHeaderBlock(streamId, end, payload);
     else this.#block = { streamId, end, parts: [payload], bytes: payload.length };
   }
 
   #continuation(frame: FrameReader): void {
     const block = this.#block;
-    if (block === undefined || frame.streamId !== block.streamId) throw wrong('CONTINUATION of nothing');
+    if (block === undefined || frame.streamId !== block.streamId)
+      throw protocolError('CONTINUATION of nothing');
     block.parts.push(frame.payload);
     block.bytes += frame.payload.length;
     if (block.bytes > MAX_HEADER_BLOCK_BYTES || block.parts.length > MAX_CONTINUATIONS + 1) {
@@ -200,10 +201,10 @@ export class IncomingFrames {
     }
     if ((frame.flags & FLAG.END_HEADERS) === 0) return;
     this.#block = undefined;
-    this.#blockDone(block.streamId, block.end, Buffer.concat(block.parts));
+    this.#onHeaderBlock(block.streamId, block.end, Buffer.concat(block.parts));
   }
 
-  #blockDone(streamId: number, end: boolean, block: Buffer): void {
+  #onHeaderBlock(streamId: number, end: boolean, block: Buffer): void {
     const connection = this.#connection;
     const fields = this.#decoder.decode(block);
     if (streamId <= connection.lastStreamId) {
@@ -214,17 +215,17 @@ export class IncomingFrames {
     const { maxStreams, streams } = connection;
     if (connection.leaving || streams.size >= maxStreams) {
       if (!connection.leaving) {
-        connection.boundMet(`all ${maxStreams} streams that a connection may have are in use`);
+        connection.onLimitHit(`all ${maxStreams} streams that a connection may have are in use`);
         connection.chargeReset();
       }
       writeReset(connection.sender.out, streamId, REASON.REFUSED_STREAM);
-      this.resetByUs(streamId);
+      this.recordLocalReset(streamId);
       return;
     }
     if (fields === undefined) {
       throw new Http2Error(REASON.ENHANCE_YOUR_CALM, 'the header list is too long', streamId);
     }
-    const head = requestHeadOf(fields);
+    const head = parseRequestHead(fields);
     if (head === undefined) throw new Http2Error(REASON.PROTOCOL_ERROR, 'malformed headers', streamId);
     const stream = new Http2Stream(streamId, connection, STREAM_WINDOW, connection.nowMs());
     stream.contentLength = contentLengthOf(fields, streamId);
@@ -239,7 +240,7 @@ export class IncomingFrames {
   #trailers(streamId: number, end: boolean, fields: HeaderList | undefined): void {
     const stream = this.#streamFor(streamId, 'HEADERS');
     if (stream === undefined) return;
-    if (!end || fields === undefined || !areTrailers(fields) || wrongLength(stream, true)) {
+    if (!end || fields === undefined || !areTrailers(fields) || hasLengthMismatch(stream, true)) {
       throw new Http2Error(REASON.PROTOCOL_ERROR, 'malformed trailers', streamId);
     }
     stream.remoteEnd();
@@ -254,7 +255,7 @@ export class IncomingFrames {
     const stream = this.#connection.streams.get(streamId);
     if (stream === undefined) {
       if (streamId % 2 === 0 || streamId > this.#connection.lastStreamId) {
-        throw wrong(`${what} on stream ${streamId}, which is not open`);
+        throw protocolError(`${what} on stream ${streamId}, which is not open`);
       }
       if (streamId > this.#resetUpTo) {
         throw new Http2Error(REASON.STREAM_CLOSED, `${what} on stream ${streamId}, which has ended`);
@@ -269,14 +270,15 @@ export class IncomingFrames {
   }
 
   #priority({ streamId, payload }: FrameReader): void {
-    if (streamId === 0) throw wrong('PRIORITY without a stream');
+    if (streamId === 0) throw protocolError('PRIORITY without a stream');
     this.#connection.chargeIdle(1);
-    if (payload.length !== 5) throw wrongSize('PRIORITY', streamId);
+    if (payload.length !== 5) throw frameSizeError('PRIORITY', streamId);
   }
 
   #reset({ streamId, payload }: FrameReader): void {
-    if (payload.length !== 4) throw wrongSize('RST_STREAM');
-    if (streamId === 0 || streamId > this.#connection.lastStreamId) throw wrong('RST_STREAM of no stream');
+    if (payload.length !== 4) throw frameSizeError('RST_STREAM');
+    if (streamId === 0 || streamId > this.#connection.lastStreamId)
+      throw protocolError('RST_STREAM of no stream');
     const stream = this.#connection.streams.get(streamId);
     // Only an immediate cancel counts as a rapid reset. A reset after response data or after a wait is
     // normal.
@@ -290,16 +292,16 @@ export class IncomingFrames {
   }
 
   #settings({ streamId, flags, payload }: FrameReader): void {
-    if (streamId !== 0) throw wrong('SETTINGS of a stream');
+    if (streamId !== 0) throw protocolError('SETTINGS of a stream');
     if ((flags & FLAG.ACK) !== 0) {
-      if (payload.length !== 0) throw wrongSize('SETTINGS');
-      if (!this.greeted) throw wrong('settings must come first');
+      if (payload.length !== 0) throw frameSizeError('SETTINGS');
+      if (!this.hasSettings) throw protocolError('settings must come first');
       this.#connection.chargeIdle(1);
       return;
     }
-    if (payload.length % 6 !== 0 || payload.length > 6 * MAX_SETTINGS) throw wrongSize('SETTINGS');
-    if (this.greeted) this.#connection.chargeIdle(SETTINGS_COST);
-    this.greeted = true;
+    if (payload.length % 6 !== 0 || payload.length > 6 * MAX_SETTINGS) throw frameSizeError('SETTINGS');
+    if (this.hasSettings) this.#connection.chargeIdle(SETTINGS_COST);
+    this.hasSettings = true;
     for (let at = 0; at < payload.length; at += 6) {
       this.#setting(payload.readUInt16BE(at), readU32(payload, at + 2));
     }
@@ -310,10 +312,10 @@ export class IncomingFrames {
     const { sender, streams } = this.#connection;
     switch (id) {
       case SETTING.HEADER_TABLE_SIZE:
-        sender.encoder.tableSize(value);
+        sender.encoder.setTableSize(value);
         return;
       case SETTING.ENABLE_PUSH:
-        if (value > 1) throw wrong(`ENABLE_PUSH ${value}`);
+        if (value > 1) throw protocolError(`ENABLE_PUSH ${value}`);
         return;
       case SETTING.INITIAL_WINDOW_SIZE: {
         if (value > MAX_WINDOW) throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'a window that is too large');
@@ -328,7 +330,7 @@ export class IncomingFrames {
         return;
       }
       case SETTING.MAX_FRAME_SIZE:
-        if (value < MAX_FRAME_BYTES || value > 2 ** 24 - 1) throw wrong(`MAX_FRAME_SIZE ${value}`);
+        if (value < MAX_FRAME_BYTES || value > 2 ** 24 - 1) throw protocolError(`MAX_FRAME_SIZE ${value}`);
         // Larger frames would only keep other streams waiting.
         sender.maxFrameBytes = Math.min(value, 4 * MAX_FRAME_BYTES);
         return;
@@ -339,26 +341,26 @@ export class IncomingFrames {
   }
 
   #ping({ streamId, flags, payload }: FrameReader): void {
-    if (streamId !== 0) throw wrong('PING of a stream');
-    if (payload.length !== 8) throw wrongSize('PING');
+    if (streamId !== 0) throw protocolError('PING of a stream');
+    if (payload.length !== 8) throw frameSizeError('PING');
     this.#connection.chargeIdle(1);
     if ((flags & FLAG.ACK) === 0) writePing(this.#connection.sender.out, FLAG.ACK, payload);
   }
 
   #goAway({ streamId, payload }: FrameReader): void {
-    if (streamId !== 0) throw wrong('GOAWAY of a stream');
-    if (payload.length < 8) throw wrongSize('GOAWAY');
+    if (streamId !== 0) throw protocolError('GOAWAY of a stream');
+    if (payload.length < 8) throw frameSizeError('GOAWAY');
     // A client's GOAWAY affects only server-initiated streams, and there are none.
     this.#connection.chargeIdle(1);
   }
 
   #windowUpdate({ streamId, payload }: FrameReader): void {
-    if (payload.length !== 4) throw wrongSize('WINDOW_UPDATE');
+    if (payload.length !== 4) throw frameSizeError('WINDOW_UPDATE');
     this.#connection.chargeIdle(1);
     const increment = readU32(payload, 0) & MAX_WINDOW;
     const { sender, streams, lastStreamId } = this.#connection;
     if (streamId === 0) {
-      if (increment === 0) throw wrong('a window that grows by 0');
+      if (increment === 0) throw protocolError('a window that grows by 0');
       sender.window += increment;
       if (sender.window > MAX_WINDOW) {
         throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'a window that is too large');
@@ -367,7 +369,7 @@ export class IncomingFrames {
     }
     const stream = streams.get(streamId);
     if (stream === undefined) {
-      if (streamId % 2 === 0 || streamId > lastStreamId) throw wrong('WINDOW_UPDATE of no stream');
+      if (streamId % 2 === 0 || streamId > lastStreamId) throw protocolError('WINDOW_UPDATE of no stream');
       return;
     }
     if (increment === 0) throw new Http2Error(REASON.PROTOCOL_ERROR, 'a window that grows by 0', streamId);
@@ -380,27 +382,28 @@ export class IncomingFrames {
 
 function withoutPadding(payload: Buffer): Buffer {
   const padding = payload[0];
-  if (padding === undefined || padding >= payload.length) throw wrong('more padding than there is payload');
+  if (padding === undefined || padding >= payload.length)
+    throw protocolError('more padding than there is payload');
   return payload.subarray(1, payload.length - padding);
 }
 
 function contentLengthOf(fields: HeaderList, streamId: number): number {
-  const text = fieldOf(fields, 'content-length');
+  const text = findHeader(fields, 'content-length');
   if (text === undefined) return -1;
   if (!/^\d{1,15}$/.test(text)) throw new Http2Error(REASON.PROTOCOL_ERROR, 'content-length', streamId);
   return Number(text);
 }
 
-function wrongLength(stream: Http2Stream, end: boolean): boolean {
+function hasLengthMismatch(stream: Http2Stream, end: boolean): boolean {
   const { contentLength, receivedBytes } = stream;
   if (contentLength < 0) return false;
   return end ? receivedBytes !== contentLength : receivedBytes > contentLength;
 }
 
-function wrong(what: string): Http2Error {
+function protocolError(what: string): Http2Error {
   return new Http2Error(REASON.PROTOCOL_ERROR, what);
 }
 
-function wrongSize(what: string, streamId = 0): Http2Error {
+function frameSizeError(what: string, streamId = 0): Http2Error {
   return new Http2Error(REASON.FRAME_SIZE_ERROR, `${what} of a wrong size`, streamId);
 }

@@ -27,7 +27,7 @@ const NAME = /^[!#$%&'*+\-.^_`|~0-9a-z]+$/;
 const UNSAFE_VALUE = /[\0\r\n]/;
 
 /** Returns undefined if the headers are malformed. */
-export function requestHeadOf(fields: HeaderList): RequestHead | undefined {
+export function parseRequestHead(fields: HeaderList): RequestHead | undefined {
   let method = '';
   let path = '';
   let scheme = '';
@@ -60,7 +60,7 @@ export function areTrailers(fields: HeaderList): boolean {
 }
 
 /** Returns the first value of a header, or undefined if it is absent. */
-export function fieldOf(fields: HeaderList, name: string): string | undefined {
+export function findHeader(fields: HeaderList, name: string): string | undefined {
   for (let i = 0; i < fields.length; i += 2) if (fields[i] === name) return fields[i + 1];
   return undefined;
 }

@@ -6,7 +6,7 @@
  * - A stream's bytes are sent in order.
  * - Blocked streams are served round-robin, one frame each.
  * - Neither the stream window nor the connection window is exceeded.
- * - At most `AHEAD_BYTES` of queued data are passed to a socket that is not draining.
+ * - At most `MAX_SOCKET_BACKLOG_BYTES` of queued data are passed to a socket that is not draining.
  */
 import type { ByteStream } from '../../streams/byte_stream.ts';
 import { ByteOutput } from './byte_output.ts';
@@ -14,8 +14,8 @@ import { beginFrame, DEFAULT_WINDOW, endFrame, FLAG, FRAME, MAX_FRAME_BYTES } fr
 import { HeaderEncoder } from './hpack/encoder.ts';
 
 /** An output buffer that has grown beyond this size is not reused. */
-const KEPT_BUFFER_BYTES = 1024 * 1024;
-const AHEAD_BYTES = 1024 * 1024;
+const MAX_REUSED_BUFFER_BYTES = 1024 * 1024;
+const MAX_SOCKET_BACKLOG_BYTES = 1024 * 1024;
 /** Buffered output of this size is flushed before the end of the turn. */
 const EAGER_FLUSH_BYTES = 256 * 1024;
 
@@ -39,9 +39,9 @@ export class Sender {
   /** Maximum payload size of frames sent to the client. */
   maxFrameBytes = MAX_FRAME_BYTES;
   /** Total number of response frames written. */
-  answerFrames = 0;
+  responseFrames = 0;
   /** True if any stream has seen backpressure and awaits a drain notification. */
-  someHeld = false;
+  hasPausedStreams = false;
   readonly #socket: ByteStream;
   readonly #waiting = new Set<WaitingStream>();
   #waitingBytes = 0;
@@ -69,13 +69,13 @@ export class Sender {
   }
 
   /** Registers newly queued data of a stream. */
-  wait(stream: WaitingStream, addedBytes: number): void {
+  enqueue(stream: WaitingStream, addedBytes: number): void {
     this.#waiting.add(stream);
     this.#waitingBytes += addedBytes;
   }
 
   /** Drops a closed stream and its unsent data from the schedule. */
-  forget(stream: WaitingStream): void {
+  removeStream(stream: WaitingStream): void {
     if (this.#waiting.delete(stream)) this.#waitingBytes -= stream.queuedBytes;
   }
 
@@ -83,7 +83,7 @@ export class Sender {
   pump(): number {
     const before = this.#waitingBytes;
     let progress = this.#waiting.size > 0;
-    while (progress && this.socketBytes < AHEAD_BYTES) {
+    while (progress && this.socketBytes < MAX_SOCKET_BACKLOG_BYTES) {
       progress = false;
       for (const stream of this.#waiting) {
         const allowed = Math.min(this.window, stream.sendWindow, this.maxFrameBytes);
@@ -95,7 +95,7 @@ export class Sender {
           this.#waiting.delete(stream);
           stream.queueSent();
         }
-        if (this.socketBytes >= AHEAD_BYTES) break;
+        if (this.socketBytes >= MAX_SOCKET_BACKLOG_BYTES) break;
       }
     }
     return before - this.#waitingBytes;
@@ -106,13 +106,13 @@ export class Sender {
     if (out.length === 0 || this.#socket.destroyed) return;
     this.#socket.write(out.view());
     // Reuse the buffer only if the OS accepted all of it. Otherwise the socket still references it.
-    if (this.#socket.writableLength === 0 && out.buffer.length <= KEPT_BUFFER_BYTES) out.reset();
+    if (this.#socket.writableLength === 0 && out.buffer.length <= MAX_REUSED_BUFFER_BYTES) out.reset();
     else out.renew();
   }
 
   /** Writes a HEADERS frame. The `write` callback encodes its header block. */
   headers(streamId: number, end: boolean, write: (out: ByteOutput, encoder: HeaderEncoder) => void): void {
-    this.answerFrames++;
+    this.responseFrames++;
     const flags = FLAG.END_HEADERS | (end ? FLAG.END_STREAM : 0);
     const start = beginFrame(this.out, FRAME.HEADERS, flags, streamId);
     write(this.out, this.encoder);

@@ -23,7 +23,7 @@ export interface StreamReceiver {
   /** Called when the client cancels or the connection closes. Later writes are not delivered. */
   aborted(): void;
   /** Called when `hasRoom` becomes true again. */
-  roomAgain(): void;
+  onDrain(): void;
   /** Called when the connection starts to close. Long-lived responses should end. */
   goingAway(): void;
 }
@@ -36,7 +36,7 @@ export interface StreamHost {
   /** Schedules a flush at the end of the event loop turn. */
   flushSoon(): void;
   /** Called when both sides have ended the stream, or it was reset. */
-  finished(stream: Http2Stream, byUs: boolean): void;
+  finished(stream: Http2Stream, resetLocally: boolean): void;
 }
 
 const STREAM_QUEUE_BYTES = 1024 * 1024;
@@ -68,10 +68,10 @@ export class Http2Stream {
   #headOffset = 0;
   /** Trailers to send after the queued data. null means gRPC status OK. */
   #trailers: readonly string[] | null | undefined;
-  #trailersWait = false;
-  #endWaits = false;
-  #toldFull = false;
-  #over = false;
+  #trailersPending = false;
+  #endPending = false;
+  #needsDrain = false;
+  #closed = false;
 
   constructor(id: number, host: StreamHost, receiveWindow: number, openedMs: number) {
     this.id = id;
@@ -87,23 +87,23 @@ export class Http2Stream {
   }
 
   /** True once the stream is closed for writing. */
-  get isOver(): boolean {
-    return this.#over || this.localEnded;
+  get isClosed(): boolean {
+    return this.#closed || this.localEnded;
   }
 
   get hasQueued(): boolean {
-    return this.queuedBytes > 0 || this.#trailersWait || this.#endWaits;
+    return this.queuedBytes > 0 || this.#trailersPending || this.#endPending;
   }
 
-  /** False under backpressure: stop writing until `roomAgain` is called. */
+  /** False under backpressure: stop writing until `onDrain` is called. */
   get hasRoom(): boolean {
-    if (this.isOver) return false;
-    const room = this.queuedBytes < STREAM_QUEUE_BYTES && this.#host.hasRoom;
-    if (!room) {
-      this.#toldFull = true;
-      this.#host.sender.someHeld = true;
+    if (this.isClosed) return false;
+    const writable = this.queuedBytes < STREAM_QUEUE_BYTES && this.#host.hasRoom;
+    if (!writable) {
+      this.#needsDrain = true;
+      this.#host.sender.hasPausedStreams = true;
     }
-    return room;
+    return writable;
   }
 
   /** True if the client's backlog is so large that retryable requests should be rejected. */
@@ -112,15 +112,15 @@ export class Http2Stream {
   }
 
   /** Notifies a paused receiver if backpressure has ended. */
-  checkRoom(): void {
-    if (!this.#toldFull || !this.hasRoom) return;
-    this.#toldFull = false;
-    this.receiver?.roomAgain();
+  notifyIfDrained(): void {
+    if (!this.#needsDrain || !this.hasRoom) return;
+    this.#needsDrain = false;
+    this.receiver?.onDrain();
   }
 
   /** Writes the headers of a gRPC response. */
   grpcHeaders(): void {
-    if (!this.isOver) this.#host.sender.headers(this.id, false, grpcHeaders);
+    if (!this.isClosed) this.#host.sender.headers(this.id, false, grpcHeaders);
   }
 
   /**
@@ -128,9 +128,9 @@ export class Http2Stream {
    * REQUIRES: the headers fit in one frame.
    */
   headers(status: number, fields: readonly string[], end: boolean): void {
-    if (this.isOver) return;
+    if (this.isClosed) return;
     this.#host.sender.headers(this.id, end, (out, encoder) => encoder.block(out, status, fields));
-    if (end) this.#ended();
+    if (end) this.#endLocal();
     this.#host.flushSoon();
   }
 
@@ -155,13 +155,13 @@ export class Http2Stream {
       this.#sentData();
       if (end) out.buffer[start + 4] = FLAG.END_STREAM;
       endFrame(out, start);
-      if (end) this.#ended();
+      if (end) this.#endLocal();
     } else {
       this.#queue.push(out.takeFrom(start + FRAME_HEADER_BYTES));
       out.truncate(start);
       this.queuedBytes += size;
-      this.#endWaits ||= end;
-      sender.wait(this, size);
+      this.#endPending ||= end;
+      sender.enqueue(this, size);
     }
     this.#host.flushSoon();
   }
@@ -171,10 +171,10 @@ export class Http2Stream {
    * REQUIRES: the trailers fit in one frame.
    */
   trailers(fields: readonly string[] | undefined): void {
-    if (this.isOver) return;
+    if (this.isClosed) return;
     if (this.hasQueued) {
       this.#trailers = fields ?? null;
-      this.#trailersWait = true;
+      this.#trailersPending = true;
       return;
     }
     this.#writeTrailers(fields);
@@ -183,7 +183,7 @@ export class Http2Stream {
 
   /** Closes the stream with RST_STREAM. */
   reset(reason: number): void {
-    if (this.#over) return;
+    if (this.#closed) return;
     writeReset(this.#host.sender.out, this.id, reason);
     this.#finish(true);
     this.#host.flushSoon();
@@ -191,7 +191,7 @@ export class Http2Stream {
 
   /** Resets the stream because of a client error, and notifies the receiver. */
   fail(reason: number): void {
-    if (this.#over) return;
+    if (this.#closed) return;
     this.reset(reason);
     this.receiver?.aborted();
   }
@@ -202,7 +202,7 @@ export class Http2Stream {
     if (this.queuedBytes > 0) {
       sent = Math.min(allowed, this.queuedBytes);
       if (sent <= 0) return 0;
-      const last = this.#endWaits && sent === this.queuedBytes;
+      const last = this.#endPending && sent === this.queuedBytes;
       const start = beginFrame(out, FRAME.DATA, last ? FLAG.END_STREAM : 0, this.id);
       for (let left = sent; left > 0; ) {
         const head = this.#queue[0]!;
@@ -224,11 +224,11 @@ export class Http2Stream {
 
   /** Called by `Sender` when the queue is empty. Sends pending trailers or completes a pending end. */
   queueSent(): void {
-    if (this.#trailersWait) {
-      this.#trailersWait = false;
+    if (this.#trailersPending) {
+      this.#trailersPending = false;
       this.#writeTrailers(this.#trailers ?? undefined);
-    } else if (this.#endWaits) {
-      this.#ended();
+    } else if (this.#endPending) {
+      this.#endLocal();
     }
   }
 
@@ -241,24 +241,24 @@ export class Http2Stream {
 
   /** Called by the connection when the client resets the stream or the connection closes. */
   abort(): void {
-    if (this.#over) return;
+    if (this.#closed) return;
     this.#finish(false);
     this.receiver?.aborted();
   }
 
   #sentData(): void {
     this.hasSentData = true;
-    this.#host.sender.answerFrames++;
+    this.#host.sender.responseFrames++;
   }
 
   #writeTrailers(fields: readonly string[] | undefined): void {
     const { sender } = this.#host;
     if (fields === undefined) sender.headers(this.id, true, grpcOk);
     else sender.headers(this.id, true, (out, encoder) => encoder.block(out, 0, fields));
-    this.#ended();
+    this.#endLocal();
   }
 
-  #ended(): void {
+  #endLocal(): void {
     this.localEnded = true;
     if (!this.remoteEnded) {
       // The response is complete, so stop the client from sending the rest of the request.
@@ -269,14 +269,14 @@ export class Http2Stream {
     }
   }
 
-  #finish(byUs: boolean): void {
-    if (this.#over) return;
-    this.#over = true;
-    this.#host.sender.forget(this);
+  #finish(resetLocally: boolean): void {
+    if (this.#closed) return;
+    this.#closed = true;
+    this.#host.sender.removeStream(this);
     this.queuedBytes = 0;
     this.#queue = [];
-    this.#trailersWait = false;
-    this.#endWaits = false;
-    this.#host.finished(this, byUs);
+    this.#trailersPending = false;
+    this.#endPending = false;
+    this.#host.finished(this, resetLocally);
   }
 }

@@ -5,34 +5,43 @@ import { NATS_CALLER } from '../../service/caller.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { asKvError } from '../../wire/error_codec.ts';
-import { answerRequest } from '../tcp/requests.ts';
-import { streamOf } from '../tcp/streams.ts';
-import { type Answer, answerByStream, askerOf, type Call, type CallParts } from './call.ts';
-import { OPCODE_OF_CALL } from './call_names.ts';
-import { BYTES_FORM } from './replies/answer_form.ts';
+import { handleRequest } from '../tcp/requests.ts';
+import { streamOpenerFor } from '../tcp/streams.ts';
+import {
+  authenticateCall,
+  type Call,
+  type CallDependencies,
+  type CallResponse,
+  respondWithStream,
+} from './call.ts';
+import { OPCODE_BY_CALL } from './call_names.ts';
 import { headerOf } from './replies/call_headers.ts';
+import { BINARY_FORMAT } from './replies/response_format.ts';
 
 /**
  * Handles a binary call. Resolves to undefined if the response is streamed.
  * @throws KvError
  */
-export async function answerBytes(parts: CallParts, call: Call): Promise<Answer | undefined> {
+export async function handleBinaryCall(
+  parts: CallDependencies,
+  call: Call,
+): Promise<CallResponse | undefined> {
   const { name } = call.endpoint;
-  const opcode = OPCODE_OF_CALL.get(name);
+  const opcode = OPCODE_BY_CALL.get(name);
   if (opcode === undefined)
     throw new KvError('UNSUPPORTED', `${name} takes JSON only, with the header Content-Type`);
   if (headerOf(call.message, 'idempotency-key') !== undefined)
     throw new KvError('INVALID_ARGUMENT', 'an Idempotency-Key goes with JSON; commands hold their session');
-  const { identity, request } = await askerOf(parts, call);
+  const { identity, request } = await authenticateCall(parts, call);
   const reader = new ByteReader(call.message.data);
-  const open = streamOf(opcode);
+  const open = streamOpenerFor(opcode);
   if (open !== undefined) {
-    answerByStream(parts, call, BYTES_FORM, identity, (output) => open(output, 0, reader));
+    respondWithStream(parts, call, BINARY_FORMAT, identity, (output) => open(output, 0, reader));
     return undefined;
   }
-  const { answers, maxPayloadBytes } = parts.output;
-  const asker = { identity, caller: NATS_CALLER, request, answers, maxFrameBytes: maxPayloadBytes };
-  const write = await answerRequest(parts.service, opcode, reader, asker);
+  const { memory, maxPayloadBytes } = parts.output;
+  const context = { identity, caller: NATS_CALLER, request, answers: memory, maxFrameBytes: maxPayloadBytes };
+  const write = await handleRequest(parts.service, opcode, reader, context);
   const maybeApplied = opcode === OPCODE.WRITE;
   const out = new ByteWriter();
   try {
@@ -40,5 +49,5 @@ export async function answerBytes(parts: CallParts, call: Call): Promise<Answer 
   } catch (error) {
     throw new KvError('INTERNAL', asKvError(error).message, { maybeApplied, cause: error });
   }
-  return { data: out.finish(), headers: BYTES_FORM.headers, maybeApplied };
+  return { data: out.finish(), headers: BINARY_FORMAT.headers, maybeApplied };
 }

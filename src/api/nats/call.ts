@@ -9,17 +9,17 @@ import { requestContextOf } from '../request_contexts.ts';
 import { callOptionsOf } from '../rest/sign_in.ts';
 import type { DoorStream, StreamOutput } from '../tcp/stream_output.ts';
 import type { Endpoint } from './endpoint.ts';
-import type { AnswerForm } from './replies/answer_form.ts';
-import type { AnswerOutput } from './replies/answer_output.ts';
 import { type Headers, headerOf } from './replies/call_headers.ts';
 import { FrameOutput } from './replies/frame_output.ts';
 import type { MessageStreams } from './replies/message_streams.ts';
+import type { ResponseFormat } from './replies/response_format.ts';
+import type { ResponseOutput } from './replies/response_output.ts';
 
-export interface CallParts {
+export interface CallDependencies {
   readonly service: Service;
   readonly limits: Limits;
   readonly ports: Ports;
-  readonly output: AnswerOutput;
+  readonly output: ResponseOutput;
   readonly streams: MessageStreams;
 }
 
@@ -30,7 +30,7 @@ export interface Call {
   readonly reply: string;
 }
 
-export interface Answer {
+export interface CallResponse {
   readonly data: Uint8Array;
   readonly headers: Headers | undefined;
   /** The `maybeApplied` flag for the error if this response cannot be sent. */
@@ -41,12 +41,15 @@ export interface Answer {
  * Authenticates the call from its headers and returns its call options.
  * @throws KvError AUTH_FAILED, UNAUTHENTICATED
  */
-export function askerOf({ service, output }: CallParts, { message }: Call): Promise<CallOptions> {
+export function authenticateCall(
+  { service, output }: CallDependencies,
+  { message }: Call,
+): Promise<CallOptions> {
   const header = (name: string): string | undefined => headerOf(message, name);
   return callOptionsOf(service, {
     header,
     context: requestContextOf(header),
-    room: output.answers,
+    room: output.memory,
     caller: NATS_CALLER,
   });
 }
@@ -55,15 +58,15 @@ export function askerOf({ service, output }: CallParts, { message }: Call): Prom
  * Responds with a stream of messages. An error from `open` ends that stream.
  * @throws KvError OVERLOADED
  */
-export function answerByStream(
-  { service, ports, output, streams }: CallParts,
+export function respondWithStream(
+  { service, ports, output, streams }: CallDependencies,
   { endpoint, reply }: Call,
-  form: AnswerForm,
+  form: ResponseFormat,
   identity: Identity | undefined,
   open: (output: StreamOutput) => DoorStream,
 ): void {
   const messages = streams.open(reply, output, (error) => {
-    if (error !== undefined) endpoint.failed(error);
+    if (error !== undefined) endpoint.recordError(error);
   });
   try {
     new FrameOutput({ service, ports }, identity, form, messages).run(open);

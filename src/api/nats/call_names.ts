@@ -2,7 +2,7 @@
 import { OPCODE } from '../../wire/client/client_frames.ts';
 
 /** Connection and stream control opcodes, which are not exposed as calls. */
-const OF_CONNECTIONS: ReadonlySet<number> = new Set([
+const CONTROL_OPCODES: ReadonlySet<number> = new Set([
   OPCODE.HELLO,
   OPCODE.PING,
   OPCODE.PONG,
@@ -11,10 +11,10 @@ const OF_CONNECTIONS: ReadonlySet<number> = new Set([
   OPCODE.CREDIT,
 ]);
 /** Opcodes from this value up are sent by the server. */
-const FIRST_OF_NODES = OPCODE.WELCOME;
+const FIRST_SERVER_OPCODE = OPCODE.WELCOME;
 
-export const OPCODE_OF_CALL: ReadonlyMap<string, number> = new Map(
+export const OPCODE_BY_CALL: ReadonlyMap<string, number> = new Map(
   Object.entries(OPCODE)
-    .filter(([, opcode]) => opcode < FIRST_OF_NODES && !OF_CONNECTIONS.has(opcode))
+    .filter(([, opcode]) => opcode < FIRST_SERVER_OPCODE && !CONTROL_OPCODES.has(opcode))
     .map(([name, opcode]) => [name.toLowerCase().replaceAll('_', '-'), opcode]),
 );

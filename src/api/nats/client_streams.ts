@@ -16,38 +16,40 @@ const WINDOW_BYTES = 1024 * 1024;
 
 export class ClientStreams {
   readonly #bus: Bus;
-  readonly #any: string;
-  readonly #own: string;
+  readonly #sharedSubject: string;
+  readonly #nodeSubject: string;
   readonly #streams: BusStreams;
   #receive: (message: BusMessage) => void = () => undefined;
-  #shared: BusSubscription | undefined;
+  #queueSubscription: BusSubscription | undefined;
 
   constructor(bus: Bus, subjects: Subjects, nodeId: number, ports: Ports) {
     this.#bus = bus;
-    this.#any = subjects.stream();
-    this.#own = subjects.stream(nodeId);
+    this.#sharedSubject = subjects.stream();
+    this.#nodeSubject = subjects.stream(nodeId);
     this.#streams = new BusStreams(bus, ports, WINDOW_BYTES);
   }
 
   readonly listen: Listen = async (_address, events) => {
     this.#receive = (message) => {
       if (isInbox(message.reply) || isNoResponders(message))
-        this.#streams.receive(message, this.#own, (stream) => events.accept(stream));
+        this.#streams.receive(message, this.#nodeSubject, (stream) => events.accept(stream));
     };
-    const subscription = this.#bus.subscribe(this.#own, this.#receive);
+    const subscription = this.#bus.subscribe(this.#nodeSubject, this.#receive);
     return {
-      address: this.#own,
+      address: this.#nodeSubject,
       close: async () => {
-        this.serveAnyone(false);
+        this.setReady(false);
         subscription.close();
       },
     };
   };
 
   /** Joins or leaves the queue group for clients that accept any node. */
-  serveAnyone(ready: boolean): void {
-    void this.#shared?.drain();
-    this.#shared = ready ? this.#bus.subscribe(this.#any, this.#receive, QUEUE_GROUP) : undefined;
+  setReady(ready: boolean): void {
+    void this.#queueSubscription?.drain();
+    this.#queueSubscription = ready
+      ? this.#bus.subscribe(this.#sharedSubject, this.#receive, QUEUE_GROUP)
+      : undefined;
   }
 
   /** Closes all open streams. */

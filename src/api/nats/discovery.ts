@@ -28,25 +28,25 @@ export class Discovery {
     const { nodeId, clusterId } = service.summary();
     const id = `${cluster}-${nodeId}`;
     const metadata = { cluster, node: String(nodeId), clusterId };
-    const own = { name: NAME, id, version: VERSION, metadata };
+    const instance = { name: NAME, id, version: VERSION, metadata };
     const started = new Date(clock.wallMs()).toISOString();
-    const placeOf = ({ name, subject }: Endpoint) => ({ name, subject, queue_group: QUEUE_GROUP });
-    const answers = {
+    const describeEndpoint = ({ name, subject }: Endpoint) => ({ name, subject, queue_group: QUEUE_GROUP });
+    const responders = {
       PING: () => ({}),
       INFO: () => ({
         description: 'Replicated, ordered, transactional key-value store',
-        endpoints: endpoints.map((endpoint) => ({ ...placeOf(endpoint), metadata: {} })),
+        endpoints: endpoints.map((endpoint) => ({ ...describeEndpoint(endpoint), metadata: {} })),
       }),
       STATS: () => ({
         started,
-        endpoints: endpoints.map((endpoint) => ({ ...placeOf(endpoint), ...endpoint.stats })),
+        endpoints: endpoints.map((endpoint) => ({ ...describeEndpoint(endpoint), ...endpoint.stats })),
       }),
     };
-    this.#subscriptions = Object.entries(answers).flatMap(([verb, answer]) =>
+    this.#subscriptions = Object.entries(responders).flatMap(([verb, answer]) =>
       [verb, `${verb}.${NAME}`, `${verb}.${NAME}.${id}`].map((subject) =>
         bus.subscribe(`$SRV.${subject}`, ({ reply }) => {
           const type = `io.nats.micro.v1.${verb.toLowerCase()}_response`;
-          const text = JSON.stringify({ type, ...own, ...answer() });
+          const text = JSON.stringify({ type, ...instance, ...answer() });
           if (isInbox(reply)) bus.publish(reply, Buffer.from(text));
         }),
       ),

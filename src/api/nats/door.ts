@@ -3,8 +3,8 @@
  */
 import type { Bus } from '../../nats/bus.ts';
 import { subjectsOf } from '../../nats/subjects.ts';
-import type { AnswerBudget } from '../answer_budget.ts';
 import type { ClientTraffic } from '../client_traffic.ts';
+import type { ResponseBudget } from '../response_budget.ts';
 import { startTcpDoor, type TcpDoorOptions } from '../tcp/door.ts';
 import { Calls } from './calls.ts';
 import { ClientStreams } from './client_streams.ts';
@@ -12,7 +12,7 @@ import { Discovery } from './discovery.ts';
 import { Readiness } from './readiness.ts';
 
 export interface NatsDoorOptions extends Omit<TcpDoorOptions, 'listen'> {
-  readonly answers: AnswerBudget;
+  readonly answers: ResponseBudget;
   readonly bus: Bus;
   readonly traffic?: ClientTraffic | undefined;
   /** The cluster name used in NATS subjects. */
@@ -27,14 +27,14 @@ export async function startNatsDoor(options: NatsDoorOptions): Promise<NatsDoor>
   const { bus, cluster, service, ports } = options;
   const subjects = subjectsOf(cluster);
   const streams = new ClientStreams(bus, subjects, service.summary().nodeId, ports);
-  const listen = options.traffic?.counted('nats', streams.listen) ?? streams.listen;
+  const listen = options.traffic?.wrapListen('nats', streams.listen) ?? streams.listen;
   const protocol = await startTcpDoor({ ...options, door: 'nats', listen });
   const calls = new Calls({ ...options, subjects });
   const { endpoints } = calls;
   const discovery = new Discovery({ bus, cluster, service, clock: ports.clock, endpoints });
   const readiness = new Readiness(service, ports, (ready) => {
-    streams.serveAnyone(ready);
-    calls.serveAnyone(ready);
+    streams.setReady(ready);
+    calls.setReady(ready);
   });
   return {
     async close() {

@@ -13,7 +13,7 @@ export interface EndpointStats {
   readonly average_processing_time: number;
 }
 
-const NANOSECONDS = 1_000_000;
+const NS_PER_MS = 1_000_000;
 
 export class Endpoint {
   readonly name: string;
@@ -28,18 +28,18 @@ export class Endpoint {
     this.subject = subject;
   }
 
-  answered(processingMs: number): void {
+  recordRequest(processingMs: number): void {
     this.#requests++;
     this.#processingMs += processingMs;
   }
 
-  failed(error: unknown): void {
+  recordError(error: unknown): void {
     this.#errors++;
     this.#lastError = messageOf(error);
   }
 
   get stats(): EndpointStats {
-    const processing = Math.round(this.#processingMs * NANOSECONDS);
+    const processing = Math.round(this.#processingMs * NS_PER_MS);
     return {
       num_requests: this.#requests,
       num_errors: this.#errors,

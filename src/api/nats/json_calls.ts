@@ -2,29 +2,35 @@
 import { KvError } from '../../errors.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { writeWatch } from '../../wire/client/client_codec.ts';
-import type { HttpAnswer, HttpHeaders } from '../http/exchange.ts';
-import { WATCHED, watchRequestOf } from '../rest/routes/watch_route.ts';
+import type { HttpHeaders, HttpResponse } from '../http/exchange.ts';
+import { WATCH_QUERY, watchRequestOf } from '../rest/routes/watch_route.ts';
 import { DoorCounters } from '../rest/routing/counters.ts';
-import { checked, type DoorParts, type Route } from '../rest/routing/route.ts';
+import { parseParams, type Route, type RouteDependencies } from '../rest/routing/route.ts';
 import { runRoute } from '../rest/run_route.ts';
 import { MAX_CREDIT_BYTES } from '../tcp/stream_output.ts';
 import { openWatch } from '../tcp/watch_stream.ts';
-import { type Answer, answerByStream, askerOf, type Call, type CallParts } from './call.ts';
-import { fieldsOf, type JsonRequest, jsonRequest } from './json_request.ts';
-import { ROUTE_OF_CALL } from './json_routes.ts';
-import { JSON_FORM } from './replies/answer_form.ts';
+import {
+  authenticateCall,
+  type Call,
+  type CallDependencies,
+  type CallResponse,
+  respondWithStream,
+} from './call.ts';
+import { type JsonRequest, jsonRequest, parseFields } from './json_request.ts';
+import { ROUTE_BY_CALL } from './json_routes.ts';
+import { JSON_FORMAT } from './replies/response_format.ts';
 
 const OK = 200;
 
 export class JsonCalls {
-  readonly #parts: CallParts;
-  readonly #door: DoorParts;
+  readonly #deps: CallDependencies;
+  readonly #door: RouteDependencies;
   /** Callbacks that cancel blocking requests when the node closes. */
-  readonly #waiting = new Set<() => void>();
+  readonly #shutdownCallbacks = new Set<() => void>();
 
-  constructor(parts: CallParts) {
+  constructor(parts: CallDependencies) {
     const { service, limits, ports } = parts;
-    this.#parts = parts;
+    this.#deps = parts;
     this.#door = {
       service,
       limits,
@@ -36,62 +42,62 @@ export class JsonCalls {
 
   /** Cancels blocking requests, such as lock waits. */
   goAway(): void {
-    for (const run of [...this.#waiting]) run();
+    for (const run of [...this.#shutdownCallbacks]) run();
   }
 
   /**
    * Handles a JSON call. Resolves to undefined if the response is streamed.
    * @throws KvError, HttpProblem
    */
-  async answer(call: Call): Promise<Answer | undefined> {
+  async respond(call: Call): Promise<CallResponse | undefined> {
     const { name } = call.endpoint;
     if (name === 'watch') {
       await this.#watch(call);
       return undefined;
     }
-    const route = ROUTE_OF_CALL.get(name);
+    const route = ROUTE_BY_CALL.get(name);
     if (route === undefined) throw new KvError('UNSUPPORTED', `${name} does not take JSON`);
-    return this.#run(route, jsonRequest(route, call.message, this.#parts.output.answers));
+    return this.#run(route, jsonRequest(route, call.message, this.#deps.output.memory));
   }
 
-  async #run(route: Route, { path, request }: JsonRequest): Promise<Answer> {
-    let answered: Answer | undefined;
-    const waiting: (() => void)[] = [];
-    const answer: HttpAnswer = {
+  async #run(route: Route, { path, request }: JsonRequest): Promise<CallResponse> {
+    let response: CallResponse | undefined;
+    const registered: (() => void)[] = [];
+    const respond: HttpResponse = {
       send(status, _type, body, headers) {
-        const all = { ...JSON_FORM.headers, ...headers, ...codeOf(status) };
-        answered = { data: Buffer.from(body), headers: all, maybeApplied: route.method !== 'GET' };
+        const all = { ...JSON_FORMAT.headers, ...headers, ...statusHeaders(status) };
+        response = { data: Buffer.from(body), headers: all, maybeApplied: route.method !== 'GET' };
       },
       begin() {
         throw new TypeError(`${route.path} answers in parts`);
       },
       onAborted: () => undefined,
-      onRoom: () => undefined,
+      onDrain: () => undefined,
       onGoingAway: (run) => {
-        waiting.push(run);
-        this.#waiting.add(run);
+        registered.push(run);
+        this.#shutdownCallbacks.add(run);
       },
     };
     try {
-      await runRoute(this.#door, { route, path }, request, answer);
+      await runRoute(this.#door, { route, path }, request, respond);
     } finally {
-      for (const run of waiting) this.#waiting.delete(run);
+      for (const run of registered) this.#shutdownCallbacks.delete(run);
     }
-    if (answered === undefined) throw new TypeError(`${route.path} did not answer`);
-    return answered;
+    if (response === undefined) throw new TypeError(`${route.path} did not answer`);
+    return response;
   }
 
   async #watch(call: Call): Promise<void> {
-    const fields = fieldsOf(call.message, Object.keys(WATCHED));
-    const request = watchRequestOf(checked(WATCHED, (name) => fields.get(name)));
-    const { identity } = await askerOf(this.#parts, call);
+    const fields = parseFields(call.message, Object.keys(WATCH_QUERY));
+    const request = watchRequestOf(parseParams(WATCH_QUERY, (name) => fields.get(name)));
+    const { identity } = await authenticateCall(this.#deps, call);
     const payload = new ByteWriter().varint(0).varint(MAX_CREDIT_BYTES);
     writeWatch(payload, request);
     const reader = new ByteReader(payload.finish());
-    answerByStream(this.#parts, call, JSON_FORM, identity, (output) => openWatch(output, 0, reader));
+    respondWithStream(this.#deps, call, JSON_FORMAT, identity, (output) => openWatch(output, 0, reader));
   }
 }
 
 /** Passes a non-200 status in a header, such as 304 for an unchanged value. */
-const codeOf = (status: number): HttpHeaders =>
+const statusHeaders = (status: number): HttpHeaders =>
   status === OK ? {} : { 'Nats-Service-Error-Code': String(status) };

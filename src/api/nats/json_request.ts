@@ -5,7 +5,7 @@
 import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import type { BusMessage } from '../../nats/bus.ts';
-import { bytesOfBase64 } from '../base64.ts';
+import { decodeBase64 } from '../base64.ts';
 import type { HttpRequest } from '../http/exchange.ts';
 import { requestContextOf } from '../request_contexts.ts';
 import { jsonBody } from '../rest/routing/json_body.ts';
@@ -16,7 +16,7 @@ const FIELDS = z.record(z.string(), z.union([z.string(), z.number(), z.boolean()
 const OBJECT = z.record(z.string(), z.unknown());
 /** The node cannot detect that a NATS client has stopped waiting, so a call blocks only if it sets `wait`. */
 const DEFAULTS = { wait: '0' };
-const VALUE = ['value', 'valueEncoding'];
+const VALUE_FIELDS = ['value', 'valueEncoding'];
 const NO_BYTES = Buffer.alloc(0);
 
 export type Fields = ReadonlyMap<string, string>;
@@ -31,19 +31,19 @@ export interface JsonRequest {
 export function jsonRequest(route: Route, message: BusMessage, room: HttpRequest['room']): JsonRequest {
   const inPath = Object.keys(route.parameters.path);
   const inQuery = Object.keys(route.parameters.query);
-  const given =
+  const params =
     route.body === undefined
-      ? fieldsOf(message, [...inPath, ...inQuery, ...(route.bytes === undefined ? [] : VALUE)])
+      ? parseFields(message, [...inPath, ...inQuery, ...(route.bytes === undefined ? [] : VALUE_FIELDS)])
       : new Map<string, string>();
-  const body = route.body === undefined ? valueIn(given) : bodyOf(message, inPath, given);
-  const named = (names: readonly string[]) => [...given].filter(([name]) => names.includes(name));
+  const body = route.body === undefined ? decodeValue(params) : bodyOf(message, inPath, params);
+  const pick = (names: readonly string[]) => [...params].filter(([name]) => names.includes(name));
   const defaults = Object.entries(DEFAULTS).filter(([name]) => inQuery.includes(name));
   return {
-    path: new Map(named(inPath).map(([name, text]) => [name, encodeURIComponent(text)])),
+    path: new Map(pick(inPath).map(([name, text]) => [name, encodeURIComponent(text)])),
     request: {
       method: route.method,
       path: route.path,
-      query: new URLSearchParams(Object.fromEntries([...defaults, ...named(inQuery)])),
+      query: new URLSearchParams(Object.fromEntries([...defaults, ...pick(inQuery)])),
       header: (name) => (name === 'accept' ? JSON_TYPE : headerOf(message, name)),
       body,
       reachedAt: undefined,
@@ -58,36 +58,39 @@ export function jsonRequest(route: Route, message: BusMessage, room: HttpRequest
  * Returns the message's fields as strings, which the route schemas expect.
  * @throws KvError INVALID_ARGUMENT, HttpProblem
  */
-export function fieldsOf({ data }: BusMessage, allowed: readonly string[]): Map<string, string> {
+export function parseFields({ data }: BusMessage, allowed: readonly string[]): Map<string, string> {
   if (data.length === 0) return new Map();
   const fields = Object.entries(jsonBody(Buffer.from(data), FIELDS));
   const unknown = fields.find(([name]) => !allowed.includes(name));
   if (unknown === undefined) return new Map(fields.map(([name, value]) => [name, String(value)]));
-  const most = allowed.length === 0 ? 'none' : allowed.join(', ');
-  throw new KvError('INVALID_ARGUMENT', `unknown field ${JSON.stringify(unknown[0])}, allowed: ${most}`);
+  const allowedList = allowed.length === 0 ? 'none' : allowed.join(', ');
+  throw new KvError(
+    'INVALID_ARGUMENT',
+    `unknown field ${JSON.stringify(unknown[0])}, allowed: ${allowedList}`,
+  );
 }
 
 /**
- * Returns the route's JSON body, after moving the path parameters from it into `given`.
+ * Returns the route's JSON body, after moving the path parameters from it into `params`.
  * @throws KvError INVALID_ARGUMENT, HttpProblem
  */
-function bodyOf({ data }: BusMessage, inPath: readonly string[], given: Map<string, string>): Buffer {
+function bodyOf({ data }: BusMessage, inPath: readonly string[], params: Map<string, string>): Buffer {
   const body = Buffer.from(data);
   if (inPath.length === 0) return body;
   const rest = { ...jsonBody(body, OBJECT) };
   for (const name of inPath) {
-    if (rest[name] !== undefined) given.set(name, String(rest[name]));
+    if (rest[name] !== undefined) params.set(name, String(rest[name]));
     delete rest[name];
   }
   return Buffer.from(JSON.stringify(rest));
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-function valueIn(fields: Fields): Buffer {
+function decodeValue(fields: Fields): Buffer {
   const value = fields.get('value');
   const encoding = fields.get('valueEncoding') ?? 'utf8';
   if (encoding !== 'utf8' && encoding !== 'base64')
     throw new KvError('INVALID_ARGUMENT', `valueEncoding is ${JSON.stringify(encoding)}, allowed: base64`);
   if (value === undefined) return NO_BYTES;
-  return encoding === 'base64' ? bytesOfBase64('value', value) : Buffer.from(value);
+  return encoding === 'base64' ? decodeBase64('value', value) : Buffer.from(value);
 }

@@ -3,7 +3,7 @@
 import { ROUTES } from '../rest/routes.ts';
 import type { Route } from '../rest/routing/route.ts';
 
-const PLACES: Readonly<Record<string, string>> = {
+const ROUTE_SIGNATURES: Readonly<Record<string, string>> = {
   get: 'GET /v1/kv',
   scan: 'GET /v1/kv',
   put: 'PUT /v1/kv',
@@ -38,8 +38,8 @@ const PLACES: Readonly<Record<string, string>> = {
   authenticate: 'POST /v1/login',
 };
 
-export const ROUTE_OF_CALL: ReadonlyMap<string, Route> = new Map(
-  Object.entries(PLACES).map(([name, place]) => {
+export const ROUTE_BY_CALL: ReadonlyMap<string, Route> = new Map(
+  Object.entries(ROUTE_SIGNATURES).map(([name, place]) => {
     const route = ROUTES.find(({ method, path }) => `${method} ${path}` === place);
     if (route === undefined) throw new TypeError(`there is no route ${place}`);
     return [name, route];

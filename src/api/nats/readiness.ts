@@ -5,17 +5,17 @@
 import { KvError } from '../../errors.ts';
 import { storedKey } from '../../kv/model/keyspace.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
-import { THE_CLUSTER } from '../../security/identity.ts';
+import { INTERNAL_IDENTITY } from '../../security/identity.ts';
 import type { Service } from '../../service/service.ts';
 
-const CHECK_MS = 500;
-const ANSWER_WITHIN_MS = 1_000;
+const CHECK_INTERVAL_MS = 500;
+const PROBE_TIMEOUT_MS = 1_000;
 
 /**
  * The key is arbitrary. Any linearizable read contacts the leader and waits until committed entries are
  * applied.
  */
-const READ = {
+const PROBE_READ = {
   key: storedKey(Uint8Array.of(0)),
   level: 'linearizable',
   minRevision: 0,
@@ -25,16 +25,16 @@ const READ = {
 export class Readiness {
   readonly #service: Service;
   readonly #timer: TimerHandle;
-  readonly #changed: (ready: boolean) => void;
+  readonly #onChange: (ready: boolean) => void;
   #ready = false;
   #checking = false;
   #stopped = false;
 
-  /** Calls `changed` on every transition. The initial state is not ready. */
-  constructor(service: Service, ports: Ports, changed: (ready: boolean) => void) {
+  /** Calls `onChange` on every transition. The initial state is not ready. */
+  constructor(service: Service, ports: Ports, onChange: (ready: boolean) => void) {
     this.#service = service;
-    this.#changed = changed;
-    this.#timer = ports.timers.every(CHECK_MS, () => void this.#check());
+    this.#onChange = onChange;
+    this.#timer = ports.timers.every(CHECK_INTERVAL_MS, () => void this.#check());
     void this.#check();
   }
 
@@ -46,16 +46,16 @@ export class Readiness {
   async #check(): Promise<void> {
     if (this.#checking) return;
     this.#checking = true;
-    const ready = await this.#answers();
+    const ready = await this.#canRead();
     this.#checking = false;
     if (this.#stopped || ready === this.#ready) return;
     this.#ready = ready;
-    this.#changed(ready);
+    this.#onChange(ready);
   }
 
-  async #answers(): Promise<boolean> {
+  async #canRead(): Promise<boolean> {
     try {
-      await this.#service.get(READ, { identity: THE_CLUSTER, timeoutMs: ANSWER_WITHIN_MS });
+      await this.#service.get(PROBE_READ, { identity: INTERNAL_IDENTITY, timeoutMs: PROBE_TIMEOUT_MS });
       return true;
     } catch (error) {
       if (error instanceof KvError) return false;

@@ -6,7 +6,7 @@
  * slow start, which a restart would only prolong.
  */
 import type { Service } from '../../service/service.ts';
-import { type NodeLife, START_STEPS, type StartStep } from './node_life.ts';
+import { type NodeLifecycle, START_STEPS, type StartStep } from './node_lifecycle.ts';
 import { readFailure } from './read_check.ts';
 
 export interface Page {
@@ -16,67 +16,82 @@ export interface Page {
 }
 
 /** Returns the reason for failure, or undefined if the check passes. */
-type Check = (life: NodeLife) => string | undefined | Promise<string | undefined>;
+type Check = (lifecycle: NodeLifecycle) => string | undefined | Promise<string | undefined>;
 type Checks = Readonly<Record<string, Check>>;
 
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 const NOT_OPEN = 'the data directory is not open yet';
 const STEPS = Object.keys(START_STEPS) as StartStep[];
 
-const ofService =
+const requireService =
   (check: (service: Service) => ReturnType<Check>): Check =>
   ({ service }) =>
     service === undefined ? NOT_OPEN : check(service);
 
-const serializableRead = ofService((service) => readFailure(service, 'eventual'));
+const serializableRead = requireService((service) => readFailure(service, 'eventual'));
 
-const PAGES: Readonly<Record<string, Checks>> = {
+const PROBES: Readonly<Record<string, Checks>> = {
   livez: { node_failure: ({ failure }) => failure },
   readyz: {
     startup: ({ step }) => (step === undefined ? undefined : START_STEPS[step]),
     shutdown: ({ isStopping }) => (isStopping ? 'the node was told to stop' : undefined),
-    data_corruption: ofService(corruption),
+    data_corruption: requireService(corruption),
     serializable_read: serializableRead,
-    linearizable_read: ofService((service) => readFailure(service, 'linearizable')),
+    linearizable_read: requireService((service) => readFailure(service, 'linearizable')),
   },
-  startupz: Object.fromEntries(STEPS.map((step) => [step, (life) => startFailure(life, step)])),
+  startupz: Object.fromEntries(STEPS.map((step) => [step, (lifecycle) => startFailure(lifecycle, step)])),
 };
 
 /** Checks that exist only under their own path, for etcd compatibility. The aggregate probe omits them. */
-const MORE_CHECKS: Readonly<Record<string, Checks>> = { livez: { serializable_read: serializableRead } };
+const STANDALONE_CHECKS: Readonly<Record<string, Checks>> = {
+  livez: { serializable_read: serializableRead },
+};
 
 /** Runs the probe for `path`. Returns undefined if it is not a probe path. */
-export function probePage(life: NodeLife, path: string, query: URLSearchParams): Promise<Page> | undefined {
+export function probePage(
+  lifecycle: NodeLifecycle,
+  path: string,
+  query: URLSearchParams,
+): Promise<Page> | undefined {
   const [, name = '', one = '', ...more] = path.split('/');
-  if (!Object.hasOwn(PAGES, name) || more.length > 0) return undefined;
-  const checks = PAGES[name]!;
-  if (one === '') return report(life, name, checks, query);
-  const single = Object.entries({ ...checks, ...MORE_CHECKS[name] }).filter(([check]) => check === one);
-  return single.length === 0 ? undefined : report(life, `${name}/${one}`, Object.fromEntries(single), query);
+  if (!Object.hasOwn(PROBES, name) || more.length > 0) return undefined;
+  const checks = PROBES[name]!;
+  if (one === '') return report(lifecycle, name, checks, query);
+  const single = Object.entries({ ...checks, ...STANDALONE_CHECKS[name] }).filter(([check]) => check === one);
+  return single.length === 0
+    ? undefined
+    : report(lifecycle, `${name}/${one}`, Object.fromEntries(single), query);
 }
 
-function startFailure({ step }: NodeLife, asked: StartStep): string | undefined {
-  if (step === undefined || STEPS.indexOf(asked) < STEPS.indexOf(step)) return undefined;
-  return asked === step ? START_STEPS[step] : `${step} comes first`;
+function startFailure({ step }: NodeLifecycle, checkedStep: StartStep): string | undefined {
+  if (step === undefined || STEPS.indexOf(checkedStep) < STEPS.indexOf(step)) return undefined;
+  return checkedStep === step ? START_STEPS[step] : `${step} comes first`;
 }
 
 /** Checks this node for corruption. An alarm for another node does not make this one unready. */
 function corruption(service: Service): string | undefined {
   const { id, health, alarms } = service.status();
   if (health === 'CORRUPT') return 'damaged files are being repaired from another node';
-  const isNamed = alarms.some(({ type, member }) => type === 'corrupt' && (member === id || member === 0));
-  return isNamed ? 'alarm activated: CORRUPT' : undefined;
+  const hasOwnAlarm = alarms.some(
+    ({ type, member }) => type === 'corrupt' && (member === id || member === 0),
+  );
+  return hasOwnAlarm ? 'alarm activated: CORRUPT' : undefined;
 }
 
-async function report(life: NodeLife, name: string, checks: Checks, query: URLSearchParams): Promise<Page> {
+async function report(
+  lifecycle: NodeLifecycle,
+  name: string,
+  checks: Checks,
+  query: URLSearchParams,
+): Promise<Page> {
   const excluded = query.getAll('exclude');
   const allowed = query.getAll('allowlist');
-  const isLeftOut = (check: string): boolean =>
+  const isExcluded = (check: string): boolean =>
     excluded.includes(check) || (allowed.length > 0 && !allowed.includes(check));
   const results = await Promise.all(
     Object.entries(checks).map(async ([check, run]) => {
-      if (isLeftOut(check)) return { line: `[+]${check} excluded: ok`, ok: true };
-      const reason = await run(life);
+      if (isExcluded(check)) return { line: `[+]${check} excluded: ok`, ok: true };
+      const reason = await run(lifecycle);
       return reason === undefined
         ? { line: `[+]${check} ok`, ok: true }
         : { line: `[-]${check} failed: ${reason}`, ok: false };

@@ -1,7 +1,7 @@
 /** Checks that a node can serve reads. Most probes rely on this check. */
 import { messageOf } from '../../errors.ts';
 import { storedKey } from '../../kv/model/keyspace.ts';
-import { THE_CLUSTER } from '../../security/identity.ts';
+import { INTERNAL_IDENTITY } from '../../security/identity.ts';
 import type { Service } from '../../service/service.ts';
 
 const TIMEOUT_MS = 3_000;
@@ -11,12 +11,12 @@ export const PROBED_KEY = storedKey(new TextEncoder().encode('health'));
 type Level = 'eventual' | 'linearizable';
 
 /** Probe reads in flight. Concurrent probes share one read, so their cost does not grow with their number. */
-const underWay = new WeakMap<Service, Map<Level, Promise<string | undefined>>>();
+const inFlightReads = new WeakMap<Service, Map<Level, Promise<string | undefined>>>();
 
 /** Performs a probe read. Resolves to the reason for failure, or undefined on success. */
 export function readFailure(service: Service, level: Level): Promise<string | undefined> {
-  const reads = underWay.get(service) ?? new Map<Level, Promise<string | undefined>>();
-  underWay.set(service, reads);
+  const reads = inFlightReads.get(service) ?? new Map<Level, Promise<string | undefined>>();
+  inFlightReads.set(service, reads);
   const shared = reads.get(level);
   if (shared !== undefined) return shared;
   const reading = read(service, level).finally(() => reads.delete(level));
@@ -26,7 +26,7 @@ export function readFailure(service: Service, level: Level): Promise<string | un
 
 async function read(service: Service, level: Level): Promise<string | undefined> {
   if (level === 'linearizable' && service.summary().leader === 0) return 'no leader';
-  const call = { identity: THE_CLUSTER, timeoutMs: TIMEOUT_MS };
+  const call = { identity: INTERNAL_IDENTITY, timeoutMs: TIMEOUT_MS };
   try {
     await service.get({ key: PROBED_KEY, level, minRevision: 0, revision: 0 }, call);
     return undefined;

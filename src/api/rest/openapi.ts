@@ -6,8 +6,8 @@
 import * as z from 'zod';
 import { VERSION } from '../../foundation/version.ts';
 import { COMPONENTS, Problem } from './routing/components.ts';
-import { KEY_HEADER } from './routing/idempotency_key.ts';
-import { type AnswerForm, BYTES_TYPE, JSON_TYPE, type Route, type Shape } from './routing/route.ts';
+import { IDEMPOTENCY_HEADER } from './routing/idempotency_key.ts';
+import { BYTES_TYPE, JSON_TYPE, type ResponseSpec, type Route, type Shape } from './routing/route.ts';
 
 type Json = Readonly<Record<string, unknown>>;
 
@@ -15,7 +15,7 @@ const TARGET = { target: 'draft-2020-12', io: 'input' } as const;
 const SCHEMAS = '#/components/schemas/';
 const PROBLEM_TYPE = 'application/problem+json';
 /** A parameter's location, OpenAPI's `in` field. */
-type Place = 'path' | 'query' | 'header';
+type ParameterLocation = 'path' | 'query' | 'header';
 
 export function openApiDocument(routes: readonly Route[]): Json {
   const paths: Record<string, Record<string, Json>> = {};
@@ -69,7 +69,7 @@ const PROBLEM = {
   content: { [PROBLEM_TYPE]: { schema: reference(Problem) } },
 };
 const KEY_PARAMETER = {
-  name: KEY_HEADER,
+  name: IDEMPOTENCY_HEADER,
   in: 'header',
   description:
     '`SESSION.SEQUENCE`: a repeated request with it gets its first answer, and is not applied again.',
@@ -77,13 +77,13 @@ const KEY_PARAMETER = {
   example: '12.1',
 };
 
-function parametersIn(place: Place, shape: Shape): Json[] {
+function parametersIn(location: ParameterLocation, shape: Shape): Json[] {
   return Object.entries(shape).map(([name, schema]) => {
     const { $schema: _, description, example, ...described } = z.toJSONSchema(schema, TARGET);
-    const required = place === 'path' || !schema.safeParse(undefined).success;
+    const required = location === 'path' || !schema.safeParse(undefined).success;
     return {
       name,
-      in: place,
+      in: location,
       required,
       ...(description && { description }),
       ...(example !== undefined && { example }),
@@ -92,7 +92,7 @@ function parametersIn(place: Place, shape: Shape): Json[] {
   });
 }
 
-function responseOf({ description, content }: AnswerForm): Json {
+function responseOf({ description, content }: ResponseSpec): Json {
   const types = Object.entries(content).map(
     ([type, schema]) => [type, schema === undefined ? {} : { schema: reference(schema) }] as const,
   );

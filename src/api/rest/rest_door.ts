@@ -1,37 +1,37 @@
 /** The REST API under `/v1`, for plain HTTP clients. routes.ts lists its routes. */
 import { KvError } from '../../errors.ts';
-import type { HttpAnswer, HttpHandler, HttpRequest } from '../http/exchange.ts';
+import type { HttpHandler, HttpRequest, HttpResponse } from '../http/exchange.ts';
 import { ROUTES } from './routes.ts';
 import { DoorCounters } from './routing/counters.ts';
 import { HttpProblem, sendProblem } from './routing/problem.ts';
-import type { DoorParts } from './routing/route.ts';
+import type { RouteDependencies } from './routing/route.ts';
 import { RouteTable } from './routing/route_table.ts';
 import { runRoute } from './run_route.ts';
 
 const PREFIX = '/v1/';
 const TABLE = new RouteTable(ROUTES);
 
-export interface RestOptions extends Omit<DoorParts, 'counters'> {
+export interface RestOptions extends Omit<RouteDependencies, 'counters'> {
   /** Handles requests outside `/v1/`. */
   readonly others: HttpHandler;
   /** Logs an internal error. */
-  readonly failed: (error: unknown, requestId: string | undefined) => void;
+  readonly onError: (error: unknown, requestId: string | undefined) => void;
 }
 
-export function restDoor({ service, limits, ports, others, failed }: RestOptions): HttpHandler {
+export function restDoor({ service, limits, ports, others, onError }: RestOptions): HttpHandler {
   const door = { service, limits, ports, counters: new DoorCounters(service, limits) };
-  return (request, answer) => {
+  return (request, response) => {
     if (!request.path.startsWith(PREFIX)) {
-      others(request, answer);
+      others(request, response);
       return;
     }
-    respond(door, request, answer).catch((error: unknown) => {
-      if (!(error instanceof HttpProblem || error instanceof KvError)) failed(error, answer.requestId);
-      sendProblem(answer, error);
+    respond(door, request, response).catch((error: unknown) => {
+      if (!(error instanceof HttpProblem || error instanceof KvError)) onError(error, response.requestId);
+      sendProblem(response, error);
     });
   };
 }
 
-async function respond(door: DoorParts, request: HttpRequest, answer: HttpAnswer): Promise<void> {
-  await runRoute(door, TABLE.find(request.method, request.path), request, answer);
+async function respond(door: RouteDependencies, request: HttpRequest, response: HttpResponse): Promise<void> {
+  await runRoute(door, TABLE.find(request.method, request.path), request, response);
 }

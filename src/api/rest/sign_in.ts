@@ -8,8 +8,8 @@ import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import { type Caller, callerOf } from '../../service/caller.ts';
 import { certificateUser } from '../../service/certificate_user.ts';
-import type { CallOptions, Service, SignedIn } from '../../service/service.ts';
-import { tokenIn } from '../bearer.ts';
+import type { CallOptions, LoginResult, Service } from '../../service/service.ts';
+import { parseBearerToken } from '../bearer.ts';
 import type { HttpRequest } from '../http/exchange.ts';
 import { component } from './routing/components.ts';
 import { jsonRoute, type Route } from './routing/route.ts';
@@ -31,39 +31,39 @@ export const LOGIN_ROUTE: Route = jsonRoute({
   },
 });
 
-type Authorized = Pick<HttpRequest, 'header' | 'room' | 'context'> & { readonly caller: Caller };
+type RequestWithCaller = Pick<HttpRequest, 'header' | 'room' | 'context'> & { readonly caller: Caller };
 
 /** @throws KvError AUTH_FAILED, UNAUTHENTICATED */
-export async function callOptionsOf(service: Service, request: Authorized): Promise<CallOptions> {
+export async function callOptionsOf(service: Service, request: RequestWithCaller): Promise<CallOptions> {
   const { room, caller, context } = request;
-  const known = { room, caller, request: context };
+  const base = { room, caller, request: context };
   const { basic, token } = credentialsOf(request);
-  if (token !== undefined) return { ...known, identity: await service.auth.identify(token, { caller }) };
-  if (basic === undefined) return { ...known, identity: certificateUser(service, caller) };
+  if (token !== undefined) return { ...base, identity: await service.auth.identify(token, { caller }) };
+  if (basic === undefined) return { ...base, identity: certificateUser(service, caller) };
   try {
-    return { ...known, identity: (await signIn(service, basic, caller)).identity };
+    return { ...base, identity: (await signIn(service, basic, caller)).identity };
   } catch (error) {
     // If authentication is disabled, ignore the credentials and serve the request.
-    if (error instanceof KvError && error.code === 'AUTH_NOT_ENABLED') return known;
+    if (error instanceof KvError && error.code === 'AUTH_NOT_ENABLED') return base;
     throw error;
   }
 }
 
 /** Extracts Basic credentials or a token. Both are undefined if the request has neither. */
-function credentialsOf(request: Pick<Authorized, 'header'>): {
+function credentialsOf(request: Pick<RequestWithCaller, 'header'>): {
   readonly basic?: string | undefined;
   readonly token?: string | undefined;
 } {
-  const given = request.header('authorization')?.trim() ?? '';
-  const basic = /^basic\s+(\S+)$/i.exec(given)?.[1];
+  const authorization = request.header('authorization')?.trim() ?? '';
+  const basic = /^basic\s+(\S+)$/i.exec(authorization)?.[1];
   if (basic !== undefined) return { basic };
-  const token = tokenIn(given !== '' ? given : (request.header('token') ?? ''));
+  const token = parseBearerToken(authorization !== '' ? authorization : (request.header('token') ?? ''));
   // Ignore empty credentials and unknown authorization schemes.
   return /^(basic|bearer|.*\s.*|)$/i.test(token) ? {} : { token };
 }
 
 /** @throws KvError AUTH_FAILED, AUTH_NOT_ENABLED */
-function signIn(service: Service, credentials: string, caller: Caller): Promise<SignedIn> {
+function signIn(service: Service, credentials: string, caller: Caller): Promise<LoginResult> {
   const pair = Buffer.from(credentials, 'base64').toString();
   const colon = pair.indexOf(':');
   if (colon < 0) throw new KvError('AUTH_FAILED', 'Basic authentication takes NAME:PASSWORD, in base64');

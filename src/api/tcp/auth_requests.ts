@@ -1,6 +1,6 @@
 /** Handles the TCP door's requests for authentication, users and roles. */
 import type { Identity } from '../../security/identity.ts';
-import type { CallOptions, Service, SignedIn } from '../../service/service.ts';
+import type { CallOptions, LoginResult, Service } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   readAuthRequest,
@@ -25,7 +25,7 @@ export interface AuthenticatedConnection {
  * connection's identity, and renews the token if a valid one is sent.
  * @throws KvError PROTOCOL for a malformed payload, or any service error
  */
-export async function answerAuth(
+export async function handleAuth(
   service: Service,
   opcode: number,
   reader: ByteReader,
@@ -35,7 +35,7 @@ export async function answerAuth(
   const { auth } = service;
   switch (opcode) {
     case OPCODE.AUTHENTICATE: {
-      const { token, identity } = await authenticated(service, reader, options);
+      const { token, identity } = await authenticate(service, reader, options);
       connection.identity = identity;
       return (out) => out.string(token).varint(identity.expiresAtMs);
     }
@@ -51,11 +51,11 @@ export async function answerAuth(
       return (out) => writeAuthStatus(out, status);
     }
     case OPCODE.USER_GET: {
-      const user = await auth.user(nameOf(reader), options);
+      const user = await auth.user(readName(reader), options);
       return (out) => writeUser(out, user);
     }
     case OPCODE.ROLE_GET: {
-      const role = await auth.role(nameOf(reader), options);
+      const role = await auth.role(readName(reader), options);
       return (out) => writeRole(out, role);
     }
     default: {
@@ -66,7 +66,11 @@ export async function answerAuth(
   }
 }
 
-async function authenticated({ auth }: Service, reader: ByteReader, options: CallOptions): Promise<SignedIn> {
+async function authenticate(
+  { auth }: Service,
+  reader: ByteReader,
+  options: CallOptions,
+): Promise<LoginResult> {
   const credentials = readCredentials(reader);
   reader.expectEnd();
   return 'token' in credentials
@@ -74,7 +78,7 @@ async function authenticated({ auth }: Service, reader: ByteReader, options: Cal
     : auth.authenticate(credentials.user, credentials.password, options);
 }
 
-function nameOf(reader: ByteReader): string {
+function readName(reader: ByteReader): string {
   const name = reader.string();
   reader.expectEnd();
   return name;

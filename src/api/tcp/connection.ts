@@ -18,7 +18,7 @@ import type { RequestContext } from '../../service/request_context.ts';
 import type { Service } from '../../service/service.ts';
 import type { ByteStream } from '../../streams/byte_stream.ts';
 import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
-import { readTrace, writeGot } from '../../wire/client/client_codec.ts';
+import { readTrace, writeGetResponse } from '../../wire/client/client_codec.ts';
 import {
   beginFrame,
   endFrame,
@@ -30,16 +30,16 @@ import {
 import { encodeResult } from '../../wire/commands/result_codec.ts';
 import { asKvError, encodeError } from '../../wire/error_codec.ts';
 import type { GetResponse } from '../../wire/messages/messages.ts';
-import type { AnswerBudget, ConnectionAnswers } from '../answer_budget.ts';
-import { CLOSING } from '../leaving_clients.ts';
+import { CLOSING } from '../reconnect_queue.ts';
 import { tracedRequest } from '../request_contexts.ts';
+import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
 import { ClientLiveness } from './client_liveness.ts';
 import { ConnectionOutput } from './connection_output.ts';
-import { acceptHello, maxRunning, writeGreeting } from './greeting.ts';
-import { longAnswer, slowReader } from './refusals.ts';
-import { answerAdmin, answerGet, answerWrite } from './requests.ts';
+import { acceptHello, maxRunning, writeWelcomeFrame } from './greeting.ts';
+import { handleAdmin, handleGet, handleWrite } from './requests.ts';
+import { oversizeError, slowReaderError } from './response_errors.ts';
 import type { DoorStream, StreamOutput } from './stream_output.ts';
-import { streamOf } from './streams.ts';
+import { streamOpenerFor } from './streams.ts';
 
 /** Buffered output of this size is flushed before the end of the turn. */
 const EAGER_FLUSH_BYTES = 256 * 1024;
@@ -49,7 +49,7 @@ export interface ConnectionContext {
   readonly config: DoorConfig;
   readonly limits: Limits;
   readonly ports: Ports;
-  readonly answers: AnswerBudget;
+  readonly answers: ResponseBudget;
   readonly door: DoorName;
   readonly handshakeTimeoutMs: number;
   readonly traces?: boolean | undefined;
@@ -65,7 +65,7 @@ export class DoorConnection implements StreamOutput {
   /** Response frames of the current event loop turn. */
   readonly out: ByteWriter;
   /** This connection's share of the response memory budget. */
-  readonly answers: ConnectionAnswers;
+  readonly answers: ConnectionBudget;
   private readonly output: ConnectionOutput;
   private readonly socket: ByteStream;
   private readonly frames = new FrameReader(MAX_HELLO_BYTES);
@@ -73,20 +73,20 @@ export class DoorConnection implements StreamOutput {
   private readonly streams = new Map<number, DoorStream>();
   private readonly flushLater = () => this.endTurn();
   private clientMaxFrameBytes = MAX_HELLO_BYTES;
-  private greeted = false;
+  private hasHello = false;
   private running = 0;
   private flushScheduled = false;
   private reading = false;
   private paused = false;
   /** The error sent with GOAWAY. Set while the connection drains. */
-  private leaving: KvError | undefined;
+  private drainError: KvError | undefined;
   /** True if any stream has paused because of backpressure. */
-  private streamsHeld = false;
+  private hasPausedStreams = false;
   private ending = false;
-  private gone = false;
+  private closed = false;
   private readonly liveness: ClientLiveness;
   /** The membership at the client's handshake or last change notification. */
-  private toldMembers: unknown;
+  private lastMembers: unknown;
 
   constructor(socket: ByteStream, context: ConnectionContext) {
     this.socket = socket;
@@ -96,10 +96,10 @@ export class DoorConnection implements StreamOutput {
     this.output = new ConnectionOutput(socket, this.answers, context.config.maxQueuedBytesPerConnection);
     this.out = this.output.frames;
     this.liveness = new ClientLiveness(context.ports.clock.monotonicMs());
-    socket.on('data', (chunk) => this.received(chunk));
+    socket.on('data', (chunk) => this.onData(chunk));
     socket.on('drain', () => {
       // A client that reads its responses counts as alive.
-      this.liveness.heard(context.ports.clock.monotonicMs());
+      this.liveness.touch(context.ports.clock.monotonicMs());
       this.output.drained();
       this.endTurn();
     });
@@ -119,32 +119,32 @@ export class DoorConnection implements StreamOutput {
 
   /** Maximum bytes that a stream may write in one burst. */
   get roomBytes(): number {
-    return this.answers.roomBytes;
+    return this.answers.availableBytes;
   }
 
   get hasRoom(): boolean {
-    if (this.gone) return false;
-    const room = this.output.makeRoom();
-    if (!room) this.streamsHeld = true;
-    return room;
+    if (this.closed) return false;
+    const writable = this.output.flushIfFull();
+    if (!writable) this.hasPausedStreams = true;
+    return writable;
   }
 
   /** Called periodically to announce membership changes and to ping or drop a silent client. */
   check(nowMs: number, members: unknown): void {
-    if (this.greeted && members !== this.toldMembers && this.hasRoom) {
-      this.toldMembers = members;
+    if (this.hasHello && members !== this.lastMembers && this.hasRoom) {
+      this.lastMembers = members;
       this.writePong(0);
       this.output.flush();
     }
-    this.output.report();
+    this.output.reportBacklog();
     const silentMs = this.liveness.silentMs(nowMs);
     const idleMs = this.context.config.idleTimeoutMs;
-    if (!this.greeted) {
+    if (!this.hasHello) {
       if (silentMs >= this.context.handshakeTimeoutMs) this.fail(new KvError('TIMEOUT', 'no HELLO in time'));
     } else if (silentMs >= idleMs) {
       // Silence is expected while reading is paused for running requests, which have their own timeouts.
       if (!this.paused || this.running === 0) this.destroy('nothing was heard from the client');
-    } else if (this.liveness.owesIdlePing(nowMs, idleMs)) this.ping();
+    } else if (this.liveness.isIdlePingDue(nowMs, idleMs)) this.ping();
   }
 
   private ping(): void {
@@ -154,9 +154,9 @@ export class DoorConnection implements StreamOutput {
 
   /** Sends GOAWAY, ends all streams, and closes once the running requests complete. */
   goAway(reason = CLOSING): void {
-    if (this.gone || this.leaving !== undefined) return;
+    if (this.closed || this.drainError !== undefined) return;
     const error = new KvError('UNAVAILABLE', reason);
-    this.leaving = error;
+    this.drainError = error;
     for (const stream of [...this.streams.values()]) stream.end(error);
     const start = beginFrame(this.out, OPCODE.GOAWAY, 0);
     encodeError(this.out, error);
@@ -165,7 +165,7 @@ export class DoorConnection implements StreamOutput {
   }
 
   destroy(reason: string): void {
-    if (this.gone) return;
+    if (this.closed) return;
     this.abandon();
     this.output.close();
     this.socket.destroy();
@@ -174,7 +174,7 @@ export class DoorConnection implements StreamOutput {
 
   /** Sends a fatal error and closes, because the input can no longer be parsed. */
   private fail(error: KvError): void {
-    if (this.gone) return;
+    if (this.closed) return;
     this.writeError(OPCODE.ERROR, 0, error);
     this.abandon();
     // Close after flushing, or after a timeout if the client does not read.
@@ -186,17 +186,17 @@ export class DoorConnection implements StreamOutput {
   }
 
   private abandon(): void {
-    this.gone = true;
+    this.closed = true;
     for (const stream of this.streams.values()) stream.abandon();
     this.streams.clear();
   }
 
-  private received(chunk: Uint8Array): void {
-    if (this.gone) return;
-    this.liveness.heard(this.context.ports.clock.monotonicMs());
+  private onData(chunk: Uint8Array): void {
+    if (this.closed) return;
+    this.liveness.touch(this.context.ports.clock.monotonicMs());
     this.frames.push(chunk);
     this.readFrames();
-    if (!this.gone && this.greeted && this.liveness.owesArrivingPing(this.frames.unreadBytes)) this.ping();
+    if (!this.closed && this.hasHello && this.liveness.isUploadPingDue(this.frames.unreadBytes)) this.ping();
   }
 
   /** Starts the buffered requests until a limit is reached. */
@@ -207,8 +207,8 @@ export class DoorConnection implements StreamOutput {
     let blocked = false;
     try {
       for (;;) {
-        blocked = this.running >= maxRequests || !this.output.makeRoom();
-        if (blocked || this.gone || !this.frames.next()) break;
+        blocked = this.running >= maxRequests || !this.output.flushIfFull();
+        if (blocked || this.closed || !this.frames.next()) break;
         this.handleFrame(this.frames.opcode, this.frames.requestId);
         if (this.frames.opcode !== OPCODE.TRACE) this.request = undefined;
         if (this.out.sizeBytes >= EAGER_FLUSH_BYTES) this.output.flush();
@@ -217,7 +217,7 @@ export class DoorConnection implements StreamOutput {
       this.fail(asKvError(error));
     }
     this.reading = false;
-    if (this.gone) return;
+    if (this.closed) return;
     if (blocked !== this.paused) {
       this.paused = blocked;
       if (blocked) this.socket.pause();
@@ -229,9 +229,9 @@ export class DoorConnection implements StreamOutput {
   /** An exception here closes the connection. Per-request errors are sent as responses instead. */
   private handleFrame(opcode: number, requestId: number): void {
     const reader = this.frames.payload(this.reader);
-    if (!this.greeted) {
+    if (!this.hasHello) {
       if (opcode !== OPCODE.HELLO) throw new KvError('PROTOCOL', 'the first frame must be HELLO');
-      this.greet(reader);
+      this.handleHello(reader);
       return;
     }
     switch (opcode) {
@@ -255,17 +255,17 @@ export class DoorConnection implements StreamOutput {
       case OPCODE.HELLO:
         throw new KvError('PROTOCOL', 'HELLO was said before');
       default:
-        this.other(opcode, requestId, reader);
+        this.handleOther(opcode, requestId, reader);
     }
   }
 
-  private greet(reader: ByteReader): void {
+  private handleHello(reader: ByteReader): void {
     const hello = acceptHello(reader);
-    this.greeted = true;
-    this.toldMembers = this.context.service.knownMembers();
+    this.hasHello = true;
+    this.lastMembers = this.context.service.knownMembers();
     this.clientMaxFrameBytes = hello.maxFrameBytes;
     this.frames.setLimit(this.context.config.maxFrameBytes);
-    writeGreeting(this.out, this.context);
+    writeWelcomeFrame(this.out, this.context);
   }
 
   /** Responds to a PING. An unsolicited PONG signals a membership change. */
@@ -277,36 +277,36 @@ export class DoorConnection implements StreamOutput {
 
   private get(requestId: number, reader: ByteReader): void {
     try {
-      if (this.leaving !== undefined) throw this.leaving;
-      const response = answerGet(this.context.service, reader, this);
+      if (this.drainError !== undefined) throw this.drainError;
+      const response = handleGet(this.context.service, reader, this);
       if (response instanceof Promise) {
         this.running++;
         response.then(
-          (late) => {
+          (resolved) => {
             this.running--;
-            this.answerGet(requestId, late);
+            this.sendGetResult(requestId, resolved);
           },
-          (error) => this.refused(requestId, error),
+          (error) => this.failRequest(requestId, error),
         );
       } else {
-        this.answerGet(requestId, response);
+        this.sendGetResult(requestId, response);
       }
     } catch (error) {
       this.writeError(OPCODE.ERROR, requestId, asKvError(error));
     }
   }
 
-  private answerGet(requestId: number, response: GetResponse): void {
-    if (this.gone) return;
+  private sendGetResult(requestId: number, response: GetResponse): void {
+    if (this.closed) return;
     if (this.output.queuedBytes >= 2 * this.context.config.maxQueuedBytesPerConnection) {
-      this.writeError(OPCODE.ERROR, requestId, slowReader());
+      this.writeError(OPCODE.ERROR, requestId, slowReaderError());
     } else {
       const start = beginFrame(this.out, OPCODE.RESULT, requestId);
       try {
-        writeGot(this.out, response);
-        this.endAnswer(start, requestId, false);
+        writeGetResponse(this.out, response);
+        this.endResponse(start, requestId, false);
       } catch (error) {
-        this.takeBack(start, requestId, asKvError(error));
+        this.replaceWithError(start, requestId, asKvError(error));
       }
     }
     this.flushSoon();
@@ -314,27 +314,27 @@ export class DoorConnection implements StreamOutput {
 
   private write(requestId: number, reader: ByteReader): void {
     try {
-      if (this.leaving !== undefined) throw this.leaving;
-      const result = answerWrite(this.context.service, reader, this);
+      if (this.drainError !== undefined) throw this.drainError;
+      const result = handleWrite(this.context.service, reader, this);
       this.running++;
       result.then(
-        (done) => this.answerWrite(requestId, done),
-        (error) => this.refused(requestId, error),
+        (done) => this.sendWriteResult(requestId, done),
+        (error) => this.failRequest(requestId, error),
       );
     } catch (error) {
       this.writeError(OPCODE.ERROR, requestId, asKvError(error));
     }
   }
 
-  private answerWrite(requestId: number, result: CommandResult): void {
+  private sendWriteResult(requestId: number, result: CommandResult): void {
     this.running--;
-    if (this.gone) return;
+    if (this.closed) return;
     const start = beginFrame(this.out, OPCODE.RESULT, requestId);
     try {
       encodeResult(result, this.out);
-      this.endAnswer(start, requestId, true);
+      this.endResponse(start, requestId, true);
     } catch (error) {
-      this.takeBack(
+      this.replaceWithError(
         start,
         requestId,
         new KvError('INTERNAL', asKvError(error).message, { maybeApplied: true }),
@@ -343,10 +343,10 @@ export class DoorConnection implements StreamOutput {
     this.flushSoon();
   }
 
-  private other(opcode: number, requestId: number, reader: ByteReader): void {
+  private handleOther(opcode: number, requestId: number, reader: ByteReader): void {
     try {
-      if (this.leaving !== undefined) throw this.leaving;
-      const openStream = streamOf(opcode);
+      if (this.drainError !== undefined) throw this.drainError;
+      const openStream = streamOpenerFor(opcode);
       if (openStream !== undefined) {
         if (this.streams.has(requestId)) {
           throw new KvError('PROTOCOL', `request ${requestId} is a stream that has not ended`);
@@ -360,31 +360,31 @@ export class DoorConnection implements StreamOutput {
         stream.start();
         return;
       }
-      const answer = answerAdmin(this.context.service, opcode, reader, this, this.socket.localAddress);
+      const pending = handleAdmin(this.context.service, opcode, reader, this, this.socket.localAddress);
       this.running++;
-      answer.then(
+      pending.then(
         (write) => {
           this.running--;
-          if (this.gone) return;
+          if (this.closed) return;
           const start = beginFrame(this.out, OPCODE.RESULT, requestId);
           try {
             write(this.out);
-            this.endAnswer(start, requestId, false);
+            this.endResponse(start, requestId, false);
           } catch (error) {
-            this.takeBack(start, requestId, asKvError(error));
+            this.replaceWithError(start, requestId, asKvError(error));
           }
           this.flushSoon();
         },
-        (error) => this.refused(requestId, error),
+        (error) => this.failRequest(requestId, error),
       );
     } catch (error) {
       this.writeError(OPCODE.ERROR, requestId, asKvError(error));
     }
   }
 
-  private refused(requestId: number, error: unknown): void {
+  private failRequest(requestId: number, error: unknown): void {
     this.running--;
-    if (this.gone) return;
+    if (this.closed) return;
     this.writeError(OPCODE.ERROR, requestId, asKvError(error));
     this.flushSoon();
   }
@@ -401,12 +401,12 @@ export class DoorConnection implements StreamOutput {
   }
 
   /** Finishes a response frame, or replaces it with an error if it exceeds the client's limit. */
-  private endAnswer(start: number, requestId: number, maybeApplied: boolean): void {
+  private endResponse(start: number, requestId: number, maybeApplied: boolean): void {
     if (this.endStreamFrame(start) !== undefined) return;
-    this.writeError(OPCODE.ERROR, requestId, longAnswer(this.clientMaxFrameBytes, maybeApplied));
+    this.writeError(OPCODE.ERROR, requestId, oversizeError(this.clientMaxFrameBytes, maybeApplied));
   }
 
-  private takeBack(start: number, requestId: number, error: KvError): void {
+  private replaceWithError(start: number, requestId: number, error: KvError): void {
     this.out.truncate(start);
     this.writeError(OPCODE.ERROR, requestId, error);
   }
@@ -432,15 +432,15 @@ export class DoorConnection implements StreamOutput {
 
   private endTurn(): void {
     this.flushScheduled = false;
-    if (this.gone) return;
+    if (this.closed) return;
     this.output.flush();
     if (this.paused) this.readFrames();
-    if (this.streamsHeld && this.hasRoom) {
-      this.streamsHeld = false;
-      for (const stream of this.streams.values()) stream.roomAgain();
+    if (this.hasPausedStreams && this.hasRoom) {
+      this.hasPausedStreams = false;
+      for (const stream of this.streams.values()) stream.onDrain();
     }
-    if (this.leaving !== undefined && this.running === 0 && !this.ending && !this.gone) {
-      const { message } = this.leaving;
+    if (this.drainError !== undefined && this.running === 0 && !this.ending && !this.closed) {
+      const { message } = this.drainError;
       this.ending = true;
       this.output.end(() => this.destroy(message));
     }

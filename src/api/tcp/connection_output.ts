@@ -10,29 +10,29 @@
 
 import type { ByteStream } from '../../streams/byte_stream.ts';
 import { SocketWriter } from '../../wire/bytes/socket_writer.ts';
-import type { ConnectionAnswers } from '../answer_budget.ts';
+import type { ConnectionBudget } from '../response_budget.ts';
 
 /** Larger than any socket's high-water mark, so that a blocked write is followed by `drain`. */
-const MIN_PIECE_BYTES = 256 * 1024;
-/** Chunks grow up to this size while the client reads each within `FAST_MS`. */
-const MAX_PIECE_BYTES = 1024 * 1024;
-const FAST_MS = 100;
+const MIN_CHUNK_BYTES = 256 * 1024;
+/** Chunks grow up to this size while the client reads each within `FAST_DRAIN_MS`. */
+const MAX_CHUNK_BYTES = 1024 * 1024;
+const FAST_DRAIN_MS = 100;
 
 export class ConnectionOutput {
   /** The frames written in the current event loop turn. */
   readonly frames = new SocketWriter();
   readonly #socket: ByteStream;
-  readonly #answers: ConnectionAnswers;
+  readonly #budget: ConnectionBudget;
   readonly #maxQueuedBytes: number;
   /** Buffers not yet written to the socket, oldest first. */
   #waiting: Uint8Array[] = [];
   #waitingBytes = 0;
-  #pieceBytes = MIN_PIECE_BYTES;
+  #chunkBytes = MIN_CHUNK_BYTES;
 
-  constructor(socket: ByteStream, answers: ConnectionAnswers, maxQueuedBytes: number) {
+  constructor(socket: ByteStream, budget: ConnectionBudget, maxQueuedBytes: number) {
     this.#socket = socket;
     this.#maxQueuedBytes = maxQueuedBytes;
-    this.#answers = answers;
+    this.#budget = budget;
     socket.on('close', () => this.close());
   }
 
@@ -45,74 +45,74 @@ export class ConnectionOutput {
    * Flushes if the output is over its limit. Returns false if it still is; deferrable writes must then wait
    * for `drain`.
    */
-  makeRoom(): boolean {
-    if (this.#hasRoom) return true;
+  flushIfFull(): boolean {
+    if (this.#hasCapacity) return true;
     this.flush();
-    return this.#hasRoom;
+    return this.#hasCapacity;
   }
 
-  get #hasRoom(): boolean {
+  get #hasCapacity(): boolean {
     const { queuedBytes } = this;
-    return queuedBytes < this.#maxQueuedBytes && this.#answers.mayAddTo(queuedBytes);
+    return queuedBytes < this.#maxQueuedBytes && this.#budget.mayAddTo(queuedBytes);
   }
 
   flush(): void {
     const { frames } = this;
     const sizeBytes = frames.sizeBytes;
     if (sizeBytes === 0 || this.#socket.destroyed) return;
-    if (sizeBytes <= this.#pieceBytes && this.#waitingBytes === 0) frames.sendTo(this.#socket);
+    if (sizeBytes <= this.#chunkBytes && this.#waitingBytes === 0) frames.sendTo(this.#socket);
     else {
       this.#waiting.push(frames.view());
       frames.replaceBuffer();
       this.#waitingBytes += sizeBytes;
-      this.#handOn();
+      this.#writeChunks();
     }
-    this.#answers.writtenBytes += sizeBytes;
-    this.report();
+    this.#budget.writtenBytes += sizeBytes;
+    this.reportBacklog();
   }
 
   /**
    * Reports the backlog to the budget. Call it periodically too, because a TLS socket flushes small writes
    * later without emitting an event.
    */
-  report(): void {
-    this.#answers.setOutput(this.#waitingBytes + this.#socket.writableLength);
+  reportBacklog(): void {
+    this.#budget.setOutput(this.#waitingBytes + this.#socket.writableLength);
   }
 
   /** Handles the socket's `drain` event: adapts the chunk size and writes more. */
   drained(): void {
-    const isFast = this.#answers.moved() < FAST_MS;
-    this.#pieceBytes = isFast ? Math.min(2 * this.#pieceBytes, MAX_PIECE_BYTES) : MIN_PIECE_BYTES;
-    this.#handOn();
-    this.report();
+    const isFast = this.#budget.recordProgress() < FAST_DRAIN_MS;
+    this.#chunkBytes = isFast ? Math.min(2 * this.#chunkBytes, MAX_CHUNK_BYTES) : MIN_CHUNK_BYTES;
+    this.#writeChunks();
+    this.reportBacklog();
   }
 
-  /** Writes all queued output and ends the connection. Calls `passedOn` once everything is flushed. */
-  end(passedOn?: () => void): void {
+  /** Writes all queued output and ends the connection. Calls `onFlushed` once everything is flushed. */
+  end(onFlushed?: () => void): void {
     this.flush();
     for (const bytes of this.#waiting) this.#socket.write(bytes);
-    this.#forget();
-    this.#socket.end(passedOn);
+    this.#clearQueue();
+    this.#socket.end(onFlushed);
   }
 
   close(): void {
-    this.#forget();
-    this.#answers.close();
+    this.#clearQueue();
+    this.#budget.close();
   }
 
-  #handOn(): void {
-    while (this.#socket.writableLength < MIN_PIECE_BYTES) {
+  #writeChunks(): void {
+    while (this.#socket.writableLength < MIN_CHUNK_BYTES) {
       const first = this.#waiting[0];
       if (first === undefined) return;
-      const piece = first.subarray(0, this.#pieceBytes);
-      if (piece.length === first.length) this.#waiting.shift();
-      else this.#waiting[0] = first.subarray(piece.length);
-      this.#waitingBytes -= piece.length;
-      this.#socket.write(piece);
+      const chunk = first.subarray(0, this.#chunkBytes);
+      if (chunk.length === first.length) this.#waiting.shift();
+      else this.#waiting[0] = first.subarray(chunk.length);
+      this.#waitingBytes -= chunk.length;
+      this.#socket.write(chunk);
     }
   }
 
-  #forget(): void {
+  #clearQueue(): void {
     this.#waiting = [];
     this.#waitingBytes = 0;
   }

@@ -20,10 +20,10 @@ import { listenTcp } from '../../streams/net_streams.ts';
 import { ByteWriter } from '../../wire/bytes/varint.ts';
 import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
 import { encodeError } from '../../wire/error_codec.ts';
-import { AnswerBudget } from '../answer_budget.ts';
 import { ConnectionCounts } from '../connection_counts.ts';
-import { CERTIFICATES_CHANGED, LeavingClients, showedCertificate } from '../leaving_clients.ts';
-import { type ClientLimit, MetBounds } from '../met_bounds.ts';
+import { CERTIFICATES_CHANGED, hasClientCertificate, ReconnectQueue } from '../reconnect_queue.ts';
+import { type ClientLimit, RejectionLog } from '../rejection_log.ts';
+import { ResponseBudget } from '../response_budget.ts';
 import { type ConnectionContext, DoorConnection } from './connection.ts';
 
 /** A connection that sends no HELLO within this time is closed. */
@@ -47,9 +47,9 @@ export interface TcpDoorOptions {
   /** The door name that calls are attributed to. Default: kvorum. */
   readonly door?: DoorName | undefined;
   /** Logs clients rejected by a limit; shared with other doors. Default: a separate one for this door. */
-  readonly bounds?: MetBounds | undefined;
+  readonly bounds?: RejectionLog | undefined;
   /** The response memory budget shared with other doors. Default: a separate one for this door. */
-  readonly answers?: AnswerBudget | undefined;
+  readonly answers?: ResponseBudget | undefined;
   /** Advertises that clients may send a trace context with their requests. */
   readonly traces?: boolean | undefined;
   /** Timeout for a client's HELLO. */
@@ -82,25 +82,28 @@ class Door implements TcpDoor {
   private readonly options: TcpDoorOptions;
   private readonly context: ConnectionContext;
   private readonly addresses: ConnectionCounts;
-  private readonly bounds: MetBounds;
+  private readonly bounds: RejectionLog;
   private listener: StreamListener | undefined;
   private readonly open = new Set<DoorConnection>();
   private readonly refused = new Set<ByteStream>();
-  private readonly leaving = new LeavingClients<DoorConnection>((one) => one.goAway(CERTIFICATES_CHANGED));
+  private readonly reconnectQueue = new ReconnectQueue<DoorConnection>((one) =>
+    one.goAway(CERTIFICATES_CHANGED),
+  );
   private sweeper: TimerHandle | undefined;
   private closing: Promise<void> | undefined;
-  private whenEmpty: (() => void) | undefined;
+  private onEmpty: (() => void) | undefined;
 
   constructor(options: TcpDoorOptions) {
     this.options = options;
     this.addresses = options.addresses ?? new ConnectionCounts(options.config.maxConnectionsPerAddress);
-    this.bounds = options.bounds ?? new MetBounds(options.ports, options.log);
+    this.bounds = options.bounds ?? new RejectionLog(options.ports, options.log);
     this.context = {
       service: options.service,
       config: options.config,
       limits: options.limits,
       ports: options.ports,
-      answers: options.answers ?? new AnswerBudget({ ...options, limitBytes: options.config.maxQueuedBytes }),
+      answers:
+        options.answers ?? new ResponseBudget({ ...options, limitBytes: options.config.maxQueuedBytes }),
       door: options.door ?? 'kvorum',
       handshakeTimeoutMs: options.handshakeTimeoutMs ?? HANDSHAKE_TIMEOUT_MS,
       traces: options.traces,
@@ -125,7 +128,7 @@ class Door implements TcpDoor {
   }
 
   recheckCertificates(): void {
-    this.leaving.begin([...this.open].filter(({ caller }) => showedCertificate(caller)));
+    this.reconnectQueue.begin([...this.open].filter(({ caller }) => hasClientCertificate(caller)));
   }
 
   close(): Promise<void> {
@@ -136,16 +139,16 @@ class Door implements TcpDoor {
   private async shutDown(): Promise<void> {
     const stopped = this.listener?.close();
     const empty = new Promise<void>((resolve) => {
-      this.whenEmpty = resolve;
+      this.onEmpty = resolve;
     });
     for (const connection of this.open) connection.goAway();
     for (const socket of this.refused) socket.destroy();
-    if (this.open.size === 0) this.whenEmpty?.();
-    const bound = this.options.ports.timers.after(this.options.closeTimeoutMs ?? CLOSE_TIMEOUT_MS, () => {
+    if (this.open.size === 0) this.onEmpty?.();
+    const timeout = this.options.ports.timers.after(this.options.closeTimeoutMs ?? CLOSE_TIMEOUT_MS, () => {
       for (const connection of this.open) connection.destroy('the node is closing');
     });
     await empty;
-    bound.cancel();
+    timeout.cancel();
     this.sweeper?.cancel();
     await stopped;
   }
@@ -160,22 +163,22 @@ class Door implements TcpDoor {
       this.refuse(socket, 'connections', `all ${maxConnections} connections are in use`);
       return;
     }
-    if (this.addresses.take(socket) === undefined) {
-      this.refuse(socket, 'connections_per_address', this.addresses.refusal);
+    if (this.addresses.tryAcquire(socket) === undefined) {
+      this.refuse(socket, 'connections_per_address', this.addresses.limitMessage);
       return;
     }
     this.open.add(new DoorConnection(socket, this.context));
   }
 
-  private refuse(socket: ByteStream, limit: ClientLimit, why: string): void {
-    this.bounds.met(limit, why, socket.remoteAddress);
+  private refuse(socket: ByteStream, limit: ClientLimit, message: string): void {
+    this.bounds.record(limit, message, socket.remoteAddress);
     if (this.refused.size >= this.options.config.maxConnections) {
       socket.destroy();
       return;
     }
     const writer = new ByteWriter();
     const start = beginFrame(writer, OPCODE.ERROR, 0);
-    encodeError(writer, new KvError('OVERLOADED', why));
+    encodeError(writer, new KvError('OVERLOADED', message));
     endFrame(writer, start);
     this.refused.add(socket);
     const timer = this.options.ports.timers.after(REFUSED_TIMEOUT_MS, () => socket.destroy());
@@ -192,13 +195,13 @@ class Door implements TcpDoor {
   private closed(connection: DoorConnection, reason: string): void {
     if (!this.open.delete(connection)) return;
     this.options.log?.('client connection closed', { reason });
-    if (this.open.size === 0) this.whenEmpty?.();
+    if (this.open.size === 0) this.onEmpty?.();
   }
 
   private sweep(): void {
     const now = this.options.ports.clock.monotonicMs();
     const members = this.options.service.knownMembers();
     for (const connection of this.open) connection.check(now, members);
-    this.leaving.askSome();
+    this.reconnectQueue.runBatch();
   }
 }

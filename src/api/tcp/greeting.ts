@@ -63,7 +63,7 @@ function welcomeOf(node: {
 }
 
 /** Writes the WELCOME frame in response to HELLO. */
-export function writeGreeting(out: ByteWriter, node: Parameters<typeof welcomeOf>[0]): void {
+export function writeWelcomeFrame(out: ByteWriter, node: Parameters<typeof welcomeOf>[0]): void {
   const start = beginFrame(out, OPCODE.WELCOME, 0);
   writeWelcome(out, welcomeOf(node));
   endFrame(out, start);

@@ -3,17 +3,21 @@
 import type { CallOptions, Service } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
-import { writeKeptAlive, writeLeases, writeTimeToLive } from '../../wire/client/client_lease_codec.ts';
+import {
+  writeKeepAliveResponse,
+  writeLeases,
+  writeTimeToLive,
+} from '../../wire/client/client_lease_codec.ts';
 import { readLease } from '../../wire/commands/lease_codec.ts';
 
 export const isLeaseOpcode = (opcode: number): boolean =>
   opcode >= OPCODE.LEASE_KEEP_ALIVE && opcode <= OPCODE.LEASES;
 
 /**
- * Like `answerAdmin`, with `reader` positioned after the timeout field.
+ * Like `handleAdmin`, with `reader` positioned after the timeout field.
  * @throws KvError PROTOCOL for a malformed payload
  */
-export async function answerLease(
+export async function handleLease(
   { leases }: Service,
   opcode: number,
   reader: ByteReader,
@@ -23,8 +27,8 @@ export async function answerLease(
     case OPCODE.LEASE_KEEP_ALIVE: {
       const lease = readLease(reader);
       reader.expectEnd();
-      const kept = await leases.keepAlive(lease, call);
-      return (out) => writeKeptAlive(out, kept);
+      const renewed = await leases.keepAlive(lease, call);
+      return (out) => writeKeepAliveResponse(out, renewed);
     }
     case OPCODE.LEASE_TIME_TO_LIVE: {
       const lease = readLease(reader);

@@ -7,18 +7,18 @@ import {
   readCompact,
   readHashRequest,
   readQuotaRequest,
-  writeAlarmsAnswer,
+  writeAlarmsResponse,
   writeClusterHash,
   writeKeyHash,
-  writeQuotasAnswer,
+  writeQuotasResponse,
 } from '../../wire/client/client_maintenance_codec.ts';
 import { readAlarm } from '../../wire/commands/maintenance_codec.ts';
 
 /**
- * Like `answerAdmin`, with `reader` positioned after the timeout field. Returns undefined for other opcodes.
+ * Like `handleAdmin`, with `reader` positioned after the timeout field. Returns undefined for other opcodes.
  * @throws KvError PROTOCOL for a malformed payload
  */
-export async function answerMaintenance(
+export async function handleMaintenance(
   service: Service,
   opcode: number,
   reader: ByteReader,
@@ -45,7 +45,7 @@ export async function answerMaintenance(
     case OPCODE.ALARMS: {
       reader.expectEnd();
       const alarms = await service.alarms(call);
-      return (out) => writeAlarmsAnswer(out, alarms);
+      return (out) => writeAlarmsResponse(out, alarms);
     }
     case OPCODE.ALARM: {
       const action = reader.bool() ? 'clear' : 'raise';
@@ -53,12 +53,12 @@ export async function answerMaintenance(
       const alarm = { ...readAlarm(reader), byNode: false };
       reader.expectEnd();
       const alarms = await service.changeAlarm(action, alarm, call);
-      return (out) => writeAlarmsAnswer(out, alarms);
+      return (out) => writeAlarmsResponse(out, alarms);
     }
     case OPCODE.QUOTAS: {
       reader.expectEnd();
       const quotas = await service.quotas.list(call);
-      return (out) => writeQuotasAnswer(out, quotas);
+      return (out) => writeQuotasResponse(out, quotas);
     }
     case OPCODE.QUOTA: {
       const { prefix, limits } = readQuotaRequest(reader);

@@ -4,28 +4,34 @@
  */
 
 import { KvError } from '../../errors.ts';
-import { isWildcard, reachedBy } from '../../foundation/address.ts';
+import { isWildcard, resolveWildcard } from '../../foundation/address.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import { SPACE_USER } from '../../kv/model/keyspace.ts';
 import type { MaybePromise } from '../../record.ts';
 import type { Identity } from '../../security/identity.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { RequestContext } from '../../service/request_context.ts';
-import type { AnswerRoom, CallOptions, Service } from '../../service/service.ts';
+import type { CallOptions, ResponseMemory, Service } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { writeMembers, writeStatus, writeStatuses } from '../../wire/client/client_admin_codec.ts';
-import { MAX_TIMEOUT_MS, readGet, readRange, writeGot, writeRanged } from '../../wire/client/client_codec.ts';
+import {
+  MAX_TIMEOUT_MS,
+  readGet,
+  readRange,
+  writeGetResponse,
+  writeRangeResponse,
+} from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { writeUpgradeStatus } from '../../wire/client/client_upgrade_codec.ts';
 import { readLogPageRequest, writeLogPage } from '../../wire/client/log_page_codec.ts';
 import { encodeResult } from '../../wire/commands/result_codec.ts';
 import type { GetResponse, NodeStatus } from '../../wire/messages/messages.ts';
-import { type AuthenticatedConnection, answerAuth, isAuthOpcode } from './auth_requests.ts';
-import { answerLease, isLeaseOpcode } from './lease_requests.ts';
-import { answerMaintenance } from './maintenance_requests.ts';
+import { type AuthenticatedConnection, handleAuth, isAuthOpcode } from './auth_requests.ts';
+import { handleLease, isLeaseOpcode } from './lease_requests.ts';
+import { handleMaintenance } from './maintenance_requests.ts';
 
 /** Size allowance for a range response's fields other than its records. */
-const ANSWER_OVERHEAD_BYTES = 64;
+const RESPONSE_OVERHEAD_BYTES = 64;
 
 /** The identity and origin of a call. */
 export interface CallSource {
@@ -42,7 +48,7 @@ export interface CallSource {
 export function callOptionsOf(
   timeoutMs: number,
   { identity, caller, request }: CallSource,
-  room?: AnswerRoom,
+  room?: ResponseMemory,
 ): CallOptions {
   if (timeoutMs !== 0)
     return { timeoutMs: Math.min(timeoutMs, MAX_TIMEOUT_MS), identity, caller, room, request };
@@ -64,29 +70,33 @@ export function checkUserEnd(end: Uint8Array | undefined): void {
 }
 
 /** The client of a request, and the limits on its responses. */
-export interface Asker extends AuthenticatedConnection {
+export interface ClientContext extends AuthenticatedConnection {
   readonly caller: Caller | undefined;
   /** The largest response frame that the client accepts. */
   readonly maxFrameBytes: number;
-  readonly answers: AnswerRoom;
+  readonly answers: ResponseMemory;
 }
 
 /**
  * Handles a GET request.
  * @throws KvError
  */
-export function answerGet(service: Service, reader: ByteReader, asker: Asker): MaybePromise<GetResponse> {
+export function handleGet(
+  service: Service,
+  reader: ByteReader,
+  client: ClientContext,
+): MaybePromise<GetResponse> {
   const timeoutMs = reader.varint();
   const request = readGet(reader);
   checkUserKey(request.key);
-  return service.get(request, callOptionsOf(timeoutMs, asker, asker.answers));
+  return service.get(request, callOptionsOf(timeoutMs, client, client.answers));
 }
 
 /**
  * Handles a WRITE request.
  * @throws KvError
  */
-export function answerWrite(
+export function handleWrite(
   service: Service,
   reader: ByteReader,
   source: CallSource,
@@ -99,21 +109,21 @@ export function answerWrite(
  * Handles any unary request and returns a function that writes the response. The caller must call it in the
  * same event loop turn.
  */
-export async function answerRequest(
+export async function handleRequest(
   service: Service,
   opcode: number,
   reader: ByteReader,
-  asker: Asker,
+  client: ClientContext,
 ): Promise<(out: ByteWriter) => void> {
   if (opcode === OPCODE.GET) {
-    const found = await answerGet(service, reader, asker);
-    return (out) => writeGot(out, found);
+    const found = await handleGet(service, reader, client);
+    return (out) => writeGetResponse(out, found);
   }
   if (opcode === OPCODE.WRITE) {
-    const result = await answerWrite(service, reader, asker);
+    const result = await handleWrite(service, reader, client);
     return (out) => encodeResult(result, out);
   }
-  return answerAdmin(service, opcode, reader, asker);
+  return handleAdmin(service, opcode, reader, client);
 }
 
 /**
@@ -121,21 +131,21 @@ export async function answerRequest(
  * @param reachedAt the local address that the client connected to, if known
  * @throws KvError UNSUPPORTED for an unknown opcode, PROTOCOL for a malformed payload
  */
-export async function answerAdmin(
+export async function handleAdmin(
   service: Service,
   opcode: number,
   reader: ByteReader,
-  connection: Asker,
+  connection: ClientContext,
   reachedAt?: string,
 ): Promise<(out: ByteWriter) => void> {
-  const memberCall = (last: boolean): CallOptions => ({
-    ...callOptions(reader, last, connection),
+  const memberCall = (isLastField: boolean): CallOptions => ({
+    ...callOptions(reader, isLastField, connection),
     reachedAt,
   });
   if (isAuthOpcode(opcode))
-    return answerAuth(service, opcode, reader, connection, callOptions(reader, false, connection));
+    return handleAuth(service, opcode, reader, connection, callOptions(reader, false, connection));
   if (isLeaseOpcode(opcode))
-    return answerLease(service, opcode, reader, callOptions(reader, false, connection));
+    return handleLease(service, opcode, reader, callOptions(reader, false, connection));
   switch (opcode) {
     case OPCODE.RANGE: {
       const options = callOptions(reader, false, connection, connection.answers);
@@ -143,10 +153,10 @@ export async function answerAdmin(
       checkUserKey(request.key);
       checkUserEnd(request.end);
       // Do not read more than fits in the client's largest frame.
-      const most = Math.max(1, connection.maxFrameBytes - ANSWER_OVERHEAD_BYTES);
-      const maxBytes = request.maxBytes === 0 ? most : Math.min(request.maxBytes, most);
-      const answer = await service.range({ ...request, maxBytes }, options);
-      return (out) => writeRanged(out, answer);
+      const frameLimit = Math.max(1, connection.maxFrameBytes - RESPONSE_OVERHEAD_BYTES);
+      const maxBytes = request.maxBytes === 0 ? frameLimit : Math.min(request.maxBytes, frameLimit);
+      const response = await service.range({ ...request, maxBytes }, options);
+      return (out) => writeRangeResponse(out, response);
     }
     case OPCODE.ARCHIVE_LOG: {
       const options = callOptions(reader, false, connection);
@@ -162,8 +172,8 @@ export async function answerAdmin(
     }
     case OPCODE.CLUSTER_STATUS: {
       const statuses = await service.clusterStatus(callOptions(reader, true, connection));
-      const told = statuses.map((status) => withEndpoints(status, service, reachedAt));
-      return (out) => writeStatuses(out, told);
+      const reachable = statuses.map((status) => withEndpoints(status, service, reachedAt));
+      return (out) => writeStatuses(out, reachable);
     }
     case OPCODE.MEMBERS: {
       const members = await service.members(memberCall(true));
@@ -218,10 +228,10 @@ export async function answerAdmin(
     }
     default: {
       const isMaintenance = opcode >= OPCODE.COMPACT && opcode <= OPCODE.QUOTA;
-      const answer = isMaintenance
-        ? await answerMaintenance(service, opcode, reader, callOptions(reader, false, connection))
+      const response = isMaintenance
+        ? await handleMaintenance(service, opcode, reader, callOptions(reader, false, connection))
         : undefined;
-      if (answer !== undefined) return answer;
+      if (response !== undefined) return response;
       throw new KvError('UNSUPPORTED', `unknown opcode 0x${opcode.toString(16).padStart(2, '0')}`);
     }
   }
@@ -234,16 +244,21 @@ export async function answerAdmin(
 function withEndpoints(status: NodeStatus, service: Service, reachedAt: string | undefined): NodeStatus {
   if (!status.endpoints.some(isWildcard)) return status;
   const recorded = service.knownMembers().find(({ id }) => id === status.id)?.clientAddress ?? '';
-  const named = recorded !== '' && !isWildcard(recorded);
+  const hasAddress = recorded !== '' && !isWildcard(recorded);
   const endpoints = status.endpoints.map((endpoint) => {
     if (!isWildcard(endpoint)) return endpoint;
-    return named ? recorded : reachedBy(endpoint, reachedAt);
+    return hasAddress ? recorded : resolveWildcard(endpoint, reachedAt);
   });
   return { ...status, endpoints };
 }
 
-function callOptions(reader: ByteReader, last: boolean, source: CallSource, room?: AnswerRoom): CallOptions {
+function callOptions(
+  reader: ByteReader,
+  isLastField: boolean,
+  source: CallSource,
+  room?: ResponseMemory,
+): CallOptions {
   const timeoutMs = reader.varint();
-  if (last) reader.expectEnd();
+  if (isLastField) reader.expectEnd();
   return callOptionsOf(timeoutMs, source, room);
 }

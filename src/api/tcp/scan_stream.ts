@@ -37,7 +37,7 @@ class ScanStream implements DoorStream {
   private readonly requestId: number;
   private readonly call: CallOptions;
   /** True if the client granted no credit. It then gets a single page in a RESULT frame. */
-  private readonly single: boolean;
+  private readonly singlePage: boolean;
   private request: ScanPageRequest;
   private credit: number;
   private fetching = false;
@@ -53,7 +53,7 @@ class ScanStream implements DoorStream {
     this.output = output;
     this.requestId = requestId;
     this.request = request;
-    this.single = creditBytes === 0;
+    this.singlePage = creditBytes === 0;
     this.credit = Math.min(creditBytes, MAX_CREDIT_BYTES);
     this.call = call;
   }
@@ -64,10 +64,10 @@ class ScanStream implements DoorStream {
 
   grant(creditBytes: number): void {
     this.credit = Math.min(this.credit + creditBytes, MAX_CREDIT_BYTES);
-    this.roomAgain();
+    this.onDrain();
   }
 
-  roomAgain(): void {
+  onDrain(): void {
     if (!this.fetching && !this.ended && this.mayContinue()) this.fetch();
   }
 
@@ -75,8 +75,8 @@ class ScanStream implements DoorStream {
     if (this.ended) return;
     this.ended = true;
     if (error !== undefined) {
-      this.output.writeError(this.single ? OPCODE.ERROR : OPCODE.STREAM_END, this.requestId, error);
-    } else if (this.single) {
+      this.output.writeError(this.singlePage ? OPCODE.ERROR : OPCODE.STREAM_END, this.requestId, error);
+    } else if (this.singlePage) {
       this.output.writeError(
         OPCODE.ERROR,
         this.requestId,
@@ -93,7 +93,7 @@ class ScanStream implements DoorStream {
   }
 
   private mayContinue(): boolean {
-    return this.single || (this.credit > 0 && this.output.hasRoom);
+    return this.singlePage || (this.credit > 0 && this.output.hasRoom);
   }
 
   private fetch(): void {
@@ -107,14 +107,14 @@ class ScanStream implements DoorStream {
             this.request.maxBytes,
             MAX_PAGE_BYTES,
             Math.max(1, this.output.maxFrameBytes >> 2),
-            this.single ? MAX_PAGE_BYTES : this.output.roomBytes,
+            this.singlePage ? MAX_PAGE_BYTES : this.output.roomBytes,
           ),
         },
         this.call,
       );
       if (page instanceof Promise) {
         page.then(
-          (late) => this.deliver(late),
+          (fetched) => this.deliver(fetched),
           (error) => this.end(asKvError(error)),
         );
       } else {
@@ -130,7 +130,7 @@ class ScanStream implements DoorStream {
     this.fetching = false;
     if (this.ended) return;
     const { out } = this.output;
-    const start = beginFrame(out, this.single ? OPCODE.RESULT : OPCODE.STREAM_DATA, this.requestId);
+    const start = beginFrame(out, this.singlePage ? OPCODE.RESULT : OPCODE.STREAM_DATA, this.requestId);
     try {
       writePage(out, page);
     } catch (error) {
@@ -144,7 +144,7 @@ class ScanStream implements DoorStream {
       this.end(new KvError('FRAME_TOO_LARGE', 'a page of the scan is longer than the client takes'));
       return;
     }
-    if (this.single) {
+    if (this.singlePage) {
       this.ended = true;
       this.output.streamEnded(this.requestId);
       return;
@@ -162,6 +162,6 @@ class ScanStream implements DoorStream {
       : { ...rest, start: keyAfter(last.key) };
     this.output.flushSoon();
     // Yield before the next page, so that a scan does not starve other requests.
-    this.output.context.ports.timers.afterIo(() => this.roomAgain());
+    this.output.context.ports.timers.afterIo(() => this.onDrain());
   }
 }

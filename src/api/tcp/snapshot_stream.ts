@@ -30,7 +30,7 @@ class SnapshotFlow implements DoorStream {
   private readonly call: CallOptions;
   private credit: number;
   private wake: (() => void) | undefined;
-  private over = false;
+  private ended = false;
 
   constructor(output: StreamOutput, requestId: number, creditBytes: number, call: CallOptions) {
     this.output = output;
@@ -48,15 +48,15 @@ class SnapshotFlow implements DoorStream {
 
   grant(creditBytes: number): void {
     this.credit = Math.min(this.credit + creditBytes, MAX_CREDIT_BYTES);
-    this.roomAgain();
+    this.onDrain();
   }
 
-  roomAgain(): void {
-    if (this.mayContinue()) this.proceed();
+  onDrain(): void {
+    if (this.mayContinue()) this.wakeSender();
   }
 
   end(error: KvError | undefined): void {
-    if (this.over) return;
+    if (this.ended) return;
     this.abandon();
     if (error !== undefined) this.output.writeError(OPCODE.STREAM_END, this.requestId, error);
     else endFrame(this.output.out, beginFrame(this.output.out, OPCODE.STREAM_END, this.requestId));
@@ -64,29 +64,29 @@ class SnapshotFlow implements DoorStream {
   }
 
   abandon(): void {
-    this.over = true;
-    this.proceed();
+    this.ended = true;
+    this.wakeSender();
   }
 
   private async run(): Promise<void> {
     const snapshot = await this.output.context.service.snapshot(this.call);
-    if (this.over) return;
+    if (this.ended) return;
     const { sizeBytes, chunks } = snapshot.withTrailer();
     this.send((out) => writeSnapshotHead(out, { revision: snapshot.revision, sizeBytes }));
-    await this.room();
-    if (this.over) return;
-    const most = Math.max(1, this.output.maxFrameBytes >> 1);
+    await this.waitUntilWritable();
+    if (this.ended) return;
+    const maxPartBytes = Math.max(1, this.output.maxFrameBytes >> 1);
     for await (const chunk of chunks) {
-      for (let at = 0; at < chunk.length && !this.over; at += most) {
-        this.send((out) => out.raw(chunk.subarray(at, at + most)));
-        await this.room();
+      for (let at = 0; at < chunk.length && !this.ended; at += maxPartBytes) {
+        this.send((out) => out.raw(chunk.subarray(at, at + maxPartBytes)));
+        await this.waitUntilWritable();
       }
-      if (this.over) return;
+      if (this.ended) return;
     }
   }
 
   private send(write: (out: ByteWriter) => void): void {
-    if (this.over) return;
+    if (this.ended) return;
     const start = beginFrame(this.output.out, OPCODE.STREAM_DATA, this.requestId);
     write(this.output.out);
     const sizeBytes = this.output.endStreamFrame(start);
@@ -101,15 +101,15 @@ class SnapshotFlow implements DoorStream {
   }
 
   /** Resolves when the stream may send again or has ended. */
-  private async room(): Promise<void> {
-    while (!this.over && !this.mayContinue()) {
+  private async waitUntilWritable(): Promise<void> {
+    while (!this.ended && !this.mayContinue()) {
       await new Promise<void>((resolve) => {
         this.wake = resolve;
       });
     }
   }
 
-  private proceed(): void {
+  private wakeSender(): void {
     const { wake } = this;
     this.wake = undefined;
     wake?.();

@@ -13,14 +13,14 @@ export interface StreamOutput {
   readonly identity: Identity | undefined;
   readonly caller: Caller | undefined;
   readonly out: ByteWriter;
-  /** If false, the stream must stop writing until the connection calls its `roomAgain`. */
+  /** If false, the stream must stop writing until the connection calls its `onDrain`. */
   readonly hasRoom: boolean;
   /** How many bytes a stream may write at once while `hasRoom` is true. */
   readonly roomBytes: number;
   /** The largest frame that the client accepts. */
   readonly maxFrameBytes: number;
   /** Overrides the client protocol's encoding of watch batches. */
-  readonly batchForm?: BatchForm;
+  readonly batchForm?: BatchEncoder;
   /**
    * Finishes the frame that begins at `start`. Returns its payload size, or undefined if the frame was too
    * large and was discarded.
@@ -32,7 +32,7 @@ export interface StreamOutput {
   flushSoon(): void;
 }
 
-export interface BatchForm {
+export interface BatchEncoder {
   /** Splits a batch into smaller batches that must not share a frame. */
   split(batch: WatchBatch): readonly WatchBatch[];
   /** Writes the events [from, to) of a batch. `partial` is true if more events follow. */
@@ -46,7 +46,7 @@ export interface DoorStream {
   /** Adds flow-control credit granted by the client. */
   grant(creditBytes: number): void;
   /** Called when the output buffer has drained. */
-  roomAgain(): void;
+  onDrain(): void;
   /** Ends the stream with a STREAM_END frame. `error` is undefined if the client cancelled. */
   end(error: KvError | undefined): void;
   /** Called when the connection has closed. Releases resources without writing anything. */

@@ -8,10 +8,10 @@ import type { DoorStream, StreamOutput } from './stream_output.ts';
 import { openWatch } from './watch_stream.ts';
 
 /** @throws KvError PROTOCOL, INVALID_ARGUMENT */
-type Open = (output: StreamOutput, requestId: number, reader: ByteReader) => DoorStream;
+type StreamOpener = (output: StreamOutput, requestId: number, reader: ByteReader) => DoorStream;
 
 /** Returns undefined for a request with a single response. */
-export function streamOf(opcode: number): Open | undefined {
+export function streamOpenerFor(opcode: number): StreamOpener | undefined {
   switch (opcode) {
     case OPCODE.SCAN:
       return openScan;

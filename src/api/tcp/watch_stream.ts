@@ -16,11 +16,11 @@ import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts
 import { asKvError } from '../../wire/error_codec.ts';
 import type { WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
 import { checkUserEnd, checkUserKey } from './requests.ts';
-import { type BatchForm, type DoorStream, MAX_CREDIT_BYTES, type StreamOutput } from './stream_output.ts';
+import { type BatchEncoder, type DoorStream, MAX_CREDIT_BYTES, type StreamOutput } from './stream_output.ts';
 
 /** A batch is split into frames of about this size. */
 const PART_BYTES = 1024 * 1024;
-const WHOLE_BATCHES: BatchForm = { split: (batch) => [batch], write: writeBatch, fill: 1 / 2 };
+const DEFAULT_BATCH_ENCODER: BatchEncoder = { split: (batch) => [batch], write: writeBatch, fill: 1 / 2 };
 
 /** @throws KvError PROTOCOL, INVALID_ARGUMENT */
 export function openWatch(output: StreamOutput, requestId: number, reader: ByteReader): DoorStream {
@@ -36,7 +36,7 @@ class WatchStream implements DoorStream {
   private readonly output: StreamOutput;
   private readonly requestId: number;
   private readonly request: WatchRequest;
-  private readonly form: BatchForm;
+  private readonly encoder: BatchEncoder;
   private credit: number;
   private handle: WatchHandle | undefined;
   /**
@@ -45,14 +45,14 @@ class WatchStream implements DoorStream {
    */
   private queued: WatchBatch[] = [];
   /** True while the service waits for `resume()`. */
-  private held = false;
+  private paused = false;
   private ended = false;
 
   constructor(output: StreamOutput, requestId: number, request: WatchRequest, creditBytes: number) {
     this.output = output;
     this.requestId = requestId;
     this.request = request;
-    this.form = output.batchForm ?? WHOLE_BATCHES;
+    this.encoder = output.batchForm ?? DEFAULT_BATCH_ENCODER;
     this.credit = Math.min(creditBytes, MAX_CREDIT_BYTES);
   }
 
@@ -62,21 +62,21 @@ class WatchStream implements DoorStream {
       end: (error: Error) => this.end(asKvError(error)),
     };
     this.output.context.service.watch(this.request, sink, { identity: this.output.identity }).then(
-      (handle) => this.opened(handle),
+      (handle) => this.onOpened(handle),
       (error) => this.end(asKvError(error)),
     );
   }
 
   grant(creditBytes: number): void {
     this.credit = Math.min(this.credit + creditBytes, MAX_CREDIT_BYTES);
-    this.roomAgain();
+    this.onDrain();
   }
 
-  roomAgain(): void {
-    if (!this.held || this.handle === undefined) return;
+  onDrain(): void {
+    if (!this.paused || this.handle === undefined) return;
     this.sendQueued();
     if (this.queued.length > 0 || this.ended || !this.mayContinue()) return;
-    this.held = false;
+    this.paused = false;
     this.handle.resume();
   }
 
@@ -98,22 +98,22 @@ class WatchStream implements DoorStream {
     this.handle?.cancel();
   }
 
-  private opened(handle: WatchHandle): void {
+  private onOpened(handle: WatchHandle): void {
     if (this.ended) {
       handle.cancel();
       return;
     }
     this.handle = handle;
     this.send({ revision: Math.max(0, handle.fromRevision - 1), events: [] });
-    this.roomAgain();
+    this.onDrain();
   }
 
   private deliver(batch: WatchBatch): boolean {
     if (this.ended) return false;
-    for (const part of this.form.split(batch)) this.queued.push(part);
+    for (const part of this.encoder.split(batch)) this.queued.push(part);
     if (this.handle !== undefined) this.sendQueued();
-    this.held = this.queued.length > 0 || !this.mayContinue();
-    return !this.held;
+    this.paused = this.queued.length > 0 || !this.mayContinue();
+    return !this.paused;
   }
 
   private mayContinue(): boolean {
@@ -121,7 +121,7 @@ class WatchStream implements DoorStream {
   }
 
   private send(batch: WatchBatch): void {
-    const partBytes = Math.min(PART_BYTES, this.output.maxFrameBytes * this.form.fill);
+    const partBytes = Math.min(PART_BYTES, this.output.maxFrameBytes * this.encoder.fill);
     const count = batch.events.length;
     let from = 0;
     do {
@@ -133,7 +133,7 @@ class WatchStream implements DoorStream {
       }
       const start = beginFrame(this.output.out, OPCODE.STREAM_DATA, this.requestId);
       try {
-        this.form.write(this.output.out, batch, from, to, to < count);
+        this.encoder.write(this.output.out, batch, from, to, to < count);
       } catch (error) {
         // Discard the partial frame, which would corrupt all later frames.
         this.output.out.truncate(start);

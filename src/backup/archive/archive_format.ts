@@ -69,7 +69,7 @@ export interface ArchivedSnapshot {
 }
 
 /** Identifies a snapshot. Each lease holder writes at most one snapshot per index. */
-export type SnapshotPlace = Pick<ArchivedSnapshot, 'generation' | 'index' | 'leaseTerm'>;
+export type SnapshotId = Pick<ArchivedSnapshot, 'generation' | 'index' | 'leaseTerm'>;
 
 const padded = (value: number, digits: number): string => String(value).padStart(digits, '0');
 
@@ -101,12 +101,12 @@ export function snapshotName(snapshot: ArchivedSnapshot): string {
 }
 
 /** Returns the folder that holds a snapshot's parts. */
-export function partFolder({ generation, index, leaseTerm }: SnapshotPlace): string {
+export function partFolder({ generation, index, leaseTerm }: SnapshotId): string {
   return `${partsFolder(generation)}${padded(index, INDEX_DIGITS)}.e${leaseTerm}/`;
 }
 
 /** Returns undefined if `name` is not a snapshot part. */
-export function parsePart(name: string): SnapshotPlace | undefined {
+export function parsePart(name: string): SnapshotId | undefined {
   const [, generation, index, leaseTerm] = PART.exec(name) ?? [];
   if (generation === undefined) return undefined;
   return { generation, index: Number(index), leaseTerm: Number(leaseTerm) };
@@ -117,7 +117,7 @@ export const readerName = ({ generation, index }: ArchivedSnapshot, id: string):
   `${READERS}${generation}.${padded(index, INDEX_DIGITS)}.${id}`;
 
 /** Returns the snapshot that a reader marker protects, or undefined if `name` is not a marker. */
-export function parseReader(name: string): Pick<SnapshotPlace, 'generation' | 'index'> | undefined {
+export function parseReader(name: string): Pick<SnapshotId, 'generation' | 'index'> | undefined {
   const [, generation, index] = READER.exec(name) ?? [];
   return generation === undefined ? undefined : { generation, index: Number(index) };
 }

@@ -15,33 +15,33 @@ import { LEASES, leaseName, parseLeaseTerm } from './archive_format.ts';
 import type { ArchiveTarget } from './archive_target.ts';
 
 /** How many of the most recent lease objects are retained. */
-const KEPT_TERMS = 3;
+const RETAINED_TERMS = 3;
 
-const whole = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER);
+const nonNegativeInt = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER);
 const progressSchema = z.object({
   /** The generation that is being written. */
   generation: z.string(),
   /** The last archived log index, and the latest known revision at that index. */
-  index: whole,
-  revision: whole,
+  index: nonNegativeInt,
+  revision: nonNegativeInt,
   /** The last entry that the cluster is known to have. */
-  clusterIndex: whole,
+  clusterIndex: nonNegativeInt,
   /** The archive contains all writes up to this time on the store's clock. */
-  confirmedMs: whole,
+  confirmedMs: nonNegativeInt,
   /** Bytes of log that are fetched but not yet archived. */
-  waitingBytes: whole,
+  waitingBytes: nonNegativeInt,
   /** Why archiving is stalled, or empty if it is not. */
   problem: z.string(),
 });
 const leaseSchema = z.object({
-  term: whole,
+  term: nonNegativeInt,
   /** Unique to each run of the archiver. */
   id: z.string(),
   /** HOST:PID, for display only. */
   holder: z.string(),
-  ttlMs: whole,
+  ttlMs: nonNegativeInt,
   /** The time of the last renewal on the holder's clock, for status reports. */
-  renewedMs: whole,
+  renewedMs: nonNegativeInt,
   /** True if the holder shut down cleanly. */
   released: z.boolean(),
   progress: progressSchema.optional(),
@@ -91,7 +91,7 @@ export interface ArchiveLeaseOptions {
 export class ArchiveLease {
   readonly #options: ArchiveLeaseOptions;
   /** The other holder's lease as last read, and when this content was first seen. */
-  #seen: { readonly text: string; readonly sinceMs: number } | undefined;
+  #observedLease: { readonly text: string; readonly sinceMs: number } | undefined;
   #term = 0;
 
   constructor(options: ArchiveLeaseOptions) {
@@ -107,25 +107,25 @@ export class ArchiveLease {
    * Acquires the lease if it is free and returns undefined. Otherwise returns the holder's status. The caller
    * must poll, because a dead holder is detected only across repeated calls.
    */
-  async take(): Promise<ArchiveStatus | undefined> {
+  async tryAcquire(): Promise<ArchiveStatus | undefined> {
     const { target, clock, ttlMs } = this.#options;
     const newest = await readArchiveStatus(target);
     if (newest !== undefined && !newest.released) {
       const text = JSON.stringify(newest);
       const nowMs = clock.monotonicMs();
-      if (this.#seen?.text !== text) this.#seen = { text, sinceMs: nowMs };
-      if (nowMs - this.#seen.sinceMs < Math.max(ttlMs, newest.ttlMs)) return newest;
+      if (this.#observedLease?.text !== text) this.#observedLease = { text, sinceMs: nowMs };
+      if (nowMs - this.#observedLease.sinceMs < Math.max(ttlMs, newest.ttlMs)) return newest;
     }
     const term = (newest?.term ?? 0) + 1;
-    const isTaken = await target.putIfAbsent(leaseName(term), this.#encode(term, false, newest?.progress));
+    const acquired = await target.putIfAbsent(leaseName(term), this.#encode(term, false, newest?.progress));
     // Another archiver won the race. The next call examines its lease.
-    if (!isTaken) {
+    if (!acquired) {
       const other = newest ?? (await readArchiveStatus(target));
       if (other !== undefined) return other;
       throw new KvError('UNAVAILABLE', 'the lease of the archive is changing hands');
     }
     this.#term = term;
-    this.#seen = undefined;
+    this.#observedLease = undefined;
     return undefined;
   }
 
@@ -141,7 +141,7 @@ export class ArchiveLease {
       return false;
     }
     await target.put(leaseName(this.#term), this.#encode(this.#term, false, progress));
-    for (const term of terms) if (term + KEPT_TERMS <= this.#term) await target.delete(leaseName(term));
+    for (const term of terms) if (term + RETAINED_TERMS <= this.#term) await target.delete(leaseName(term));
     return true;
   }
 

@@ -7,7 +7,7 @@
  *     for await (const entries of reader.entries(plan)) ...          later entries, in order, once
  *
  * Invariants:
- * - At most `AHEAD` objects are prefetched.
+ * - At most `PREFETCH_OBJECTS` objects are prefetched.
  * - Nothing is skipped. A missing object, a gap or term mismatch in the log, or any corruption throws an
  *   error that names the object.
  */
@@ -26,13 +26,13 @@ import { readArchiveStatus } from './archive_lease.ts';
 import type { ArchiveTarget } from './archive_target.ts';
 import { type Coverage, coverageOf } from './coverage.ts';
 import type { EncryptionKey } from './encryption_key.ts';
-import { type Moment, planRestore, type RestorePlan } from './restore_plan.ts';
+import { planRestore, type RestorePlan, type RestorePoint } from './restore_plan.ts';
 import { KIND_LOG, KIND_PART, KIND_SNAPSHOT, type ObjectKind, openObject } from './sealed_object.ts';
 import { decodeSegment, type SegmentContent } from './segment_codec.ts';
 import { decodeParts, type SnapshotParts } from './snapshot_parts.ts';
 
 /** How many objects are prefetched. */
-const AHEAD = 4;
+const PREFETCH_OBJECTS = 4;
 
 export class ArchiveReader {
   readonly #target: ArchiveTarget;
@@ -50,7 +50,7 @@ export class ArchiveReader {
   /**
    * @throws KvError NOT_FOUND if the archive does not cover `moment`. The message lists the covered ranges.
    */
-  async plan(moment: Moment = {}): Promise<RestorePlan> {
+  async plan(moment: RestorePoint = {}): Promise<RestorePlan> {
     const [coverage, status] = await Promise.all([this.coverage(), readArchiveStatus(this.#target)]);
     return planRestore(coverage, moment, status?.progress?.confirmedMs);
   }
@@ -69,7 +69,7 @@ export class ArchiveReader {
    */
   async *snapshot(snapshot: ArchivedSnapshot): AsyncGenerator<Uint8Array, void, undefined> {
     const { parts } = await this.parts(snapshot);
-    for await (const { result } of inOrder(parts, (part) => this.part(part))) yield result;
+    for await (const { result } of prefetchInOrder(parts, (part) => this.part(part))) yield result;
   }
 
   /**
@@ -97,20 +97,20 @@ export class ArchiveReader {
     const { timeMs } = plan.moment;
     let next = plan.snapshot.index + 1;
     let term = 0;
-    for await (const { item, result } of inOrder(plan.segments, (segment) => this.segment(segment))) {
+    for await (const { item, result } of prefetchInOrder(plan.segments, (segment) => this.segment(segment))) {
       const name = segmentName(item);
       if (item.first > next) throw damagedObject(name, `the entries from ${next} on are missing before it`);
-      const before =
+      const previousTerm =
         item.first === next ? result.previousTerm : (result.entries[next - 1 - item.first]?.term ?? 0);
-      if (term !== 0 && before !== 0 && before !== term)
+      if (term !== 0 && previousTerm !== 0 && previousTerm !== term)
         throw damagedObject(name, `its entries do not follow entry ${next - 1} of term ${term}`);
-      const wanted = result.entries.slice(next - item.first);
-      const end = timeMs === undefined ? -1 : wanted.findIndex((entry) => timeOf(entry) > timeMs);
-      const given = end < 0 ? wanted : wanted.slice(0, end);
-      if (given.length > 0) yield given;
+      const remaining = result.entries.slice(next - item.first);
+      const end = timeMs === undefined ? -1 : remaining.findIndex((entry) => entryTimeMs(entry) > timeMs);
+      const selected = end < 0 ? remaining : remaining.slice(0, end);
+      if (selected.length > 0) yield selected;
       if (end >= 0) return;
       next = Math.max(next, item.last + 1);
-      term = wanted.at(-1)?.term ?? term;
+      term = remaining.at(-1)?.term ?? term;
     }
   }
 
@@ -125,7 +125,7 @@ export class ArchiveReader {
 }
 
 /** Returns when a command entry was proposed, on the store's clock. Returns 0 for other kinds of entry. */
-export function timeOf(entry: Entry): number {
+export function entryTimeMs(entry: Entry): number {
   return entry.kind === 0 ? new EntryReader(entry.data).timeMs : 0;
 }
 
@@ -137,13 +137,13 @@ export async function archivedNames(target: ArchiveTarget): Promise<string[]> {
 }
 
 /** Prefetches a few items concurrently and yields the results in order. */
-async function* inOrder<T, R>(
+async function* prefetchInOrder<T, R>(
   items: readonly T[],
   fetch: (item: T) => Promise<R>,
 ): AsyncGenerator<{ readonly item: T; readonly result: R }, void, undefined> {
   const running: Promise<R>[] = [];
   for (let at = 0; at < items.length; at++) {
-    while (running.length < AHEAD && at + running.length < items.length) {
+    while (running.length < PREFETCH_OBJECTS && at + running.length < items.length) {
       const result = fetch(items[at + running.length]!);
       // Prevent an unhandled rejection. The error is thrown when the loop awaits this result.
       result.catch(() => undefined);

@@ -24,7 +24,7 @@ export interface ArchivePoint {
   readonly timeMs: number;
 }
 
-export interface Stretch {
+export interface RestorableRange {
   readonly generation: Generation;
   /** Sorted by index and never empty. The range starts at the first snapshot. */
   readonly snapshots: readonly ArchivedSnapshot[];
@@ -42,7 +42,7 @@ export interface Gap {
 
 export interface Coverage {
   /** Sorted by generation, then by index. */
-  readonly stretches: readonly Stretch[];
+  readonly stretches: readonly RestorableRange[];
   readonly gaps: readonly Gap[];
 }
 
@@ -58,10 +58,10 @@ export function coverageOf(names: Iterable<string>): Coverage {
   }
   const generations = [...snapshots.keys()].flatMap((name) => parseGeneration(name) ?? []);
   generations.sort((one, other) => one.number - other.number || (one.name < other.name ? -1 : 1));
-  const stretches: Stretch[] = [];
+  const stretches: RestorableRange[] = [];
   const gaps: Gap[] = [];
   for (const generation of generations) {
-    const found = stretchesOf(
+    const found = restorableRanges(
       generation,
       snapshots.get(generation.name)!,
       segments.get(generation.name) ?? [],
@@ -71,7 +71,7 @@ export function coverageOf(names: Iterable<string>): Coverage {
       if (previous !== undefined)
         gaps.push({ generation, after: previous.to, before: pointOf(stretch.snapshots[0]!) });
     }
-    for (const stretch of found) stretches.push(stretch);
+    for (const range of found) stretches.push(range);
   }
   return { stretches, gaps };
 }
@@ -86,7 +86,7 @@ export const pointOf = ({ index, revision, timeMs }: ArchivedSnapshot): ArchiveP
  * Returns the fewest segments that cover the entries after `index`, up to the first gap.
  * REQUIRES: `segments` is sorted by `first`.
  */
-export function unbrokenLog(segments: readonly LogSegment[], index: number): LogSegment[] {
+export function contiguousSegments(segments: readonly LogSegment[], index: number): LogSegment[] {
   const chosen: LogSegment[] = [];
   let last = index;
   for (let at = 0; at < segments.length; ) {
@@ -102,17 +102,17 @@ export function unbrokenLog(segments: readonly LogSegment[], index: number): Log
   return chosen;
 }
 
-function stretchesOf(
+function restorableRanges(
   generation: Generation,
   snapshots: ArchivedSnapshot[],
   segments: LogSegment[],
-): Stretch[] {
+): RestorableRange[] {
   snapshots.sort((one, other) => one.index - other.index);
   segments.sort((one, other) => one.first - other.first);
-  const stretches: Stretch[] = [];
+  const stretches: RestorableRange[] = [];
   for (let at = 0; at < snapshots.length; ) {
     const start = snapshots[at]!;
-    const log = unbrokenLog(segments, start.index);
+    const log = contiguousSegments(segments, start.index);
     const lastIndex = log.at(-1)?.last ?? start.index;
     const within: ArchivedSnapshot[] = [];
     while (at < snapshots.length && snapshots[at]!.index <= lastIndex) within.push(snapshots[at++]!);

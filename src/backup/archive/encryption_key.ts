@@ -7,7 +7,7 @@ import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { KvError } from '../../errors.ts';
 import { checkPrivateFile } from '../../foundation/private_file.ts';
-import { savedText } from '../../foundation/text_file.ts';
+import { decodeTextFile } from '../../foundation/text_file.ts';
 
 const KEY_BYTES = 32;
 export const KEY_ID_BYTES = 8;
@@ -40,7 +40,7 @@ export function encryptionKeyOf(bytes: Uint8Array): EncryptionKey {
 }
 
 function keyBytes(content: Buffer): Uint8Array | undefined {
-  const text = savedText(content).trim();
+  const text = decodeTextFile(content).trim();
   if (/^[0-9a-f]{64}$/i.test(text)) return Buffer.from(text, 'hex');
   if (/^[A-Za-z0-9+/_-]{43}=?$/.test(text)) return Buffer.from(text, 'base64');
   return content.length === KEY_BYTES ? content : undefined;

@@ -1,8 +1,8 @@
 /**
  * Marks a snapshot as in use by a restore, so that retention deletes neither it nor any later object.
  *
- * Invariant: a marker expires after `MARK_MS` and is renewed until it is released, so a killed restore does
- * not block retention for long.
+ * Invariant: a marker expires after `READER_MARK_TTL_MS` and is renewed until it is released, so a killed
+ * restore does not block retention for long.
  */
 import { KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
@@ -10,8 +10,8 @@ import { type ArchivedSnapshot, readerName } from './archive_format.ts';
 import type { ArchiveTarget } from './archive_target.ts';
 
 /** The lifetime of a marker, measured from the storage system's modification time. */
-export const MARK_MS = 60 * 60_000;
-const RENEW_MS = MARK_MS / 6;
+export const READER_MARK_TTL_MS = 60 * 60_000;
+const RENEW_MS = READER_MARK_TTL_MS / 6;
 
 /**
  * Writes a marker and returns a function that releases it. Call this before reading the first object. With

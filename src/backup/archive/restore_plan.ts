@@ -6,10 +6,16 @@
  */
 import { KvError } from '../../errors.ts';
 import { type ArchivedSnapshot, type LogSegment, parseGeneration } from './archive_format.ts';
-import { type ArchivePoint, type Coverage, pointOf, type Stretch, unbrokenLog } from './coverage.ts';
+import {
+  type ArchivePoint,
+  type Coverage,
+  contiguousSegments,
+  pointOf,
+  type RestorableRange,
+} from './coverage.ts';
 
 /** The point to restore to. Set either `timeMs` or `revision`, or neither for the latest state. */
-export interface Moment {
+export interface RestorePoint {
   /** Restores all writes up to this time on the store's clock. */
   readonly timeMs?: number | undefined;
   readonly revision?: number | undefined;
@@ -27,7 +33,7 @@ export interface RestorePlan {
    * `ArchiveReader.entries` removes duplicates.
    */
   readonly segments: readonly LogSegment[];
-  readonly moment: Moment;
+  readonly moment: RestorePoint;
   /** The last point that the snapshot and segments cover. */
   readonly to: ArchivePoint;
 }
@@ -37,33 +43,33 @@ export interface RestorePlan {
  * store be restored to a time after its last entry.
  * @throws KvError NOT_FOUND if the archive has no snapshot or does not cover `moment`
  */
-export function planRestore(coverage: Coverage, moment: Moment, confirmedMs = 0): RestorePlan {
+export function planRestore(coverage: Coverage, moment: RestorePoint, confirmedMs = 0): RestorePlan {
   const { timeMs, revision, generation } = moment;
   const stretches = coverage.stretches.filter(
-    (stretch) => generation === undefined || stretch.generation.name === generation,
+    (range) => generation === undefined || range.generation.name === generation,
   );
   const newest = coverage.stretches.at(-1);
   if (newest === undefined || stretches.length === 0) {
     const what = generation === undefined ? 'no snapshot' : `no snapshot of the generation ${generation}`;
     throw new KvError('NOT_FOUND', `the archive has ${what}: nothing can be restored`);
   }
-  const stretch = stretches.findLast((candidate) => {
+  const range = stretches.findLast((candidate) => {
     const from = pointOf(candidate.snapshots[0]!);
     if (revision !== undefined) return from.revision <= revision && revision <= candidate.to.revision;
     const toMs = candidate === newest ? Math.max(candidate.to.timeMs, confirmedMs) : candidate.to.timeMs;
     return timeMs === undefined || (from.timeMs <= timeMs && timeMs <= toMs);
   });
-  if (stretch === undefined) throw notThere(stretches, moment);
-  const snapshot = stretch.snapshots.findLast(
+  if (range === undefined) throw notCoveredError(stretches, moment);
+  const snapshot = range.snapshots.findLast(
     (candidate) =>
       (revision === undefined || candidate.revision <= revision) &&
       (timeMs === undefined || candidate.timeMs <= timeMs),
   )!;
-  const segments = upTo(unbrokenLog(stretch.segments, snapshot.index), moment);
+  const segments = segmentsUpTo(contiguousSegments(range.segments, snapshot.index), moment);
   const last = segments.at(-1);
   return {
-    generation: stretch.generation.name,
-    clusterId: parseGeneration(stretch.generation.name)!.clusterId,
+    generation: range.generation.name,
+    clusterId: parseGeneration(range.generation.name)!.clusterId,
     snapshot,
     segments,
     moment,
@@ -74,7 +80,7 @@ export function planRestore(coverage: Coverage, moment: Moment, confirmedMs = 0)
   };
 }
 
-function upTo(segments: readonly LogSegment[], { timeMs, revision }: Moment): LogSegment[] {
+function segmentsUpTo(segments: readonly LogSegment[], { timeMs, revision }: RestorePoint): LogSegment[] {
   const chosen: LogSegment[] = [];
   for (const segment of segments) {
     if (timeMs !== undefined && segment.fromMs > timeMs) break;
@@ -84,12 +90,12 @@ function upTo(segments: readonly LogSegment[], { timeMs, revision }: Moment): Lo
   return chosen;
 }
 
-function notThere(stretches: readonly Stretch[], { timeMs, revision }: Moment): KvError {
-  const asked = revision === undefined ? new Date(timeMs!).toISOString() : `revision ${revision}`;
+function notCoveredError(stretches: readonly RestorableRange[], { timeMs, revision }: RestorePoint): KvError {
+  const requested = revision === undefined ? new Date(timeMs!).toISOString() : `revision ${revision}`;
   const show = ({ timeMs: at, revision: number }: ArchivePoint): string =>
     revision === undefined ? new Date(at).toISOString() : String(number);
   const last = stretches
     .slice(-5)
     .map(({ snapshots, to }) => `${show(pointOf(snapshots[0]!))} to ${show(to)}`);
-  return new KvError('NOT_FOUND', `the archive can't go back to ${asked}; it can to: ${last.join(', ')}`);
+  return new KvError('NOT_FOUND', `the archive can't go back to ${requested}; it can to: ${last.join(', ')}`);
 }

@@ -60,7 +60,7 @@ export async function sealObject(
   if (key === undefined) return withDigest([head.finish(), body]);
   const nonce = random.bytes(NONCE_BYTES);
   const header = head.raw(key.id).raw(nonce).finish();
-  const cipher = createCipheriv('aes-256-gcm', key.bytes, nonce).setAAD(authenticated(header, name));
+  const cipher = createCipheriv('aes-256-gcm', key.bytes, nonce).setAAD(associatedData(header, name));
   return withDigest([header, cipher.update(body), cipher.final(), cipher.getAuthTag()]);
 }
 
@@ -108,7 +108,7 @@ function decrypt(name: string, reader: ByteReader, key: EncryptionKey | undefine
   const header = reader.bytes.subarray(0, reader.offset);
   const body = reader.view(reader.remaining - TAG_BYTES);
   const decipher = createDecipheriv('aes-256-gcm', key.bytes, nonce, { authTagLength: TAG_BYTES })
-    .setAAD(authenticated(header, name))
+    .setAAD(associatedData(header, name))
     .setAuthTag(reader.rest());
   try {
     return Buffer.concat([decipher.update(body), decipher.final()]);
@@ -125,7 +125,7 @@ async function unzip(name: string, body: Uint8Array, contentBytes: number): Prom
   }
 }
 
-const authenticated = (header: Uint8Array, name: string): Buffer =>
+const associatedData = (header: Uint8Array, name: string): Buffer =>
   Buffer.concat([header, Buffer.from(name)]);
 
 function withDigest(parts: readonly Uint8Array[]): Uint8Array {

@@ -54,7 +54,7 @@ class PartsFile implements SnapshotFile {
   readonly #sizeBytes: number;
   readonly #fetch: FetchPart;
   /** The index of the cached, most recently read part. A block may span two parts. */
-  #at = -1;
+  #cachedPartIndex = -1;
   #content: Uint8Array = new Uint8Array(0);
 
   constructor(path: string, { parts, sizeBytes }: SnapshotParts, fetchPart: FetchPart) {
@@ -78,9 +78,9 @@ class PartsFile implements SnapshotFile {
     for (let at = offset; at < end; ) {
       const number = this.#parts.findLastIndex(({ start }) => start <= at);
       const { start, part } = this.#parts[number]!;
-      if (number !== this.#at) {
+      if (number !== this.#cachedPartIndex) {
         this.#content = await this.#fetch(part);
-        this.#at = number;
+        this.#cachedPartIndex = number;
       }
       const piece = this.#content.subarray(at - start, end - start);
       target.set(piece, at - offset);

@@ -8,16 +8,16 @@ import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import { type ArchivedSnapshot, damagedObject, partsFolder, snapshotName } from './archive_format.ts';
 
-const whole = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER);
+const nonNegativeInt = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER);
 const schema = z.object({
-  index: whole,
-  term: whole,
-  revision: whole,
-  timeMs: whole,
+  index: nonNegativeInt,
+  term: nonNegativeInt,
+  revision: nonNegativeInt,
+  timeMs: nonNegativeInt,
   /** The size of the snapshot file, including its trailer (docs/formats/snapshot.md). */
-  sizeBytes: whole,
+  sizeBytes: nonNegativeInt,
   /** Names of the parts in order, and how many bytes of the file each holds. */
-  parts: z.array(z.object({ name: z.string(), sizeBytes: whole })).min(1),
+  parts: z.array(z.object({ name: z.string(), sizeBytes: nonNegativeInt })).min(1),
 });
 
 export type SnapshotParts = Readonly<z.infer<typeof schema>>;

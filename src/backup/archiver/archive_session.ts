@@ -4,7 +4,7 @@
  * Invariants:
  * - The session polls the log even while the target is unwritable, because nodes retain their log for an
  *   archiver that polls.
- * - Fetched but unarchived entries are bounded by `MAX_WAITING_BYTES`.
+ * - Fetched but unarchived entries are bounded by `MAX_PENDING_BYTES`.
  * - If the log is compacted before it is archived, the session warns immediately and starts a new restorable
  *   range with a snapshot.
  * - A diverging history (a restored cluster, or a node that lost its log tail) gets a new generation.
@@ -28,23 +28,23 @@ import { writeSnapshot } from './snapshot_writer.ts';
 const MIB = 1024 * 1024;
 const PAGE_BYTES = MIB;
 const SEGMENT_BYTES = 8 * MIB;
-const MAX_WAITING_BYTES = 64 * MIB;
+const MAX_PENDING_BYTES = 64 * MIB;
 /**
  * After a smaller page the session waits briefly for entries to accumulate, because each page costs a round
  * trip.
  */
 const SMALL_PAGE_BYTES = 64 * 1024;
-const GATHER_MS = 200;
+const BATCH_DELAY_MS = 200;
 const MAX_WAIT_MS = 5_000;
 const FIRST_RETRY_MS = 500;
 const MAX_RETRY_MS = 30_000;
-const PRUNE_MS = 60 * 60_000;
-const MAINTENANCE_MS = 1_000;
+const PRUNE_INTERVAL_MS = 60 * 60_000;
+const MAINTENANCE_INTERVAL_MS = 1_000;
 /**
  * How many "log compacted" responses per member are tolerated before accepting a gap. Another member may
  * still have the entries.
  */
-const CUT_ANSWERS = 2;
+const COMPACTED_RETRIES_PER_MEMBER = 2;
 
 export interface SessionOptions {
   readonly target: ArchiveTarget;
@@ -63,7 +63,7 @@ export interface SessionOptions {
 }
 
 /** Returns true for a misconfigured target, key or option, which retrying cannot fix. */
-export const isHopeless = (error: unknown): boolean =>
+export const isFatalError = (error: unknown): boolean =>
   error instanceof KvError && error.code === 'CONFIG_INVALID';
 
 export class ArchiveSession {
@@ -71,9 +71,9 @@ export class ArchiveSession {
   readonly #log: ArchivedLog;
   #tail: LogTail | undefined;
   /** The number of consecutive "log compacted" responses. */
-  #cuts = 0;
+  #compactedResponses = 0;
   /** The monotonic time when the oldest pending entry was fetched, or undefined if none is pending. */
-  #oldestMs: number | undefined;
+  #oldestPendingMs: number | undefined;
   #retryAtMs = 0;
   #failures = 0;
   #clusterIndex = 0;
@@ -115,7 +115,7 @@ export class ArchiveSession {
     const stop = (): void => stopping.abort();
     signal.addEventListener('abort', stop);
     if (signal.aborted) stop();
-    const maintenance = this.#maintenance(stopping.signal);
+    const maintenance = this.#runMaintenance(stopping.signal);
     try {
       while (!signal.aborted) await this.#step(signal);
       await this.#archive();
@@ -129,53 +129,55 @@ export class ArchiveSession {
   async #step(signal: AbortSignal): Promise<void> {
     const { ports, logEveryMs } = this.#options;
     const nowMs = ports.clock.monotonicMs();
-    const dueMs = Math.max(this.#retryAtMs, (this.#oldestMs ?? nowMs) + logEveryMs) - nowMs;
-    const isFull = (this.#tail?.waitingBytes ?? 0) >= MAX_WAITING_BYTES;
+    const dueMs = Math.max(this.#retryAtMs, (this.#oldestPendingMs ?? nowMs) + logEveryMs) - nowMs;
+    const isFull = (this.#tail?.waitingBytes ?? 0) >= MAX_PENDING_BYTES;
     try {
       const page = await this.#fetch(isFull, Math.floor(Math.min(MAX_WAIT_MS, Math.max(0, dueMs))), signal);
       this.#sourceProblem = '';
-      if (!isFull) await this.#take(page);
+      if (!isFull) await this.#processPage(page);
       const sizeBytes = page.entries.reduce((sum, { data }) => sum + data.length, 0);
-      if (sizeBytes < SMALL_PAGE_BYTES) await pause(ports, Math.min(GATHER_MS, Math.max(1, dueMs)), signal);
+      if (sizeBytes < SMALL_PAGE_BYTES)
+        await pause(ports, Math.min(BATCH_DELAY_MS, Math.max(1, dueMs)), signal);
       if (isFull) await pause(ports, Math.min(MAX_WAIT_MS, Math.max(1, dueMs)), signal);
     } catch (error) {
       if (signal.aborted) return;
-      if (isHopeless(error)) throw error;
-      this.#sourceProblem = this.#told('the log can not be read', error, this.#sourceProblem);
+      if (isFatalError(error)) throw error;
+      this.#sourceProblem = this.#logProblem('the log can not be read', error, this.#sourceProblem);
       await pause(ports, FIRST_RETRY_MS, signal);
     }
     const tail = this.#tail;
     const laterMs = ports.clock.monotonicMs();
-    if (tail?.hasWaiting !== true || laterMs < this.#retryAtMs) return;
-    this.#oldestMs ??= laterMs;
-    if (tail.waitingBytes >= SEGMENT_BYTES || laterMs >= this.#oldestMs + logEveryMs) await this.#archive();
+    if (tail?.hasPending !== true || laterMs < this.#retryAtMs) return;
+    this.#oldestPendingMs ??= laterMs;
+    if (tail.waitingBytes >= SEGMENT_BYTES || laterMs >= this.#oldestPendingMs + logEveryMs)
+      await this.#archive();
   }
 
   #fetch(isFull: boolean, waitMs: number, signal: AbortSignal): Promise<LogPage> {
     const tail = this.#tail;
-    const [from, archived] = tail === undefined ? [1, 0] : [tail.next, tail.archivedIndex];
+    const [from, archived] = tail === undefined ? [1, 0] : [tail.nextIndex, tail.archivedIndex];
     const maxBytes = isFull || tail === undefined ? 1 : PAGE_BYTES;
     return this.#options.source.page({ from, archived, maxBytes, waitMs }, signal);
   }
 
-  async #take(page: LogPage): Promise<void> {
+  async #processPage(page: LogPage): Promise<void> {
     this.#clusterIndex = page.appliedIndex;
     if (this.#tail === undefined) {
       await this.#resume(page);
       return;
     }
-    const fit = this.#tail.take(page);
+    const fit = this.#tail.appendPage(page);
     if (fit === 'follows') {
-      this.#cuts = 0;
-      if (this.#tail.hasWaiting) this.#oldestMs ??= this.#options.ports.clock.monotonicMs();
+      this.#compactedResponses = 0;
+      if (this.#tail.hasPending) this.#oldestPendingMs ??= this.#options.ports.clock.monotonicMs();
       else if (page.timeMs > 0) this.#confirmedMs = page.timeMs;
       return;
     }
-    if (fit === 'cut' && ++this.#cuts <= CUT_ANSWERS * page.members) return;
-    this.#cuts = 0;
+    if (fit === 'cut' && ++this.#compactedResponses <= COMPACTED_RETRIES_PER_MEMBER * page.members) return;
+    this.#compactedResponses = 0;
     // Archive the pending entries first, because they belong to the previous range.
     await this.#archive();
-    if (this.#tail.hasWaiting) return;
+    if (this.#tail.hasPending) return;
     const { logger } = this.#options;
     const { archivedIndex, generation } = this.#tail;
     if (fit === 'cut') {
@@ -183,7 +185,7 @@ export class ArchiveSession {
         archivedIndex,
         firstIndex: page.firstIndex,
       });
-      this.#begin({ ...this.#positionAt(page), generation });
+      this.#startTail({ ...this.#positionAt(page), generation });
     } else await this.#resume(page);
   }
 
@@ -192,19 +194,19 @@ export class ArchiveSession {
     const { target, seal, logger } = this.#options;
     const found = await findPosition(target, seal.key);
     const known = found?.position;
-    const isSame =
+    const canResume =
       known !== undefined &&
       known.clusterId === page.clusterId &&
       this.#tail?.generation !== known.generation;
-    if (isSame) {
+    if (canResume) {
       await this.#log.load(known.generation);
-      this.#begin(known, found?.snapshot);
+      this.#startTail(known, found?.snapshot);
       logger.info('going on with the archive', { generation: known.generation, index: known.index });
       return;
     }
     const { name: generation } = generationOf((found?.newestNumber ?? 0) + 1, page.clusterId);
     await this.#log.load(generation);
-    this.#begin({ ...this.#positionAt(page), generation });
+    this.#startTail({ ...this.#positionAt(page), generation });
     logger.info('a new generation of the archive begins', { generation, clusterId: page.clusterId });
   }
 
@@ -213,10 +215,10 @@ export class ArchiveSession {
     return { clusterId: page.clusterId, index: page.appliedIndex, term: 0, revision: 0, timeMs: 0 };
   }
 
-  #begin(position: LogPosition, snapshot?: { readonly index: number; readonly writtenMs: number }): void {
+  #startTail(position: LogPosition, snapshot?: { readonly index: number; readonly writtenMs: number }): void {
     const { clock } = this.#options.ports;
     this.#tail = new LogTail(position);
-    this.#oldestMs = undefined;
+    this.#oldestPendingMs = undefined;
     const agoMs = snapshot === undefined ? 0 : Math.max(0, clock.wallMs() - snapshot.writtenMs);
     this.#snapshot = snapshot && { index: snapshot.index, atMs: clock.monotonicMs() - agoMs };
   }
@@ -225,23 +227,23 @@ export class ArchiveSession {
   async #archive(): Promise<void> {
     const { leaseTerm, ports } = this.#options;
     const tail = this.#tail;
-    const waiting = tail?.waiting(leaseTerm);
+    const waiting = tail?.pendingSegment(leaseTerm);
     if (tail === undefined || waiting === undefined) return;
     try {
       await this.#log.write(waiting.segment, waiting);
-      tail.archived(waiting.segment);
-      this.#oldestMs = undefined;
+      tail.markArchived(waiting.segment);
+      this.#oldestPendingMs = undefined;
       this.#failures = this.#retryAtMs = 0;
       this.#targetProblem = '';
     } catch (error) {
-      this.#targetProblem = this.#told('the archive can not be written', error, this.#targetProblem);
+      this.#targetProblem = this.#logProblem('the archive can not be written', error, this.#targetProblem);
       const pauseMs = Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 2 ** this.#failures++);
       this.#retryAtMs = ports.clock.monotonicMs() + pauseMs;
     }
   }
 
   /** Runs snapshots, segment merging and retention concurrently with log archiving. */
-  async #maintenance(signal: AbortSignal): Promise<void> {
+  async #runMaintenance(signal: AbortSignal): Promise<void> {
     const { ports, logger, leaseTerm } = this.#options;
     let failures = 0;
     while (!signal.aborted) {
@@ -251,10 +253,10 @@ export class ArchiveSession {
         await this.#prune(signal);
         failures = 0;
         this.#maintenanceProblem = '';
-        await pause(ports, MAINTENANCE_MS, signal);
+        await pause(ports, MAINTENANCE_INTERVAL_MS, signal);
       } catch (error) {
         if (signal.aborted) return;
-        this.#maintenanceProblem = this.#told(
+        this.#maintenanceProblem = this.#logProblem(
           'a snapshot, merging or retention failed',
           error,
           this.#maintenanceProblem,
@@ -279,16 +281,16 @@ export class ArchiveSession {
     const written = await writeSnapshot(target, seal, await source.snapshot(signal), {
       generation: tail.generation,
       leaseTerm,
-      confirm: (index, term) => this.#confirm(tail, index, term, signal),
+      confirm: (index, term) => this.#confirmSnapshot(tail, index, term, signal),
     });
     if (this.#tail === tail) this.#snapshot = { index: written.index, atMs };
     logger.info('archived a snapshot', { revision: written.revision, index: written.index });
   }
 
   /** Waits until the fetched log reaches the snapshot's index, then checks that the terms match. */
-  async #confirm(tail: LogTail, index: number, term: number, signal: AbortSignal): Promise<void> {
+  async #confirmSnapshot(tail: LogTail, index: number, term: number, signal: AbortSignal): Promise<void> {
     while (this.#tail === tail && tail.termOf(index) === 0 && !signal.aborted)
-      await pause(this.#options.ports, GATHER_MS, signal);
+      await pause(this.#options.ports, BATCH_DELAY_MS, signal);
     if (signal.aborted) throw new KvError('CANCELLED', 'the archiver is stopping');
     if (this.#tail !== tail || tail.termOf(index) !== term)
       throw new KvError(
@@ -300,7 +302,7 @@ export class ArchiveSession {
   async #prune(signal: AbortSignal): Promise<void> {
     const { target, keepMs, ports, holdsLease, logger } = this.#options;
     const nowMs = ports.clock.monotonicMs();
-    if (keepMs === undefined || nowMs - this.#prunedMs < PRUNE_MS || signal.aborted) return;
+    if (keepMs === undefined || nowMs - this.#prunedMs < PRUNE_INTERVAL_MS || signal.aborted) return;
     if (!(await holdsLease())) return;
     const removed = await pruneArchive(target, { keepMs, nowMs: ports.clock.wallMs() }, signal);
     this.#prunedMs = nowMs;
@@ -309,7 +311,7 @@ export class ArchiveSession {
   }
 
   /** Logs an error unless it repeats the previous KvError, and returns its description. */
-  #told(what: string, error: unknown, before: string): string {
+  #logProblem(what: string, error: unknown, before: string): string {
     const problem = `${what}: ${messageOf(error)}`;
     if (!(error instanceof KvError)) this.#options.logger.error(what, { error });
     else if (problem !== before) this.#options.logger.warn(what, { error });

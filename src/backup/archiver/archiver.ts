@@ -9,13 +9,13 @@
 import { KvError, messageOf } from '../../errors.ts';
 import type { TimerHandle } from '../../ports.ts';
 import { ArchiveLease, type ArchiveProgress } from '../archive/archive_lease.ts';
-import { ArchiveSession, isHopeless, type SessionOptions } from './archive_session.ts';
+import { ArchiveSession, isFatalError, type SessionOptions } from './archive_session.ts';
 import { pause } from './pause.ts';
 import { probeTarget } from './probe_target.ts';
 
 const RETRY_MS = 2_000;
 /** The grace period for requests in flight when the archiver stops. */
-const STOP_MS = 20_000;
+const STOP_GRACE_MS = 20_000;
 
 export interface HeldLock {
   /** Aborts when the lock is lost. */
@@ -44,7 +44,7 @@ export class Archiver {
   #session: ArchiveSession | undefined;
   #state: ArchiverState = 'starting';
   /** The last logged problem, used to suppress repeats. */
-  #problem = '';
+  #lastProblem = '';
 
   constructor(options: ArchiverOptions) {
     this.#options = options;
@@ -67,9 +67,9 @@ export class Archiver {
    */
   async run(signal: AbortSignal): Promise<void> {
     const { target, ports } = this.#options;
-    let closing: TimerHandle | undefined;
+    let closeTimer: TimerHandle | undefined;
     const close = (): void => {
-      closing = ports.timers.after(STOP_MS, () => target.close());
+      closeTimer = ports.timers.after(STOP_GRACE_MS, () => target.close());
     };
     signal.addEventListener('abort', close, { once: true });
     try {
@@ -78,7 +78,7 @@ export class Archiver {
     } finally {
       this.#state = 'stopped';
       signal.removeEventListener('abort', close);
-      closing?.cancel();
+      closeTimer?.cancel();
       target.close();
     }
   }
@@ -99,7 +99,7 @@ export class Archiver {
         return isConditional;
       } catch (error) {
         if (!(error instanceof KvError) || !error.retryable) throw error;
-        this.#tell('the place of the backup can not be reached', error);
+        this.#logProblem('the place of the backup can not be reached', error);
         await pause(ports, RETRY_MS, signal);
       }
     }
@@ -108,10 +108,10 @@ export class Archiver {
 
   async #tryOnce(isConditional: boolean, signal: AbortSignal): Promise<void> {
     const { ports, logger, leaseTtlMs, lock } = this.#options;
-    let held: HeldLock | undefined;
+    let heldLock: HeldLock | undefined;
     try {
-      if (!isConditional) held = await lock(signal);
-      const other = await this.#lease.take();
+      if (!isConditional) heldLock = await lock(signal);
+      const other = await this.#lease.tryAcquire();
       if (other !== undefined) {
         if (this.#state !== 'standby')
           logger.info('standing by: another archiver holds the lease', {
@@ -122,67 +122,67 @@ export class Archiver {
         await pause(ports, leaseTtlMs / 4, signal);
         return;
       }
-      this.#problem = '';
+      this.#lastProblem = '';
       logger.info('archiving', { term: this.#lease.term });
-      await this.#archive(held, signal);
+      await this.#archive(heldLock, signal);
     } catch (error) {
       if (signal.aborted) return;
-      if (isHopeless(error)) throw error;
-      this.#tell('archiving is interrupted', error);
+      if (isFatalError(error)) throw error;
+      this.#logProblem('archiving is interrupted', error);
       await pause(ports, RETRY_MS, signal);
     } finally {
-      await held?.release();
+      await heldLock?.release();
     }
   }
 
-  async #archive(held: HeldLock | undefined, signal: AbortSignal): Promise<void> {
+  async #archive(heldLock: HeldLock | undefined, signal: AbortSignal): Promise<void> {
     const { ports, logger, leaseTtlMs } = this.#options;
-    const ending = new AbortController();
-    const lost = (): void => ending.abort();
-    held?.signal.addEventListener('abort', lost, { once: true });
-    const until = AbortSignal.any([signal, ending.signal]);
+    const sessionAbort = new AbortController();
+    const stopSession = (): void => sessionAbort.abort();
+    heldLock?.signal.addEventListener('abort', stopSession, { once: true });
+    const stopSignal = AbortSignal.any([signal, sessionAbort.signal]);
     const holdsLease = async (): Promise<boolean> => {
       if (this.#lease.term > 0 && (await this.#lease.renew(this.progress))) return true;
       logger.warn('another archiver has taken the lease');
-      lost();
+      stopSession();
       return false;
     };
     const session = new ArchiveSession({ ...this.#options, leaseTerm: this.#lease.term, holdsLease });
     this.#session = session;
     this.#state = 'archiving';
-    const renewing = this.#renew(holdsLease, leaseTtlMs / 4, until);
+    const renewing = this.#renew(holdsLease, leaseTtlMs / 4, stopSignal);
     try {
-      await session.run(until);
+      await session.run(stopSignal);
     } finally {
-      lost();
+      stopSession();
       await renewing;
       this.#session = undefined;
       this.#state = 'starting';
       // If the release fails, the next archiver waits for the lease to expire.
       await this.#lease
         .release(session.progress)
-        .catch((error) => this.#tell('the lease can not be given back', error));
+        .catch((error) => this.#logProblem('the lease can not be given back', error));
     }
     logger.info('archived everything that was fetched', { ...session.progress });
     if (!signal.aborted) await pause(ports, RETRY_MS, signal);
   }
 
-  async #renew(holdsLease: () => Promise<boolean>, everyMs: number, until: AbortSignal): Promise<void> {
-    while (!until.aborted) {
+  async #renew(holdsLease: () => Promise<boolean>, everyMs: number, stopSignal: AbortSignal): Promise<void> {
+    while (!stopSignal.aborted) {
       try {
         if (!(await holdsLease())) return;
-        this.#problem = '';
+        this.#lastProblem = '';
       } catch (error) {
         // Keep running: while the target is down, no other archiver can acquire the lease either.
-        this.#tell('the lease can not be renewed', error);
+        this.#logProblem('the lease can not be renewed', error);
       }
-      await pause(this.#options.ports, everyMs, until);
+      await pause(this.#options.ports, everyMs, stopSignal);
     }
   }
 
-  #tell(what: string, error: unknown): void {
+  #logProblem(what: string, error: unknown): void {
     const problem = `${what}: ${messageOf(error)}`;
-    if (problem !== this.#problem) this.#options.logger.warn(what, { error });
-    this.#problem = problem;
+    if (problem !== this.#lastProblem) this.#options.logger.warn(what, { error });
+    this.#lastProblem = problem;
   }
 }

@@ -20,8 +20,8 @@ import {
 import type { LogSource } from './log_source.ts';
 
 /** The response timeout, added to the time that the node may wait for a new entry. */
-const ANSWER_MS = 10_000;
-const CHANGED: ReadonlySet<string> = new Set(['CLUSTER_MISMATCH', 'CLOSED']);
+const RESPONSE_TIMEOUT_MS = 10_000;
+const RECONNECT_CODES: ReadonlySet<string> = new Set(['CLUSTER_MISMATCH', 'CLOSED']);
 
 export class ClusterLogSource implements LogSource {
   readonly #connect: () => ClusterClient;
@@ -36,7 +36,7 @@ export class ClusterLogSource implements LogSource {
 
   async page(request: Omit<LogPageRequest, 'reader'>, signal: AbortSignal): Promise<LogPage> {
     this.#client ??= this.#connect();
-    const attemptTimeoutMs = request.waitMs + ANSWER_MS;
+    const attemptTimeoutMs = request.waitMs + RESPONSE_TIMEOUT_MS;
     const call = plainCall({
       ...{ opcode: OPCODE.ARCHIVE_LOG, attemptTimeoutMs },
       write: (writer) => writeLogPageRequest(writer, { ...request, reader: this.#reader }),
@@ -46,7 +46,7 @@ export class ClusterLogSource implements LogSource {
       return await this.#client.call(call, { signal, timeoutMs: attemptTimeoutMs });
     } catch (error) {
       if (!(error instanceof KvError)) throw error;
-      if (CHANGED.has(error.code)) this.close();
+      if (RECONNECT_CODES.has(error.code)) this.close();
       if (error.code !== 'UNSUPPORTED') throw error;
       const message = 'a node is of a release that knows no continuous backup: upgrade the cluster';
       throw new KvError('UNSUPPORTED', message, { cause: error });

@@ -38,44 +38,44 @@ export async function findPosition(
     if (segment !== undefined) segments.push(segment);
     if (snapshot !== undefined) snapshots.push({ ...snapshot, writtenMs: modifiedMs });
   }
-  const generations = [...segments, ...snapshots].flatMap((one) => parseGeneration(one.generation) ?? []);
+  const generations = [...segments, ...snapshots].flatMap((item) => parseGeneration(item.generation) ?? []);
   const newest = generations.reduce<(typeof generations)[number] | undefined>(
-    (best, one) => (best === undefined || one.number > best.number ? one : best),
+    (best, item) => (best === undefined || item.number > best.number ? item : best),
     undefined,
   );
   if (newest === undefined) return undefined;
-  const own = segments.filter(({ generation }) => generation === newest.name);
-  const last = own.reduce<LogSegment | undefined>(
-    (best, one) => (best === undefined || one.last > best.last ? one : best),
+  const newestSegments = segments.filter(({ generation }) => generation === newest.name);
+  const last = newestSegments.reduce<LogSegment | undefined>(
+    (best, item) => (best === undefined || item.last > best.last ? item : best),
     undefined,
   );
   const snapshot = snapshots
     .filter(({ generation }) => generation === newest.name)
     .reduce<(typeof snapshots)[number] | undefined>(
-      (best, one) => (best === undefined || one.index > best.index ? one : best),
+      (best, item) => (best === undefined || item.index > best.index ? item : best),
       undefined,
     );
-  const place = { generation: newest.name, clusterId: newest.clusterId };
+  const origin = { generation: newest.name, clusterId: newest.clusterId };
   const reader = new ArchiveReader(target, key);
   if (last !== undefined && last.last >= (snapshot?.index ?? 0)) {
     const { entries } = await reader.segment(last);
     const { last: index, revision, toMs: timeMs } = last;
-    const isReached = snapshot !== undefined && reaches(own, snapshot.index, index);
+    const isContiguous = snapshot !== undefined && coversRange(newestSegments, snapshot.index, index);
     return {
       newestNumber: newest.number,
-      position: { ...place, index, term: entries.at(-1)?.term ?? 0, revision, timeMs },
-      snapshot: isReached ? snapshot : undefined,
+      position: { ...origin, index, term: entries.at(-1)?.term ?? 0, revision, timeMs },
+      snapshot: isContiguous ? snapshot : undefined,
     };
   }
   const { index, revision, timeMs } = snapshot!;
   const { term } = await reader.parts(snapshot!);
-  return { newestNumber: newest.number, position: { ...place, index, term, revision, timeMs }, snapshot };
+  return { newestNumber: newest.number, position: { ...origin, index, term, revision, timeMs }, snapshot };
 }
 
 /** Returns whether the segments cover the entries (from, to] without a gap. */
-function reaches(segments: readonly LogSegment[], from: number, to: number): boolean {
+function coversRange(segments: readonly LogSegment[], from: number, to: number): boolean {
   let reached = from;
-  for (const { first, last } of [...segments].sort((one, other) => one.first - other.first))
+  for (const { first, last } of [...segments].sort((item, other) => item.first - other.first))
     if (first <= reached + 1 && last > reached) reached = last;
   return reached >= to;
 }

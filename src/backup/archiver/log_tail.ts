@@ -10,7 +10,7 @@
 import type { Entry } from '../../raft/types.ts';
 import type { LogPage } from '../../wire/client/log_page_codec.ts';
 import type { LogSegment } from '../archive/archive_format.ts';
-import { timeOf } from '../archive/archive_reader.ts';
+import { entryTimeMs } from '../archive/archive_reader.ts';
 
 /** The position from which archiving resumes. */
 export interface LogPosition {
@@ -31,10 +31,10 @@ export interface LogPosition {
  * - cut: the node has already compacted them.
  * - other: the node has a different history.
  */
-export type Fit = 'follows' | 'cut' | 'other';
+export type AppendResult = 'follows' | 'cut' | 'other';
 
 /** How many term changes are remembered for looking up the term at a snapshot's index. */
-const MAX_RUNS = 1_000;
+const MAX_TERM_RUNS = 1_000;
 
 export class LogTail {
   readonly generation: string;
@@ -52,7 +52,7 @@ export class LogTail {
   /** The revision after the last fetched entry, or 0 if unknown. */
   #lastRevision = 0;
   /** One [first index, term] pair for each term. */
-  readonly #runs: [number, number][];
+  readonly #termRuns: [number, number][];
 
   constructor(position: LogPosition) {
     this.generation = position.generation;
@@ -61,7 +61,7 @@ export class LogTail {
     this.#previousTerm = this.#lastTerm = position.term;
     this.#timeMs = position.timeMs;
     this.#revision = position.revision;
-    this.#runs = [[position.index, position.term]];
+    this.#termRuns = [[position.index, position.term]];
   }
 
   get archivedIndex(): number {
@@ -75,13 +75,13 @@ export class LogTail {
     return this.#revision;
   }
   /** The next entry to be fetched. */
-  get next(): number {
+  get nextIndex(): number {
     return this.#lastIndex + 1;
   }
   get waitingBytes(): number {
     return this.#waitingBytes;
   }
-  get hasWaiting(): boolean {
+  get hasPending(): boolean {
     return this.#entries.length > 0;
   }
 
@@ -89,18 +89,18 @@ export class LogTail {
    * Returns an entry's term, 0 if it is not known yet, or undefined if the entry precedes the tracked range.
    */
   termOf(index: number): number | undefined {
-    return index > this.#lastIndex ? 0 : this.#runs.findLast(([first]) => first <= index)?.[1];
+    return index > this.#lastIndex ? 0 : this.#termRuns.findLast(([first]) => first <= index)?.[1];
   }
 
-  /** REQUIRES: the page was requested starting at `next`. */
-  take(page: LogPage): Fit {
+  /** REQUIRES: the page was requested starting at `nextIndex`. */
+  appendPage(page: LogPage): AppendResult {
     const { clusterId, appliedIndex, firstIndex, previousTerm, entries } = page;
     if (clusterId !== this.clusterId || appliedIndex < this.#lastIndex) return 'other';
-    if (firstIndex > this.next) return 'cut';
+    if (firstIndex > this.nextIndex) return 'cut';
     if (previousTerm !== 0 && this.#lastTerm !== 0 && previousTerm !== this.#lastTerm) return 'other';
-    if (this.#lastTerm === 0 && previousTerm !== 0) this.#knowTerm(previousTerm);
+    if (this.#lastTerm === 0 && previousTerm !== 0) this.#setInitialTerm(previousTerm);
     for (const entry of entries) {
-      if (entry.term !== this.#lastTerm) this.#runs.push([entry.index, entry.term]);
+      if (entry.term !== this.#lastTerm) this.#termRuns.push([entry.index, entry.term]);
       this.#lastTerm = entry.term;
       this.#lastIndex = entry.index;
       this.#waitingBytes += entry.data.length;
@@ -108,27 +108,28 @@ export class LogTail {
       // is buffered anyway.
       this.#entries.push(entry);
     }
-    if (this.#runs.length > MAX_RUNS) this.#runs.splice(0, this.#runs.length - MAX_RUNS);
+    if (this.#termRuns.length > MAX_TERM_RUNS)
+      this.#termRuns.splice(0, this.#termRuns.length - MAX_TERM_RUNS);
     if (entries.length > 0 || page.revision !== 0) this.#lastRevision = page.revision;
-    if (!this.hasWaiting) this.#revision = Math.max(this.#revision, page.revision);
+    if (!this.hasPending) this.#revision = Math.max(this.#revision, page.revision);
     return 'follows';
   }
 
-  #knowTerm(term: number): void {
+  #setInitialTerm(term: number): void {
     this.#lastTerm = term;
     if (this.#entries.length === 0) this.#previousTerm = term;
-    this.#runs[this.#runs.length - 1]![1] = term;
+    this.#termRuns[this.#termRuns.length - 1]![1] = term;
   }
 
   /** Returns the pending entries as one segment, or undefined if there are none. */
-  waiting(
+  pendingSegment(
     leaseTerm: number,
   ):
     | { readonly segment: LogSegment; readonly previousTerm: number; readonly entries: readonly Entry[] }
     | undefined {
     const first = this.#entries[0];
     if (first === undefined) return undefined;
-    const times = this.#entries.map(timeOf).filter((timeMs) => timeMs > 0);
+    const times = this.#entries.map(entryTimeMs).filter((timeMs) => timeMs > 0);
     // The store's time is monotonic, but entry timestamps may step back slightly when the leader changes.
     const fromMs = Math.max(this.#timeMs, times[0] ?? 0);
     const toMs = times.reduce((latest, timeMs) => Math.max(latest, timeMs), fromMs);
@@ -147,9 +148,9 @@ export class LogTail {
 
   /**
    * Marks the pending segment as archived.
-   * REQUIRES: no page was appended since `waiting` returned this segment.
+   * REQUIRES: no page was appended since `pendingSegment` returned this segment.
    */
-  archived(segment: LogSegment): void {
+  markArchived(segment: LogSegment): void {
     this.#index = segment.last;
     this.#timeMs = segment.toMs;
     this.#revision = Math.max(this.#revision, segment.revision);

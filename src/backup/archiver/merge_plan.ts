@@ -14,34 +14,34 @@ export interface SizedSegment {
 const KIB = 1024;
 const MIB = 1024 * KIB;
 /** The upper bounds of the size classes. Larger segments are never merged. */
-const CLASSES = [64 * KIB, MIB, 16 * MIB] as const;
+const SIZE_CLASSES = [64 * KIB, MIB, 16 * MIB] as const;
 const MIN_SEGMENTS = 16;
 const MAX_MERGED_BYTES = 32 * MIB;
 
-const classOf = (sizeBytes: number): number => CLASSES.filter((limit) => sizeBytes > limit).length;
+const sizeClassOf = (sizeBytes: number): number => SIZE_CLASSES.filter((limit) => sizeBytes > limit).length;
 
 /**
  * Returns one run of adjacent segments, or undefined if none is worth merging.
  * @param segments Sorted by `first`, excluding segments that were already merged.
  */
 export function segmentsToMerge(segments: readonly SizedSegment[]): readonly SizedSegment[] | undefined {
-  for (let wanted = 0; wanted < CLASSES.length; wanted++) {
+  for (let targetClass = 0; targetClass < SIZE_CLASSES.length; targetClass++) {
     let run: SizedSegment[] = [];
     let bytes = 0;
-    let ofClass = 0;
+    let countInClass = 0;
     for (const next of segments) {
       const previous = run.at(-1)?.segment;
       const follows = previous === undefined || previous.last + 1 === next.segment.first;
-      const size = classOf(next.sizeBytes);
-      if (!follows || size > wanted || bytes + next.sizeBytes > MAX_MERGED_BYTES) {
+      const sizeClass = sizeClassOf(next.sizeBytes);
+      if (!follows || sizeClass > targetClass || bytes + next.sizeBytes > MAX_MERGED_BYTES) {
         run = [];
-        bytes = ofClass = 0;
+        bytes = countInClass = 0;
       }
-      if (size > wanted) continue;
+      if (sizeClass > targetClass) continue;
       run.push(next);
       bytes += next.sizeBytes;
-      if (size === wanted) ofClass++;
-      if (ofClass >= MIN_SEGMENTS || (bytes >= MAX_MERGED_BYTES / 2 && run.length > 1)) return run;
+      if (sizeClass === targetClass) countInClass++;
+      if (countInClass >= MIN_SEGMENTS || (bytes >= MAX_MERGED_BYTES / 2 && run.length > 1)) return run;
     }
   }
   return undefined;

@@ -3,7 +3,7 @@ import { KvError } from '../../errors.ts';
 import type { Random } from '../../ports.ts';
 import type { ArchiveTarget } from '../archive/archive_target.ts';
 
-export interface TargetAbilities {
+export interface TargetCapabilities {
   /** True if a conditional PUT fails when the object exists. Some object stores overwrite it regardless. */
   readonly isConditional: boolean;
   /** Why deletes fail, or undefined if they work. */
@@ -11,7 +11,7 @@ export interface TargetAbilities {
 }
 
 /** @throws KvError if the target cannot hold an archive */
-export async function probeTarget(target: ArchiveTarget, random: Random): Promise<TargetAbilities> {
+export async function probeTarget(target: ArchiveTarget, random: Random): Promise<TargetCapabilities> {
   const name = `probe/${Buffer.from(random.bytes(8)).toString('hex')}`;
   const bytes = Buffer.from('probe\n');
   if (!(await target.putIfAbsent(name, bytes)))

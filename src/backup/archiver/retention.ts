@@ -18,10 +18,10 @@ import {
 } from '../archive/archive_format.ts';
 import type { ArchiveObject } from '../archive/archive_target.ts';
 import { coverageOf } from '../archive/coverage.ts';
-import { MARK_MS } from '../archive/reading_mark.ts';
+import { READER_MARK_TTL_MS } from '../archive/reading_mark.ts';
 
 /** How long the inputs of a merge are kept, because a running restore may still need them. */
-const MERGED_MS = 60 * 60_000;
+const MERGED_GRACE_MS = 60 * 60_000;
 /** How long parts without a manifest are kept. Their snapshot is either still being written or has failed. */
 const ABANDONED_PARTS_MS = 24 * 60 * 60_000;
 
@@ -33,14 +33,14 @@ export interface RetentionOptions {
 }
 
 /** The retention cutoff: nothing before this generation and index is needed. */
-interface Start {
+interface RetentionCutoff {
   readonly generationNumber: number;
   readonly index: number;
 }
 
 /** Returns the names of the deletable objects in deletion order. A snapshot's manifest precedes its parts. */
 export function removableObjects(objects: readonly ArchiveObject[], options: RetentionOptions): string[] {
-  const start = startOf(objects, options);
+  const cutoff = retentionCutoff(objects, options);
   const removable: string[] = [];
   const segments: { readonly segment: LogSegment; readonly object: ArchiveObject }[] = [];
   const snapshots = new Set<string>();
@@ -48,44 +48,51 @@ export function removableObjects(objects: readonly ArchiveObject[], options: Ret
     const segment = parseSegment(object.name);
     const snapshot = parseSnapshot(object.name);
     if (segment !== undefined) {
-      if (isBefore(segment.generation, segment.last, start)) removable.push(object.name);
+      if (isBefore(segment.generation, segment.last, cutoff)) removable.push(object.name);
       else segments.push({ segment, object });
     } else if (snapshot !== undefined) {
-      if (isBefore(snapshot.generation, snapshot.index + 1, start)) removable.push(object.name);
-      else snapshots.add(placeOf(snapshot));
-    } else if (parseReader(object.name) !== undefined && options.nowMs - object.modifiedMs > MARK_MS)
+      if (isBefore(snapshot.generation, snapshot.index + 1, cutoff)) removable.push(object.name);
+      else snapshots.add(snapshotKey(snapshot));
+    } else if (
+      parseReader(object.name) !== undefined &&
+      options.nowMs - object.modifiedMs > READER_MARK_TTL_MS
+    )
       removable.push(object.name);
   }
-  for (const merged of mergedSegments(segments, options.nowMs)) removable.push(merged);
-  const removed = new Set(removable.map(placeIn));
+  for (const merged of supersededSegments(segments, options.nowMs)) removable.push(merged);
+  const removed = new Set(removable.map(snapshotKeyOfName));
   for (const { name, modifiedMs } of objects) {
     const part = parsePart(name);
-    if (part === undefined || snapshots.has(placeOf(part))) continue;
-    if (removed.has(placeOf(part)) || options.nowMs - modifiedMs > ABANDONED_PARTS_MS) removable.push(name);
+    if (part === undefined || snapshots.has(snapshotKey(part))) continue;
+    if (removed.has(snapshotKey(part)) || options.nowMs - modifiedMs > ABANDONED_PARTS_MS)
+      removable.push(name);
   }
   return removable;
 }
 
-const placeOf = ({
+const snapshotKey = ({
   generation,
   index,
   leaseTerm,
 }: Pick<ArchivedSnapshot, 'generation' | 'index' | 'leaseTerm'>): string =>
   `${generation} ${index} ${leaseTerm}`;
 
-function placeIn(name: string): string {
+function snapshotKeyOfName(name: string): string {
   const snapshot = parseSnapshot(name);
-  return snapshot === undefined ? '' : placeOf(snapshot);
+  return snapshot === undefined ? '' : snapshotKey(snapshot);
 }
 
 /** Returns whether `index` lies at or before the retention cutoff. */
-function isBefore(generation: string, index: number, start: Start | undefined): boolean {
+function isBefore(generation: string, index: number, cutoff: RetentionCutoff | undefined): boolean {
   const number = parseGeneration(generation)?.number;
-  if (start === undefined || number === undefined) return false;
-  return number < start.generationNumber || (number === start.generationNumber && index <= start.index);
+  if (cutoff === undefined || number === undefined) return false;
+  return number < cutoff.generationNumber || (number === cutoff.generationNumber && index <= cutoff.index);
 }
 
-function startOf(objects: readonly ArchiveObject[], { keepMs, nowMs }: RetentionOptions): Start | undefined {
+function retentionCutoff(
+  objects: readonly ArchiveObject[],
+  { keepMs, nowMs }: RetentionOptions,
+): RetentionCutoff | undefined {
   const { stretches } = coverageOf(objects.map(({ name }) => name));
   const newest = stretches.at(-1);
   if (newest === undefined) return undefined;
@@ -94,26 +101,26 @@ function startOf(objects: readonly ArchiveObject[], { keepMs, nowMs }: Retention
   const sinceMs = Math.min(nowMs - keepMs, newest.to.timeMs);
   // Find the last snapshot that covers the whole window. Search from the oldest, because the clock may have
   // gone back between snapshots.
-  const laterMs = snapshots.findIndex(({ timeMs }) => timeMs > sinceMs);
-  const needed = (laterMs < 0 ? snapshots.length : laterMs) - 1;
-  const read = objects.flatMap(({ name, modifiedMs }) => {
-    const mark = nowMs - modifiedMs > MARK_MS ? undefined : parseReader(name);
+  const firstInWindow = snapshots.findIndex(({ timeMs }) => timeMs > sinceMs);
+  const needed = (firstInWindow < 0 ? snapshots.length : firstInWindow) - 1;
+  const inUse = objects.flatMap(({ name, modifiedMs }) => {
+    const mark = nowMs - modifiedMs > READER_MARK_TTL_MS ? undefined : parseReader(name);
     const at = snapshots.findIndex(
       ({ generation, index }) => generation === mark?.generation && index === mark.index,
     );
     return at < 0 ? [] : [at];
   });
-  const first = snapshots[Math.min(needed - 1, ...read)];
+  const first = snapshots[Math.min(needed - 1, ...inUse)];
   if (first === undefined) return undefined;
   return { generationNumber: parseGeneration(first.generation)!.number, index: first.index };
 }
 
-/** Returns the segments that are fully contained in a larger segment older than `MERGED_MS`. */
-function mergedSegments(
+/** Returns the segments that are fully contained in a larger segment older than `MERGED_GRACE_MS`. */
+function supersededSegments(
   segments: readonly { readonly segment: LogSegment; readonly object: ArchiveObject }[],
   nowMs: number,
 ): string[] {
-  const settled = segments.filter(({ object }) => nowMs - object.modifiedMs > MERGED_MS);
+  const settled = segments.filter(({ object }) => nowMs - object.modifiedMs > MERGED_GRACE_MS);
   const sorted = settled.sort(({ segment: one }, { segment: other }) => {
     if (one.generation !== other.generation) return one.generation < other.generation ? -1 : 1;
     return one.first - other.first || other.last - one.last || other.leaseTerm - one.leaseTerm;

@@ -35,7 +35,7 @@ export interface SnapshotSource {
   readonly chunks: AsyncIterable<Uint8Array>;
 }
 
-export interface SnapshotPlacement {
+export interface WriteSnapshotOptions {
   readonly generation: string;
   readonly leaseTerm: number;
   /**
@@ -54,14 +54,14 @@ export async function writeSnapshot(
   target: ArchiveTarget,
   seal: SealOptions,
   { sizeBytes, chunks }: SnapshotSource,
-  { generation, leaseTerm, confirm, partBytes = PART_BYTES }: SnapshotPlacement,
+  { generation, leaseTerm, confirm, partBytes = PART_BYTES }: WriteSnapshotOptions,
 ): Promise<ArchivedSnapshot> {
   let head: AppliedState | undefined;
   let snapshot: ArchivedSnapshot | undefined;
   const parts: { name: string; sizeBytes: number }[] = [];
-  for await (const content of gathered(chunks, partBytes, (begun) => headBytes(begun, sizeBytes))) {
+  for await (const content of groupIntoParts(chunks, partBytes, (prefix) => headerSize(prefix, sizeBytes))) {
     if (head === undefined || snapshot === undefined) {
-      head = headOf(content, sizeBytes);
+      head = parseHeader(content, sizeBytes);
       const { revision, timeMs } = decodeNodeState(head.state).kv;
       snapshot = { generation, index: head.index, revision, timeMs, leaseTerm };
     }
@@ -84,42 +84,42 @@ export async function writeSnapshot(
 }
 
 /** Groups chunks into parts of about `partBytes`. The first part contains the entire snapshot header. */
-async function* gathered(
+async function* groupIntoParts(
   chunks: AsyncIterable<Uint8Array>,
   partBytes: number,
-  firstBytes: (begun: Uint8Array) => number,
+  firstBytes: (prefix: Uint8Array) => number,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  let waiting: Uint8Array[] = [];
-  let waitingBytes = 0;
+  let buffered: Uint8Array[] = [];
+  let bufferedBytes = 0;
   let wantedBytes = HEADER_FIXED_BYTES;
   let isFirst = true;
   for await (const chunk of chunks) {
     // Copy the chunk, because its buffer may be reused.
-    waiting.push(new Uint8Array(chunk));
-    waitingBytes += chunk.length;
-    if (waitingBytes < wantedBytes) continue;
+    buffered.push(new Uint8Array(chunk));
+    bufferedBytes += chunk.length;
+    if (bufferedBytes < wantedBytes) continue;
     if (isFirst) {
       isFirst = false;
-      wantedBytes = Math.max(partBytes, firstBytes(Buffer.concat(waiting)));
-      if (waitingBytes < wantedBytes) continue;
+      wantedBytes = Math.max(partBytes, firstBytes(Buffer.concat(buffered)));
+      if (bufferedBytes < wantedBytes) continue;
     }
-    yield Buffer.concat(waiting);
-    waiting = [];
-    waitingBytes = 0;
+    yield Buffer.concat(buffered);
+    buffered = [];
+    bufferedBytes = 0;
     wantedBytes = partBytes;
   }
-  if (waitingBytes > 0) yield Buffer.concat(waiting);
+  if (bufferedBytes > 0) yield Buffer.concat(buffered);
 }
 
-function headBytes(begun: Uint8Array, sizeBytes: number): number {
-  const stateLength = decodeStateLength(begun, sizeBytes);
+function headerSize(prefix: Uint8Array, sizeBytes: number): number {
+  const stateLength = decodeStateLength(prefix, sizeBytes);
   if (!stateLength.ok)
     throw new KvError('CORRUPT', `the cluster's snapshot is damaged: ${stateLength.problem}`);
   return HEADER_FIXED_BYTES + stateLength.value + CRC_BYTES;
 }
 
-function headOf(first: Uint8Array, sizeBytes: number): AppliedState {
-  const head = decodeHeader(first.subarray(0, headBytes(first, sizeBytes)));
+function parseHeader(first: Uint8Array, sizeBytes: number): AppliedState {
+  const head = decodeHeader(first.subarray(0, headerSize(first, sizeBytes)));
   if (head.ok) return head.value;
   throw new KvError('CORRUPT', `the cluster's snapshot is damaged: ${head.problem}`);
 }

@@ -10,10 +10,10 @@ export interface S3Credentials {
 }
 
 /** Reads an environment variable, treating an empty value as unset. */
-export const variable = (env: Environment, name: string): string | undefined =>
+export const envValue = (env: Environment, name: string): string | undefined =>
   env[name]?.trim() || undefined;
 
-export const withToken = (
+export const makeCredentials = (
   accessKeyId: string,
   secretAccessKey: string,
   sessionToken: string | undefined,

@@ -15,12 +15,12 @@ import type { Ports } from '../../ports.ts';
 import type { ArchiveObject, ArchiveTarget, ObjectRange } from '../archive/archive_target.ts';
 
 /** The staging directory where objects are written before they are moved into place. */
-const UNFINISHED = 'unfinished';
+const STAGING_DIR = 'unfinished';
 const ABANDONED_MS = 3_600_000;
 const FILE_MODE = 0o600;
 const DIRECTORY_MODE = 0o700;
 
-const CODES: Readonly<Record<string, ErrorCode>> = {
+const CODE_BY_ERRNO: Readonly<Record<string, ErrorCode>> = {
   ENOSPC: 'NO_SPACE',
   EDQUOT: 'NO_SPACE',
   EACCES: 'PERMISSION_DENIED',
@@ -28,7 +28,13 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
   EROFS: 'PERMISSION_DENIED',
 };
 /** Error codes from file systems without hard links. */
-const NO_LINKS: ReadonlySet<string> = new Set(['EPERM', 'ENOTSUP', 'EOPNOTSUPP', 'ENOSYS', 'EMLINK']);
+const NO_HARD_LINK_CODES: ReadonlySet<string> = new Set([
+  'EPERM',
+  'ENOTSUP',
+  'EOPNOTSUPP',
+  'ENOSYS',
+  'EMLINK',
+]);
 
 export class DirectoryTarget implements ArchiveTarget {
   readonly shownName: string;
@@ -45,13 +51,13 @@ export class DirectoryTarget implements ArchiveTarget {
 
   /** Creates the directory if needed, and removes temporary files left by killed processes. */
   async prepare(): Promise<void> {
-    await this.#run(UNFINISHED, async (path) => {
+    await this.#run(STAGING_DIR, async (path) => {
       await mkdir(path, { recursive: true, mode: DIRECTORY_MODE });
-      const olderMs = this.#ports.clock.wallMs() - ABANDONED_MS;
+      const cutoffMs = this.#ports.clock.wallMs() - ABANDONED_MS;
       for (const name of await readdir(path)) {
         const file = join(path, name);
-        const found = await stat(file).catch(missing);
-        if (found !== undefined && found.mtimeMs < olderMs) await rm(file, { force: true });
+        const found = await stat(file).catch(ignoreNotFound);
+        if (found !== undefined && found.mtimeMs < cutoffMs) await rm(file, { force: true });
       }
     });
   }
@@ -63,17 +69,19 @@ export class DirectoryTarget implements ArchiveTarget {
   }
 
   async *#walk(folder: string): AsyncGenerator<ArchiveObject, void, undefined> {
-    const entries = await this.#run(folder, (path) => readdir(path, { withFileTypes: true }).catch(missing));
+    const entries = await this.#run(folder, (path) =>
+      readdir(path, { withFileTypes: true }).catch(ignoreNotFound),
+    );
     const names = (entries ?? []).map((entry) => (entry.isDirectory() ? `${entry.name}/` : entry.name));
     for (const name of names.sort()) {
       const full = `${folder}${name}`;
-      if (full === `${UNFINISHED}/`) continue;
+      if (full === `${STAGING_DIR}/`) continue;
       if (name.endsWith('/')) {
         yield* this.#walk(full);
         continue;
       }
       // Another process may have just deleted the file.
-      const found = await this.#run(full, (path) => stat(path).catch(missing));
+      const found = await this.#run(full, (path) => stat(path).catch(ignoreNotFound));
       if (found !== undefined)
         yield { name: full, sizeBytes: found.size, modifiedMs: Math.floor(found.mtimeMs) };
     }
@@ -81,7 +89,7 @@ export class DirectoryTarget implements ArchiveTarget {
 
   async get(name: string, range?: ObjectRange): Promise<Uint8Array | undefined> {
     return this.#run(name, async (path) => {
-      const file = await open(path, 'r').catch(missing);
+      const file = await open(path, 'r').catch(ignoreNotFound);
       if (file === undefined) {
         await stat(this.#path);
         return undefined;
@@ -116,21 +124,25 @@ export class DirectoryTarget implements ArchiveTarget {
     this.#closed = true;
   }
 
-  /** Writes the bytes to a temporary file, then calls `place` to give it its final name. */
+  /** Writes the bytes to a temporary file, then calls `publish` to give it its final name. */
   async #write(
     name: string,
     bytes: Uint8Array,
-    place: (from: string, to: string) => Promise<void>,
+    publish: (from: string, to: string) => Promise<void>,
   ): Promise<void> {
     await this.#run(name, async (path) => {
-      const beside = join(this.#path, UNFINISHED, Buffer.from(this.#ports.random.bytes(12)).toString('hex'));
+      const tempPath = join(
+        this.#path,
+        STAGING_DIR,
+        Buffer.from(this.#ports.random.bytes(12)).toString('hex'),
+      );
       try {
-        await writeSynced(beside, bytes);
+        await writeSynced(tempPath, bytes);
         await makeFolders(this.#path, dirname(path));
-        await place(beside, path);
+        await publish(tempPath, path);
         await syncDirectory(dirname(path));
       } finally {
-        await rm(beside, { force: true });
+        await rm(tempPath, { force: true });
       }
     });
   }
@@ -147,7 +159,7 @@ export class DirectoryTarget implements ArchiveTarget {
         const message = `${this.#path} is not there, or was not made by kvorum backup start: is its disk mounted?`;
         throw new KvError('UNAVAILABLE', message, { cause });
       }
-      throw new KvError(CODES[found] ?? 'UNAVAILABLE', `${path}: ${messageOf(cause)}`, { cause });
+      throw new KvError(CODE_BY_ERRNO[found] ?? 'UNAVAILABLE', `${path}: ${messageOf(cause)}`, { cause });
     }
   }
 }
@@ -156,7 +168,7 @@ function codeOf(error: unknown): string {
   return error instanceof Error && 'code' in error ? String(error.code) : '';
 }
 
-function missing(error: unknown): undefined {
+function ignoreNotFound(error: unknown): undefined {
   if (codeOf(error) !== 'ENOENT') throw error;
   return undefined;
 }
@@ -183,7 +195,7 @@ async function writeSynced(path: string, bytes: Uint8Array): Promise<void> {
 
 /** Creates missing directories one level at a time, syncing each parent for durability. */
 async function makeFolders(root: string, path: string): Promise<void> {
-  if (path === root || (await stat(path).catch(missing)) !== undefined) return;
+  if (path === root || (await stat(path).catch(ignoreNotFound)) !== undefined) return;
   await makeFolders(root, dirname(path));
   await mkdir(path, { mode: DIRECTORY_MODE }).catch((error) => {
     if (codeOf(error) !== 'EEXIST') throw error;
@@ -197,7 +209,7 @@ async function linkIfAbsent(from: string, to: string, bytes: Uint8Array): Promis
     return true;
   } catch (error) {
     if (codeOf(error) === 'EEXIST') return false;
-    if (!NO_LINKS.has(codeOf(error))) throw error;
+    if (!NO_HARD_LINK_CODES.has(codeOf(error))) throw error;
   }
   try {
     await writeSynced(to, bytes);

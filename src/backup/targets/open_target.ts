@@ -22,26 +22,26 @@ export async function openTarget(
   text: string,
   { ports, env, create = false }: TargetOptions,
 ): Promise<ArchiveTarget> {
-  const given = text.trim();
-  const [, scheme = ''] = /^([a-z][a-z0-9+.-]+):\/\//i.exec(given) ?? [];
+  const trimmed = text.trim();
+  const [, scheme = ''] = /^([a-z][a-z0-9+.-]+):\/\//i.exec(trimmed) ?? [];
   if (scheme.toLowerCase() === 's3') {
-    const place = s3PlaceOf(given);
+    const location = parseS3Url(trimmed);
     // Imported lazily, because directory targets do not need it.
     const { S3Target } = await import('./s3_target.ts');
-    return new S3Target(place, env, ports);
+    return new S3Target(location, env, ports);
   }
-  if (given === '' || (scheme !== '' && scheme.toLowerCase() !== 'file'))
+  if (trimmed === '' || (scheme !== '' && scheme.toLowerCase() !== 'file'))
     throw new KvError(
       'INVALID_ARGUMENT',
       `${JSON.stringify(text)} is no place for a backup, allowed: a directory, or s3://BUCKET/PREFIX`,
     );
-  const target = new DirectoryTarget(resolve(scheme === '' ? given : fileURLToPath(given)), ports);
+  const target = new DirectoryTarget(resolve(scheme === '' ? trimmed : fileURLToPath(trimmed)), ports);
   if (create) await target.prepare();
   return target;
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-export function s3PlaceOf(text: string): { readonly bucket: string; readonly root: string } {
+export function parseS3Url(text: string): { readonly bucket: string; readonly root: string } {
   const [, bucket = '', path = ''] = /^s3:\/\/([^/]*)\/*(.*)$/i.exec(text) ?? [];
   if (!/^[a-zA-Z0-9][\w.-]{1,62}$/.test(bucket))
     throw new KvError(

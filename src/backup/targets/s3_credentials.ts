@@ -11,13 +11,13 @@ import { readFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { join } from 'node:path';
 import { KvError } from '../../errors.ts';
-import { savedText } from '../../foundation/text_file.ts';
+import { decodeTextFile } from '../../foundation/text_file.ts';
 import type { Clock } from '../../ports.ts';
-import { type Environment, type S3Credentials, variable, withToken } from './credential_types.ts';
+import { type Environment, envValue, makeCredentials, type S3Credentials } from './credential_types.ts';
 import { fromContainer, fromWebIdentity } from './service_credentials.ts';
 
 /** Temporary credentials are refreshed this long before they expire. */
-const RENEW_MS = 5 * 60_000;
+const REFRESH_MARGIN_MS = 5 * 60_000;
 /** How often the credential files are reread to pick up rotated keys. */
 const REREAD_MS = 60_000;
 
@@ -26,7 +26,7 @@ type Settings = ReadonlyMap<string, string>;
 export class CredentialSource {
   readonly #env: Environment;
   readonly #clock: Clock;
-  #known: { readonly credentials: S3Credentials; readonly untilMs: number } | undefined;
+  #cached: { readonly credentials: S3Credentials; readonly untilMs: number } | undefined;
 
   constructor(env: Environment, clock: Clock) {
     this.#env = env;
@@ -36,7 +36,7 @@ export class CredentialSource {
   /** @throws KvError CONFIG_INVALID if no credentials are found. The message says where to set them. */
   async get(signal: AbortSignal): Promise<S3Credentials> {
     const nowMs = this.#clock.wallMs();
-    if (this.#known !== undefined && nowMs < this.#known.untilMs) return this.#known.credentials;
+    if (this.#cached !== undefined && nowMs < this.#cached.untilMs) return this.#cached.credentials;
     const credentials =
       fromVariables(this.#env) ??
       fromFiles(this.#env) ??
@@ -44,8 +44,8 @@ export class CredentialSource {
       (await fromContainer(this.#env, signal));
     if (credentials === undefined) throw noCredentials(this.#env);
     const untilMs =
-      credentials.expiresMs === undefined ? nowMs + REREAD_MS : credentials.expiresMs - RENEW_MS;
-    this.#known = { credentials, untilMs };
+      credentials.expiresMs === undefined ? nowMs + REREAD_MS : credentials.expiresMs - REFRESH_MARGIN_MS;
+    this.#cached = { credentials, untilMs };
     return credentials;
   }
 }
@@ -53,8 +53,8 @@ export class CredentialSource {
 /** Defaults to `us-east-1`. Most non-AWS object stores ignore the region. */
 export function regionOf(env: Environment): string {
   return (
-    variable(env, 'AWS_REGION') ??
-    variable(env, 'AWS_DEFAULT_REGION') ??
+    envValue(env, 'AWS_REGION') ??
+    envValue(env, 'AWS_DEFAULT_REGION') ??
     profileSettings(env).get('region') ??
     'us-east-1'
   );
@@ -66,8 +66,8 @@ export function regionOf(env: Environment): string {
  */
 export function endpointOf(env: Environment): URL | undefined {
   const text =
-    variable(env, 'AWS_ENDPOINT_URL_S3') ??
-    variable(env, 'AWS_ENDPOINT_URL') ??
+    envValue(env, 'AWS_ENDPOINT_URL_S3') ??
+    envValue(env, 'AWS_ENDPOINT_URL') ??
     profileSettings(env).get('endpoint_url');
   if (text === undefined) return undefined;
   const isUrl = /^https?:\/\//i.test(text) && URL.canParse(text);
@@ -79,10 +79,10 @@ export function endpointOf(env: Environment): URL | undefined {
 }
 
 function fromVariables(env: Environment): S3Credentials | undefined {
-  const accessKeyId = variable(env, 'AWS_ACCESS_KEY_ID');
-  const secretAccessKey = variable(env, 'AWS_SECRET_ACCESS_KEY');
+  const accessKeyId = envValue(env, 'AWS_ACCESS_KEY_ID');
+  const secretAccessKey = envValue(env, 'AWS_SECRET_ACCESS_KEY');
   if (accessKeyId === undefined || secretAccessKey === undefined) return undefined;
-  return withToken(accessKeyId, secretAccessKey, variable(env, 'AWS_SESSION_TOKEN'));
+  return makeCredentials(accessKeyId, secretAccessKey, envValue(env, 'AWS_SESSION_TOKEN'));
 }
 
 function fromFiles(env: Environment): S3Credentials | undefined {
@@ -90,17 +90,17 @@ function fromFiles(env: Environment): S3Credentials | undefined {
   const accessKeyId = settings.get('aws_access_key_id');
   const secretAccessKey = settings.get('aws_secret_access_key');
   if (accessKeyId === undefined || secretAccessKey === undefined) return undefined;
-  return withToken(accessKeyId, secretAccessKey, settings.get('aws_session_token'));
+  return makeCredentials(accessKeyId, secretAccessKey, settings.get('aws_session_token'));
 }
 
-const profileOf = (env: Environment): string => variable(env, 'AWS_PROFILE') ?? 'default';
+const profileOf = (env: Environment): string => envValue(env, 'AWS_PROFILE') ?? 'default';
 
 /** Merges the profile's settings from both files. `credentials` overrides `config`. */
 function profileSettings(env: Environment): Settings {
   const profile = profileOf(env);
-  const home = variable(env, 'HOME') ?? homedir();
-  const config = variable(env, 'AWS_CONFIG_FILE') ?? join(home, '.aws', 'config');
-  const credentials = variable(env, 'AWS_SHARED_CREDENTIALS_FILE') ?? join(home, '.aws', 'credentials');
+  const home = envValue(env, 'HOME') ?? homedir();
+  const config = envValue(env, 'AWS_CONFIG_FILE') ?? join(home, '.aws', 'config');
+  const credentials = envValue(env, 'AWS_SHARED_CREDENTIALS_FILE') ?? join(home, '.aws', 'credentials');
   return new Map([
     ...sectionOf(readText(config), [profile, `profile ${profile}`]),
     ...sectionOf(readText(credentials), [profile]),
@@ -110,7 +110,7 @@ function profileSettings(env: Environment): Settings {
 /** Returns undefined if the file is missing or unreadable. */
 function readText(path: string): string | undefined {
   try {
-    return savedText(readFileSync(path));
+    return decodeTextFile(readFileSync(path));
   } catch {
     // Most machines have no such file. If no credentials are found, the later error names the locations.
     return undefined;
@@ -119,13 +119,13 @@ function readText(path: string): string | undefined {
 
 function sectionOf(text: string | undefined, titles: readonly string[]): Settings {
   const settings = new Map<string, string>();
-  let isWanted = false;
+  let inSection = false;
   for (const line of (text ?? '').split(/\r?\n/)) {
     const title = /^\s*\[\s*(.*?)\s*\]/.exec(line)?.[1];
-    if (title !== undefined) isWanted = titles.includes(title.replace(/\s+/g, ' '));
+    if (title !== undefined) inSection = titles.includes(title.replace(/\s+/g, ' '));
     // Indented lines belong to the setting before them.
     const [, name, value] = /^([\w-]+)\s*=\s*(.*?)\s*$/.exec(line) ?? [];
-    if (isWanted && title === undefined && name !== undefined && value)
+    if (inSection && title === undefined && name !== undefined && value)
       settings.set(name.toLowerCase(), value);
   }
   return settings;

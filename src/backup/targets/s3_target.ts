@@ -12,20 +12,20 @@ import { isError, KvError } from '../../errors.ts';
 import type { Ports, TimerHandle } from '../../ports.ts';
 import type { ArchiveObject, ArchiveTarget, ObjectRange } from '../archive/archive_target.ts';
 import type { Environment } from './credential_types.ts';
-import { errorOf, parseListing } from './s3_answers.ts';
 import { CredentialSource, endpointOf, regionOf } from './s3_credentials.ts';
+import { parseListing, s3Error } from './s3_responses.ts';
 
 const MAX_ATTEMPTS = 7;
-const FIRST_PAUSE_MS = 100;
-const MAX_PAUSE_MS = 5_000;
+const BASE_BACKOFF_MS = 100;
+const MAX_BACKOFF_MS = 5_000;
 /** The base timeout of one attempt. The transfer time at 2 Mbit/s is added to it. */
-const ATTEMPT_MS = 30_000;
+const ATTEMPT_TIMEOUT_MS = 30_000;
 const SLOWEST_BYTES_PER_MS = 250;
 const LIST_BYTES = 1024 * 1024;
 /** Statuses of a conditional PUT when the object exists or is being written concurrently. */
-const ALREADY_THERE: ReadonlySet<number> = new Set([409, 412]);
+const CONFLICT_STATUSES: ReadonlySet<number> = new Set([409, 412]);
 
-export interface S3Place {
+export interface S3Location {
   readonly bucket: string;
   /** The prefix of all object names. Either empty or ending with a slash. */
   readonly root: string;
@@ -44,19 +44,19 @@ interface S3Request {
   readonly accepted?: ReadonlySet<number>;
 }
 
-interface S3Answer {
+interface S3Response {
   readonly status: number;
   readonly bytes: Uint8Array;
   /** True if the request was retried, so an earlier attempt may have taken effect. */
   readonly isRepeated: boolean;
 }
 
-const MISSING: ReadonlySet<number> = new Set([404]);
-const BEYOND_END: ReadonlySet<number> = new Set([404, 416]);
+const NOT_FOUND_STATUSES: ReadonlySet<number> = new Set([404]);
+const RANGE_MISS_STATUSES: ReadonlySet<number> = new Set([404, 416]);
 
 export class S3Target implements ArchiveTarget {
   readonly shownName: string;
-  readonly #place: S3Place;
+  readonly #location: S3Location;
   readonly #region: string;
   readonly #base: string;
   readonly #credentials: CredentialSource;
@@ -64,25 +64,25 @@ export class S3Target implements ArchiveTarget {
   readonly #closing = new AbortController();
 
   /** @throws KvError CONFIG_INVALID */
-  constructor(place: S3Place, env: Environment, ports: Ports) {
-    const { bucket, root } = place;
-    this.#place = place;
+  constructor(location: S3Location, env: Environment, ports: Ports) {
+    const { bucket, root } = location;
+    this.#location = location;
     this.#region = regionOf(env);
-    this.#base = baseOf(bucket, this.#region, endpointOf(env));
+    this.#base = bucketUrl(bucket, this.#region, endpointOf(env));
     this.#credentials = new CredentialSource(env, ports.clock);
     this.#ports = ports;
     this.shownName = `s3://${bucket}/${root}`;
   }
 
   async *list(prefix: string): AsyncGenerator<ArchiveObject, void, undefined> {
-    const { root } = this.#place;
+    const { root } = this.#location;
     for (let next: string | undefined = ''; next !== undefined; ) {
       const query = {
         'list-type': '2',
         prefix: `${root}${prefix}`,
         ...(next !== '' && { 'continuation-token': next }),
       };
-      const { bytes } = await this.#ask({ method: 'GET', query, expectedBytes: LIST_BYTES });
+      const { bytes } = await this.#requestWithRetry({ method: 'GET', query, expectedBytes: LIST_BYTES });
       const page = parseListing(Buffer.from(bytes).toString(), root);
       yield* page.objects;
       next = page.next;
@@ -93,9 +93,15 @@ export class S3Target implements ArchiveTarget {
     const headers =
       range === undefined ? {} : { range: `bytes=${range.offset}-${range.offset + range.length - 1}` };
     const expectedBytes = range?.length ?? 64 * 1024 * 1024;
-    const accepted = range === undefined ? MISSING : BEYOND_END;
-    const { status, bytes } = await this.#ask({ method: 'GET', name, headers, expectedBytes, accepted });
-    if (status === 404) return this.#missing(name, bytes);
+    const accepted = range === undefined ? NOT_FOUND_STATUSES : RANGE_MISS_STATUSES;
+    const { status, bytes } = await this.#requestWithRetry({
+      method: 'GET',
+      name,
+      headers,
+      expectedBytes,
+      accepted,
+    });
+    if (status === 404) return this.#throwIfNoBucket(name, bytes);
     if (status === 416) return new Uint8Array(0);
     // A store without range support returns the whole object.
     if (range !== undefined && status === 200)
@@ -104,14 +110,14 @@ export class S3Target implements ArchiveTarget {
   }
 
   async put(name: string, bytes: Uint8Array): Promise<void> {
-    await this.#ask({ method: 'PUT', name, body: bytes, expectedBytes: 0 });
+    await this.#requestWithRetry({ method: 'PUT', name, body: bytes, expectedBytes: 0 });
   }
 
   async putIfAbsent(name: string, bytes: Uint8Array): Promise<boolean> {
     const headers = { 'if-none-match': '*' };
-    const request = { method: 'PUT', name, headers, body: bytes, accepted: ALREADY_THERE } as const;
-    const { status, isRepeated } = await this.#ask({ ...request, expectedBytes: 0 });
-    if (!ALREADY_THERE.has(status)) return true;
+    const request = { method: 'PUT', name, headers, body: bytes, accepted: CONFLICT_STATUSES } as const;
+    const { status, isRepeated } = await this.#requestWithRetry({ ...request, expectedBytes: 0 });
+    if (!CONFLICT_STATUSES.has(status)) return true;
     if (!isRepeated) return false;
     // An earlier attempt whose response was lost may have created the object.
     const found = await this.get(name);
@@ -119,20 +125,20 @@ export class S3Target implements ArchiveTarget {
   }
 
   async delete(name: string): Promise<void> {
-    await this.#ask({ method: 'DELETE', name, expectedBytes: 0, accepted: MISSING });
+    await this.#requestWithRetry({ method: 'DELETE', name, expectedBytes: 0, accepted: NOT_FOUND_STATUSES });
   }
 
   close(): void {
     this.#closing.abort();
   }
 
-  #missing(name: string, bytes: Uint8Array): undefined {
+  #throwIfNoBucket(name: string, bytes: Uint8Array): undefined {
     const xml = Buffer.from(bytes).toString();
-    if (xml.includes('NoSuchBucket')) throw errorOf(`${this.shownName}${name}`, 404, xml, this.#region);
+    if (xml.includes('NoSuchBucket')) throw s3Error(`${this.shownName}${name}`, 404, xml, this.#region);
     return undefined;
   }
 
-  async #ask(request: S3Request): Promise<S3Answer> {
+  async #requestWithRetry(request: S3Request): Promise<S3Response> {
     const what = `${this.shownName}${request.name ?? ''}`;
     for (let attempt = 1; ; attempt++) {
       let problem: KvError;
@@ -140,14 +146,14 @@ export class S3Target implements ArchiveTarget {
         const { status, bytes } = await this.#attempt(request);
         if ((status >= 200 && status < 300) || request.accepted?.has(status) === true)
           return { status, bytes, isRepeated: attempt > 1 };
-        problem = errorOf(what, status, Buffer.from(bytes).toString(), this.#region);
+        problem = s3Error(what, status, Buffer.from(bytes).toString(), this.#region);
       } catch (error) {
         if (this.#closing.signal.aborted) throw new KvError('CANCELLED', `${this.shownName} is closed`);
         if (error instanceof KvError) throw error;
         problem = new KvError('UNAVAILABLE', `${what}: ${reasonOf(error)}`, { cause: error });
       }
       if (problem.code !== 'UNAVAILABLE' || attempt === MAX_ATTEMPTS) throw problem;
-      const pauseMs = Math.min(MAX_PAUSE_MS, FIRST_PAUSE_MS * 2 ** attempt);
+      const pauseMs = Math.min(MAX_BACKOFF_MS, BASE_BACKOFF_MS * 2 ** attempt);
       await this.#pause(pauseMs * (0.5 + this.#ports.random.next() / 2));
     }
   }
@@ -156,17 +162,17 @@ export class S3Target implements ArchiveTarget {
     readonly status: number;
     readonly bytes: Uint8Array;
   }> {
-    const ending = new AbortController();
-    const stop = (): void => ending.abort(new Error('no answer in time'));
-    const { signal } = ending;
+    const controller = new AbortController();
+    const stop = (): void => controller.abort(new Error('no answer in time'));
+    const { signal } = controller;
     // Avoid `AbortSignal.any`, which would leak memory per request for the lifetime of this target.
     this.#closing.signal.addEventListener('abort', stop);
     if (this.#closing.signal.aborted) stop();
     const sizeBytes = expectedBytes + (body?.length ?? 0);
-    const timer = this.#ports.timers.after(ATTEMPT_MS + sizeBytes / SLOWEST_BYTES_PER_MS, stop);
+    const timer = this.#ports.timers.after(ATTEMPT_TIMEOUT_MS + sizeBytes / SLOWEST_BYTES_PER_MS, stop);
     try {
       const credentials = await this.#credentials.get(signal);
-      const url = new URL(name === undefined ? this.#base : `${this.#base}${this.#place.root}${name}`);
+      const url = new URL(name === undefined ? this.#base : `${this.#base}${this.#location.root}${name}`);
       for (const [key, value] of Object.entries(query ?? {})) url.searchParams.set(key, value);
       const sha256 = createHash('sha256')
         .update(body ?? '')
@@ -177,11 +183,11 @@ export class S3Target implements ArchiveTarget {
         datetime: new Date(this.#ports.clock.wallMs()).toISOString().replace(/[:-]|\.\d{3}/g, ''),
       });
       const signed = await signer.sign();
-      const answer = await fetch(signed.url, {
+      const response = await fetch(signed.url, {
         ...{ method, headers: signed.headers, signal, redirect: 'manual' },
         ...(body !== undefined && { body }),
       });
-      return { status: answer.status, bytes: new Uint8Array(await answer.arrayBuffer()) };
+      return { status: response.status, bytes: new Uint8Array(await response.arrayBuffer()) };
     } finally {
       timer.cancel();
       this.#closing.signal.removeEventListener('abort', stop);
@@ -205,7 +211,7 @@ export class S3Target implements ArchiveTarget {
  * Uses path-style URLs for custom endpoints, and for bucket names with dots, which the TLS certificate does
  * not cover.
  */
-function baseOf(bucket: string, region: string, endpoint: URL | undefined): string {
+function bucketUrl(bucket: string, region: string, endpoint: URL | undefined): string {
   if (endpoint !== undefined) return `${endpoint.toString().replace(/\/+$/, '')}/${bucket}/`;
   const host = `s3.${region}.amazonaws.com${region.startsWith('cn-') ? '.cn' : ''}`;
   return bucket.includes('.') ? `https://${host}/${bucket}/` : `https://${bucket}.${host}/`;

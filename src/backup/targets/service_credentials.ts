@@ -7,9 +7,9 @@
 import { readFileSync } from 'node:fs';
 import * as z from 'zod';
 import { KvError, messageOf } from '../../errors.ts';
-import { savedText } from '../../foundation/text_file.ts';
-import { type Environment, type S3Credentials, variable, withToken } from './credential_types.ts';
-import { textIn } from './s3_answers.ts';
+import { decodeTextFile } from '../../foundation/text_file.ts';
+import { type Environment, envValue, makeCredentials, type S3Credentials } from './credential_types.ts';
+import { elementText } from './s3_responses.ts';
 
 const schema = z.object({
   AccessKeyId: z.string(),
@@ -26,18 +26,18 @@ export async function fromContainer(
   env: Environment,
   signal: AbortSignal,
 ): Promise<S3Credentials | undefined> {
-  const address = variable(env, 'AWS_CONTAINER_CREDENTIALS_FULL_URI');
+  const address = envValue(env, 'AWS_CONTAINER_CREDENTIALS_FULL_URI');
   if (address === undefined) return undefined;
-  return asked('AWS_CONTAINER_CREDENTIALS_FULL_URI', async () => {
-    const tokenFile = variable(env, 'AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE');
+  return fetchCredentials('AWS_CONTAINER_CREDENTIALS_FULL_URI', async () => {
+    const tokenFile = envValue(env, 'AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE');
     const token =
       tokenFile === undefined
-        ? variable(env, 'AWS_CONTAINER_AUTHORIZATION_TOKEN')
-        : savedText(readFileSync(tokenFile)).trim();
+        ? envValue(env, 'AWS_CONTAINER_AUTHORIZATION_TOKEN')
+        : decodeTextFile(readFileSync(tokenFile)).trim();
     const headers: Record<string, string> = token === undefined ? {} : { authorization: token };
-    const answer = await fetch(address, { headers, signal, redirect: 'error' });
-    if (!answer.ok) throw new Error(`it answered ${answer.status}`);
-    return answer.json();
+    const response = await fetch(address, { headers, signal, redirect: 'error' });
+    if (!response.ok) throw new Error(`it answered ${response.status}`);
+    return response.json();
   });
 }
 
@@ -50,37 +50,38 @@ export async function fromWebIdentity(
   region: string,
   signal: AbortSignal,
 ): Promise<S3Credentials | undefined> {
-  const [tokenFile, role] = [variable(env, 'AWS_WEB_IDENTITY_TOKEN_FILE'), variable(env, 'AWS_ROLE_ARN')];
+  const [tokenFile, role] = [envValue(env, 'AWS_WEB_IDENTITY_TOKEN_FILE'), envValue(env, 'AWS_ROLE_ARN')];
   if (tokenFile === undefined || role === undefined) return undefined;
-  return asked(`the role ${role}`, async () => {
+  return fetchCredentials(`the role ${role}`, async () => {
     const body = new URLSearchParams({
       ...{ Action: 'AssumeRoleWithWebIdentity', Version: '2011-06-15', RoleArn: role },
-      RoleSessionName: variable(env, 'AWS_ROLE_SESSION_NAME') ?? 'kvorum-backup',
-      WebIdentityToken: savedText(readFileSync(tokenFile)).trim(),
+      RoleSessionName: envValue(env, 'AWS_ROLE_SESSION_NAME') ?? 'kvorum-backup',
+      WebIdentityToken: decodeTextFile(readFileSync(tokenFile)).trim(),
     });
-    const address = variable(env, 'AWS_ENDPOINT_URL_STS') ?? `https://sts.${region}.amazonaws.com/`;
-    const answer = await fetch(address, { method: 'POST', body, signal, redirect: 'error' });
-    const xml = await answer.text();
-    if (!answer.ok) throw new Error(`it answered ${answer.status} ${textIn(xml, 'Code') ?? ''}`.trim());
+    const address = envValue(env, 'AWS_ENDPOINT_URL_STS') ?? `https://sts.${region}.amazonaws.com/`;
+    const response = await fetch(address, { method: 'POST', body, signal, redirect: 'error' });
+    const xml = await response.text();
+    if (!response.ok)
+      throw new Error(`it answered ${response.status} ${elementText(xml, 'Code') ?? ''}`.trim());
     return {
-      AccessKeyId: textIn(xml, 'AccessKeyId'),
-      SecretAccessKey: textIn(xml, 'SecretAccessKey'),
-      Token: textIn(xml, 'SessionToken'),
-      Expiration: textIn(xml, 'Expiration'),
+      AccessKeyId: elementText(xml, 'AccessKeyId'),
+      SecretAccessKey: elementText(xml, 'SecretAccessKey'),
+      Token: elementText(xml, 'SessionToken'),
+      Expiration: elementText(xml, 'Expiration'),
     };
   });
 }
 
-async function asked(what: string, ask: () => Promise<unknown>): Promise<S3Credentials> {
+async function fetchCredentials(source: string, request: () => Promise<unknown>): Promise<S3Credentials> {
   try {
-    const given = schema.parse(await ask());
-    const expiresMs = Date.parse(given.Expiration ?? '');
+    const parsed = schema.parse(await request());
+    const expiresMs = Date.parse(parsed.Expiration ?? '');
     return {
-      ...withToken(given.AccessKeyId, given.SecretAccessKey, given.Token),
+      ...makeCredentials(parsed.AccessKeyId, parsed.SecretAccessKey, parsed.Token),
       expiresMs: Number.isNaN(expiresMs) ? undefined : expiresMs,
     };
   } catch (cause) {
     const why = cause instanceof z.ZodError ? 'the answer holds none' : messageOf(cause);
-    throw new KvError('UNAVAILABLE', `no credentials for the object store from ${what}: ${why}`);
+    throw new KvError('UNAVAILABLE', `no credentials for the object store from ${source}: ${why}`);
   }
 }

@@ -7,14 +7,14 @@
 import { readFileSync } from 'node:fs';
 import type { Command } from 'commander';
 import type { ChainedRecord } from '../../audit/chain.ts';
-import type { Place, VerifyResult } from '../../audit/verify_log.ts';
+import type { RecordPosition, VerifyResult } from '../../audit/verify_log.ts';
 import { KvError, messageOf } from '../../errors.ts';
-import { millisecondsOf } from '../../foundation/durations.ts';
+import { parseDurationMs } from '../../foundation/durations.ts';
 import { DiskError } from '../../storage/disk/disk.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { fail, print, printJson } from '../terminal/output.ts';
 
-const EXIT_UNSOUND = 1;
+const EXIT_VERIFY_FAILED = 1;
 const EXIT_UNREADABLE = 2;
 
 const collect = (value: string, before: readonly string[]): readonly string[] => [...before, value];
@@ -53,10 +53,10 @@ export function addAuditCommands(program: Command): void {
       try {
         const result = await verify(directory, flags);
         if (isJson()) printJson(result);
-        else print(verdictOf(result, flags.key.length > 0));
-        if (!result.sound) process.exitCode = EXIT_UNSOUND;
+        else print(formatVerdict(result, flags.key.length > 0));
+        if (!result.sound) process.exitCode = EXIT_VERIFY_FAILED;
       } catch (error) {
-        fail(readable(error), isJson());
+        fail(toUserError(error), isJson());
         process.exitCode = EXIT_UNREADABLE;
       }
     });
@@ -74,7 +74,7 @@ export function addAuditCommands(program: Command): void {
         import('../../audit/chain.ts'),
       ]);
       const head = await readHead(new NodeDisk(), directory).catch((error) =>
-        Promise.reject(readable(error)),
+        Promise.reject(toUserError(error)),
       );
       if (isJson()) printJson(head);
       else print(headText(head));
@@ -89,7 +89,7 @@ export function addAuditCommands(program: Command): void {
     .option('--operation <name>', 'only these: put, login, ...')
     .option('--denied', 'only what was denied')
     .action(async (directory: string, { user, since, operation, denied }: ShowFlags) => {
-      const [{ recordsOf, recordText }, { NodeDisk }] = await Promise.all([
+      const [{ readRecords, recordText }, { NodeDisk }] = await Promise.all([
         import('./audit_records.ts'),
         import('../../storage/disk/node_disk.ts'),
       ]);
@@ -97,16 +97,16 @@ export function addAuditCommands(program: Command): void {
       const name = user ?? program.opts<GlobalOptions>().user;
       const filter = {
         user: name,
-        sinceMs: since === undefined ? undefined : timeOf(since),
+        sinceMs: since === undefined ? undefined : parseSince(since),
         operation,
         denied,
       };
       try {
-        for await (const record of recordsOf(new NodeDisk(), directory, filter))
+        for await (const record of readRecords(new NodeDisk(), directory, filter))
           if (isJson()) print(record.line);
           else print(recordText(record.fields));
       } catch (error) {
-        throw readable(error);
+        throw toUserError(error);
       }
     });
 }
@@ -118,7 +118,7 @@ async function verify(directory: string, flags: VerifyFlags): Promise<VerifyResu
     import('../../storage/disk/node_disk.ts'),
   ]);
   const keys = flags.key.map((file) => new HeadVerifier(readKey(file), file));
-  return verifyLog(new NodeDisk(), directory, { keys, heads: flags.head.map(headOf) });
+  return verifyLog(new NodeDisk(), directory, { keys, heads: flags.head.map(parseHead) });
 }
 
 function readKey(file: string): Buffer {
@@ -129,7 +129,7 @@ function readKey(file: string): Buffer {
   }
 }
 
-function headOf(text: string): ChainedRecord {
+function parseHead(text: string): ChainedRecord {
   const [, hash, sequence] = /^([0-9a-f]{64}):(\d{1,15})$/.exec(text) ?? [];
   if (hash === undefined)
     throw new KvError('INVALID_ARGUMENT', `--head is ${JSON.stringify(text)}, allowed: HASH:SEQUENCE`);
@@ -137,29 +137,32 @@ function headOf(text: string): ChainedRecord {
 }
 
 /** Parses `--since`: either a date or a duration before now. */
-function timeOf(text: string): number {
+function parseSince(text: string): number {
   const moment = /^\d{4}-\d\d-\d\d/.test(text) ? Date.parse(text) : Number.NaN;
-  return Number.isNaN(moment) ? Date.now() - millisecondsOf('--since', text) : moment;
+  return Number.isNaN(moment) ? Date.now() - parseDurationMs('--since', text) : moment;
 }
 
-function verdictOf(result: VerifyResult, isKeyGiven: boolean): string {
+function formatVerdict(result: VerifyResult, isKeyGiven: boolean): string {
   const { sound, records, stretches, problems, problemCount, signedUpTo, endsWithStop } = result;
   const lines = problems.map(({ file, line, message }) => `${file}:${line}: ${message}`);
   if (problemCount > problems.length) lines.push(`and ${problemCount - problems.length} more problems`);
   lines.push(
     sound ? `sound: ${records} records` : `NOT SOUND: ${problemCount} problems in ${records} records`,
   );
-  for (const { from, to } of stretches) lines.push(`  unbroken from ${placeText(from)} to ${placeText(to)}`);
+  for (const { from, to } of stretches)
+    lines.push(`  unbroken from ${positionText(from)} to ${positionText(to)}`);
   if (isKeyGiven)
-    lines.push(signedUpTo === undefined ? '  nothing is signed' : `  signed up to ${placeText(signedUpTo)}`);
+    lines.push(
+      signedUpTo === undefined ? '  nothing is signed' : `  signed up to ${positionText(signedUpTo)}`,
+    );
   if (!endsWithStop) lines.push('  no stop at the end: the node runs or has crashed, or the end was cut off');
   if (result.head !== undefined) lines.push(`  head ${result.head}`);
   return lines.join('\n');
 }
 
-const placeText = ({ sequence, time }: Place): string => `record ${sequence} (${time})`;
+const positionText = ({ sequence, time }: RecordPosition): string => `record ${sequence} (${time})`;
 
-function readable(error: unknown): unknown {
+function toUserError(error: unknown): unknown {
   if (!(error instanceof DiskError)) return error;
   return new KvError(error.code === 'NOT_FOUND' ? 'NOT_FOUND' : 'INVALID_ARGUMENT', error.message, {
     cause: error,

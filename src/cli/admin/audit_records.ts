@@ -24,7 +24,7 @@ export interface RecordFilter {
 }
 
 /** Yields the matching records. Skips malformed lines, which `kvorum audit verify` reports. */
-export async function* recordsOf(
+export async function* readRecords(
   disk: Disk,
   directory: string,
   filter: RecordFilter,
@@ -32,7 +32,8 @@ export async function* recordsOf(
   for await (const lines of logLines(disk, directory)) {
     for (const line of lines) {
       const fields = fieldsOf(line);
-      if (fields !== undefined && isWanted(fields, filter)) yield { line: line.bytes.toString(), fields };
+      if (fields !== undefined && matchesFilter(fields, filter))
+        yield { line: line.bytes.toString(), fields };
     }
   }
 }
@@ -48,7 +49,7 @@ function fieldsOf({ bytes, isWhole }: LogLine): Fields | undefined {
   }
 }
 
-function isWanted(fields: Fields, { user, sinceMs, operation, denied }: RecordFilter): boolean {
+function matchesFilter(fields: Fields, { user, sinceMs, operation, denied }: RecordFilter): boolean {
   return (
     (user === undefined || fields.user === user) &&
     (operation === undefined || fields.operation === operation) &&
@@ -60,7 +61,7 @@ function isWanted(fields: Fields, { user, sinceMs, operation, denied }: RecordFi
 /**
  * Fields left out of the trailing `name=value` list, because they have their own column or are not displayed.
  */
-const PLACED: readonly string[] = [
+const FIXED_FIELDS: readonly string[] = [
   'sequence',
   'time',
   'event',
@@ -82,17 +83,18 @@ export function recordText(fields: Fields): string {
   const { time, event, user, door, address, operation, keys, ranges, result } = fields;
   const parts = [String(time)];
   if (event === 'call') {
-    parts.push(user === undefined ? '-' : String(user), [door ?? '-', address].filter(isGiven).join(' '));
+    parts.push(user === undefined ? '-' : String(user), [door ?? '-', address].filter(isDefined).join(' '));
     parts.push([operation, ...listOf(keys), ...listOf(ranges).map(rangeText)].join(' '), String(result));
-  } else parts.push(`[${[event, operation].filter(isGiven).join(' ')}]`);
-  const others = Object.entries(fields).filter(([name]) => !PLACED.includes(name));
-  parts.push(others.map(([name, value]) => `${name}=${shown(value)}`).join(' '));
+  } else parts.push(`[${[event, operation].filter(isDefined).join(' ')}]`);
+  const others = Object.entries(fields).filter(([name]) => !FIXED_FIELDS.includes(name));
+  parts.push(others.map(([name, value]) => `${name}=${formatValue(value)}`).join(' '));
   return parts.join('  ').trimEnd();
 }
 
-const isGiven = (value: unknown): boolean => value !== undefined;
+const isDefined = (value: unknown): boolean => value !== undefined;
 const listOf = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : []);
-const shown = (value: unknown): string => (typeof value === 'object' ? JSON.stringify(value) : String(value));
+const formatValue = (value: unknown): string =>
+  typeof value === 'object' ? JSON.stringify(value) : String(value);
 
 function rangeText(range: unknown): string {
   const { from, to }: { readonly from?: unknown; readonly to?: unknown } = Object(range);

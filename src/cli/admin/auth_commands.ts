@@ -4,8 +4,16 @@ import type { GrantKeys, RoleGrant } from '../../client/types/auth_types.ts';
 import { KvError } from '../../errors.ts';
 import { ACTIONS, type AdminAction, parseAction } from '../../wire/commands/actions.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
-import { askPassword, canAsk } from '../terminal/ask_password.ts';
-import { keyOf, otherVerbs, print, printJson, shown, shownKey, table } from '../terminal/output.ts';
+import { askPassword, canPrompt } from '../terminal/ask_password.ts';
+import {
+  deleteAliases,
+  displayBytes,
+  displayKey,
+  parseKeyArgument,
+  print,
+  printJson,
+  table,
+} from '../terminal/output.ts';
 import { firstLineOfInput } from '../terminal/standard_input.ts';
 
 interface PasswordFlags {
@@ -21,23 +29,23 @@ interface KeyFlags {
 interface GrantFlags extends KeyFlags {
   readonly action?: string;
 }
-const KINDS = ['read', 'write', 'readwrite'] as const;
+const PERMISSIONS = ['read', 'write', 'readwrite'] as const;
 
 export function addAuthCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
-  const done = (what: string): void => {
+  const reportSuccess = (what: string): void => {
     if (globals().json) printJson({ ok: true });
     else print(what);
   };
-  addAuth(program, globals, done);
-  addUser(program, globals, done);
-  addRole(program, globals, done);
+  addAuth(program, globals, reportSuccess);
+  addUser(program, globals, reportSuccess);
+  addRole(program, globals, reportSuccess);
 }
 
 type Globals = () => GlobalOptions;
-type Done = (what: string) => void;
+type ReportSuccess = (what: string) => void;
 
-function addAuth(program: Command, globals: Globals, done: Done): void {
+function addAuth(program: Command, globals: Globals, reportSuccess: ReportSuccess): void {
   const auth = program.command('auth').description('enforce rights, or stop enforcing them');
   auth
     .command('enable')
@@ -45,7 +53,7 @@ function addAuth(program: Command, globals: Globals, done: Done): void {
     .action(() =>
       withStore(globals(), async (store) => {
         await store.auth.enable();
-        done('rights are enforced');
+        reportSuccess('rights are enforced');
       }),
     );
   auth
@@ -54,7 +62,7 @@ function addAuth(program: Command, globals: Globals, done: Done): void {
     .action(() =>
       withStore(globals(), async (store) => {
         await store.auth.disable();
-        done('rights are not enforced');
+        reportSuccess('rights are not enforced');
       }),
     );
   auth
@@ -73,30 +81,30 @@ function addAuth(program: Command, globals: Globals, done: Done): void {
   );
 }
 
-function addUser(program: Command, globals: Globals, done: Done): void {
+function addUser(program: Command, globals: Globals, reportSuccess: ReportSuccess): void {
   const user = program.command('user').description('users, their passwords and roles');
-  withPassword(user.command('add').description('add a user').argument('<name>')).action(
+  withPasswordOptions(user.command('add').description('add a user').argument('<name>')).action(
     async (name: string, flags: PasswordFlags) => {
       const password = await passwordOf(flags);
       await withStore(globals(), (store) => store.auth.addUser(name, password));
-      done(`added user ${name}`);
+      reportSuccess(`added user ${name}`);
     },
   );
-  withPassword(user.command('passwd').description('give a user another password').argument('<name>')).action(
-    async (name: string, flags: PasswordFlags) => {
-      const password = await passwordOf(flags);
-      await withStore(globals(), (store) => store.auth.changePassword(name, password));
-      done(`user ${name} has another password`);
-    },
-  );
+  withPasswordOptions(
+    user.command('passwd').description('give a user another password').argument('<name>'),
+  ).action(async (name: string, flags: PasswordFlags) => {
+    const password = await passwordOf(flags);
+    await withStore(globals(), (store) => store.auth.changePassword(name, password));
+    reportSuccess(`user ${name} has another password`);
+  });
   user
     .command('delete')
-    .aliases(otherVerbs('delete'))
+    .aliases(deleteAliases('delete'))
     .argument('<name>')
     .action((name: string) =>
       withStore(globals(), async (store) => {
         await store.auth.deleteUser(name);
-        done(`deleted user ${name}`);
+        reportSuccess(`deleted user ${name}`);
       }),
     );
   user
@@ -106,7 +114,7 @@ function addUser(program: Command, globals: Globals, done: Done): void {
     .action((name: string, role: string) =>
       withStore(globals(), async (store) => {
         await store.auth.grantRole(name, role);
-        done(`user ${name} has the role ${role}`);
+        reportSuccess(`user ${name} has the role ${role}`);
       }),
     );
   user
@@ -116,7 +124,7 @@ function addUser(program: Command, globals: Globals, done: Done): void {
     .action((name: string, role: string) =>
       withStore(globals(), async (store) => {
         await store.auth.revokeRole(name, role);
-        done(`user ${name} has the role ${role} no more`);
+        reportSuccess(`user ${name} has the role ${role} no more`);
       }),
     );
   user
@@ -143,7 +151,7 @@ function addUser(program: Command, globals: Globals, done: Done): void {
   );
 }
 
-function addRole(program: Command, globals: Globals, done: Done): void {
+function addRole(program: Command, globals: Globals, reportSuccess: ReportSuccess): void {
   const role = program.command('role').description('roles, and what they allow');
   role
     .command('add')
@@ -151,20 +159,20 @@ function addRole(program: Command, globals: Globals, done: Done): void {
     .action((name: string) =>
       withStore(globals(), async (store) => {
         await store.auth.addRole(name);
-        done(`added role ${name}`);
+        reportSuccess(`added role ${name}`);
       }),
     );
   role
     .command('delete')
-    .aliases(otherVerbs('delete'))
+    .aliases(deleteAliases('delete'))
     .argument('<name>')
     .action((name: string) =>
       withStore(globals(), async (store) => {
         await store.auth.deleteRole(name);
-        done(`deleted role ${name}`);
+        reportSuccess(`deleted role ${name}`);
       }),
     );
-  withGrants(role.command('grant').description(`allow ${KINDS.join(', ')} of keys, or actions`))
+  withGrantOptions(role.command('grant').description(`allow ${PERMISSIONS.join(', ')} of keys, or actions`))
     .argument('<role>')
     .argument('[permission]')
     .argument('[key]')
@@ -173,21 +181,22 @@ function addRole(program: Command, globals: Globals, done: Done): void {
         if (flags.action !== undefined) {
           const actions = actionsOf(flags.action, [permission, key]);
           for (const action of actions) await store.auth.grantAction(name, action);
-          done(`role ${name} allows ${actions.join(', ')}`);
+          reportSuccess(`role ${name} allows ${actions.join(', ')}`);
           return;
         }
-        if (permission === undefined || key === undefined) throw nothingNamed('a permission and a key');
-        const kind = KINDS.find((one) => one === permission);
+        if (permission === undefined || key === undefined)
+          throw missingArgumentError('a permission and a key');
+        const kind = PERMISSIONS.find((one) => one === permission);
         if (kind === undefined)
           throw new KvError(
             'INVALID_ARGUMENT',
-            `the permission is ${JSON.stringify(permission)}, allowed: ${KINDS.join(', ')}`,
+            `the permission is ${JSON.stringify(permission)}, allowed: ${PERMISSIONS.join(', ')}`,
           );
         await store.auth.grant(name, kind, keysOf(key, flags));
-        done(`role ${name} allows ${kind} there`);
+        reportSuccess(`role ${name} allows ${kind} there`);
       }),
     );
-  withGrants(
+  withGrantOptions(
     role.command('revoke').description('take back what was granted on the very same keys, or actions'),
   )
     .argument('<role>')
@@ -197,12 +206,12 @@ function addRole(program: Command, globals: Globals, done: Done): void {
         if (flags.action !== undefined) {
           const actions = actionsOf(flags.action, [key]);
           for (const action of actions) await store.auth.revokeAction(name, action);
-          done(`role ${name} allows ${actions.join(', ')} no more`);
+          reportSuccess(`role ${name} allows ${actions.join(', ')} no more`);
           return;
         }
-        if (key === undefined) throw nothingNamed('a key');
+        if (key === undefined) throw missingArgumentError('a key');
         await store.auth.revoke(name, keysOf(key, flags));
-        done(`role ${name} allows nothing there`);
+        reportSuccess(`role ${name} allows nothing there`);
       }),
     );
   role
@@ -235,14 +244,14 @@ function addRole(program: Command, globals: Globals, done: Done): void {
   );
 }
 
-function withPassword(command: Command): Command {
+function withPasswordOptions(command: Command): Command {
   return command
     .option('--password <password>', 'others on this machine may see it: rather use --password-stdin')
     .option('--password-stdin', 'the first line of standard input')
     .option('--no-password', 'the user cannot authenticate with a password');
 }
 
-function withGrants(command: Command): Command {
+function withGrantOptions(command: Command): Command {
   return command
     .option('--action <names>', `in place of keys, parts of the administration: ${ACTIONS.join(', ')}`)
     .option('--prefix', 'all keys that begin with <key>')
@@ -260,7 +269,7 @@ function actionsOf(names: string, others: readonly (string | undefined)[]): Admi
   return names.split(',').map((name) => parseAction(name.trim()));
 }
 
-function nothingNamed(what: string): KvError {
+function missingArgumentError(what: string): KvError {
   return new KvError('INVALID_ARGUMENT', `name ${what}, or --action`);
 }
 
@@ -268,7 +277,7 @@ async function passwordOf(flags: PasswordFlags): Promise<string | undefined> {
   if (flags.passwordStdin === true) return firstLineOfInput();
   if (typeof flags.password === 'string') return flags.password;
   if (flags.password === false) return undefined;
-  if (canAsk()) return newPassword();
+  if (canPrompt()) return newPassword();
   throw new KvError('INVALID_ARGUMENT', 'which password? --password-stdin, --password or --no-password');
 }
 
@@ -280,18 +289,18 @@ async function newPassword(): Promise<string> {
 }
 
 function keysOf(key: string, flags: KeyFlags): GrantKeys {
-  const first = keyOf(key);
+  const first = parseKeyArgument(key);
   if (flags.prefix === true) return { prefix: first };
-  if (flags.to !== undefined) return { start: first, end: keyOf(flags.to) };
+  if (flags.to !== undefined) return { start: first, end: parseKeyArgument(flags.to) };
   return flags.fromKey === true ? { start: first } : { key: first };
 }
 
 function grantJson({ permission, key, end }: RoleGrant): Record<string, unknown> {
-  return { permission, key: shown(key), ...(end !== undefined && { end: shown(end) }) };
+  return { permission, key: displayBytes(key), ...(end !== undefined && { end: displayBytes(end) }) };
 }
 
 function rangeText({ key, end }: RoleGrant): string {
-  const from = shownKey(key);
+  const from = displayKey(key);
   if (end === undefined) return from;
-  return end.length === 0 ? `${from} and all after it` : `${from} to ${shownKey(end)}`;
+  return end.length === 0 ? `${from} and all after it` : `${from} to ${displayKey(end)}`;
 }

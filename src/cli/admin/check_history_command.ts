@@ -69,7 +69,7 @@ async function check(file: string, flags: Flags, json: boolean): Promise<CheckRe
     import('../../history/linearizability.ts'),
     import('../../history/model/history.ts'),
     import('../../history/report.ts'),
-    import('../../history/picture.ts'),
+    import('../../history/html_diagram.ts'),
     import('../../history/model/models.ts'),
   ]);
   if (flags.model !== undefined && !MODEL_NAMES.includes(flags.model))

@@ -1,12 +1,12 @@
 /** `kvorum status`, `member ...` and `move-leader`: inspect and reconfigure a cluster. */
 import type { Command } from 'commander';
 import { KvError } from '../../errors.ts';
-import { conditionOf } from '../../service/member_metrics.ts';
+import { memberHealthOf } from '../../service/member_metrics.ts';
 import type { MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
 import { alarmText } from '../terminal/alarm_text.ts';
 import { conditionTexts } from '../terminal/member_conditions.ts';
-import { note, otherVerbs, print, printJson, table } from '../terminal/output.ts';
+import { deleteAliases, note, print, printJson, table } from '../terminal/output.ts';
 
 export function addClusterCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
@@ -21,7 +21,7 @@ export function addClusterCommands(program: Command): void {
         if (globals().json) return printJson({ nodes: nodes.map(statusJson) });
         print(statusTable(nodes));
         // The member list is unavailable without a leader. Only the table is shown then.
-        const members = await orUndefined(() => admin.members());
+        const members = await undefinedIfRetryable(() => admin.members());
         const texts = conditionTexts(members?.members ?? [], nodes);
         for (const { id, clientAddress } of members?.members ?? []) {
           const text = texts.get(id);
@@ -40,7 +40,7 @@ export function addClusterCommands(program: Command): void {
     .action(() =>
       withAdmin(globals(), async (admin) => {
         const members = await admin.members();
-        showMembers(members, globals(), await orUndefined(() => admin.clusterStatus()));
+        showMembers(members, globals(), await undefinedIfRetryable(() => admin.clusterStatus()));
       }),
     );
   member
@@ -80,7 +80,7 @@ export function addClusterCommands(program: Command): void {
     );
   member
     .command('remove')
-    .aliases(otherVerbs('remove'))
+    .aliases(deleteAliases('remove'))
     .description('take a member out of the cluster')
     .argument('<id>')
     .action((id: string) =>
@@ -140,7 +140,7 @@ function showMembers(
   nodes: readonly NodeStatus[] = [],
 ): void {
   if (globals.json) {
-    const described = members.map((member) => ({ ...member, ...conditionOf(nodes, member.id) }));
+    const described = members.map((member) => ({ ...member, ...memberHealthOf(nodes, member.id) }));
     return printJson({ clusterId, members: described });
   }
   const texts = conditionTexts(members, nodes);
@@ -156,9 +156,9 @@ function showMembers(
 }
 
 /** Returns undefined if the request fails with a retryable error. */
-async function orUndefined<T>(ask: () => Promise<T>): Promise<T | undefined> {
+async function undefinedIfRetryable<T>(request: () => Promise<T>): Promise<T | undefined> {
   try {
-    return await ask();
+    return await request();
   } catch (error) {
     if (error instanceof KvError && error.retryable) return undefined;
     throw error;

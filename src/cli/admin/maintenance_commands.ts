@@ -5,7 +5,7 @@ import { KvError } from '../../errors.ts';
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
 import { EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 
-const SHOWN_DIGITS = 16;
+const HASH_DISPLAY_DIGITS = 16;
 
 export function addMaintenanceCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
@@ -36,7 +36,7 @@ export function addMaintenanceCommands(program: Command): void {
         if (globals().json) return printJson(compared);
         const rows = compared.members.map(({ id, hash, problem }) => [
           String(id),
-          hash?.hash.slice(0, SHOWN_DIGITS) ?? '-',
+          hash?.hash.slice(0, HASH_DISPLAY_DIGITS) ?? '-',
           String(hash?.versions ?? '-'),
           compared.differing.includes(id) ? 'DIFFERS' : problem,
         ]);
@@ -60,7 +60,7 @@ export function addMaintenanceCommands(program: Command): void {
       .argument('[member]', 'whom it concerns', '0')
       .action((type: string, member: string) =>
         withAdmin(globals(), async (admin) => {
-          const changed = await admin.maintenance.changeAlarm(action, alarmOf(type, member));
+          const changed = await admin.maintenance.changeAlarm(action, parseAlarm(type, member));
           const verb = action === 'raise' ? 'active: ' : 'cleared: ';
           showAlarms(changed === undefined ? [] : [changed], globals(), verb);
         }),
@@ -69,7 +69,7 @@ export function addMaintenanceCommands(program: Command): void {
   alarm.addHelpText('after', '\nExamples:\n  kvorum alarm list\n  kvorum alarm clear nospace 2');
 }
 
-function alarmOf(type: string, member: string): AlarmOf {
+function parseAlarm(type: string, member: string): AlarmOf {
   if (type !== 'nospace' && type !== 'corrupt')
     throw new KvError('INVALID_ARGUMENT', `the alarm is ${JSON.stringify(type)}, allowed: nospace, corrupt`);
   return { type, member: positiveInteger('member', member, 0) };

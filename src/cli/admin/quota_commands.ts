@@ -3,7 +3,16 @@ import type { Command } from 'commander';
 import { KvError } from '../../errors.ts';
 import { parseAmount } from '../config/amounts.ts';
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
-import { keyOf, note, otherVerbs, print, printJson, shown, shownKey, table } from '../terminal/output.ts';
+import {
+  deleteAliases,
+  displayBytes,
+  displayKey,
+  note,
+  parseKeyArgument,
+  print,
+  printJson,
+  table,
+} from '../terminal/output.ts';
 
 interface SetOptions {
   readonly bytes?: string;
@@ -21,15 +30,16 @@ export function addQuotaCommands(program: Command): void {
     .action(() =>
       withAdmin(globals(), async (admin) => {
         const quotas = await admin.maintenance.quotas();
-        if (globals().json) return printJson(quotas.map((one) => ({ ...one, prefix: shown(one.prefix) })));
+        if (globals().json)
+          return printJson(quotas.map((one) => ({ ...one, prefix: displayBytes(one.prefix) })));
         if (quotas.length === 0) return note('no quotas');
         const rows = quotas.map(({ prefix, counted, bytes, keys, ...limits }) => [
-          shownKey(prefix) || '(all keys)',
+          displayKey(prefix) || '(all keys)',
           counted ? String(bytes) : 'counting',
-          limitOf(limits.maxBytes),
+          formatLimit(limits.maxBytes),
           counted ? String(keys) : 'counting',
-          limitOf(limits.maxKeys),
-          limitOf(limits.maxRequestsPerSecond),
+          formatLimit(limits.maxKeys),
+          formatLimit(limits.maxRequestsPerSecond),
         ]);
         print(table([['prefix', 'bytes', 'at most', 'keys', 'at most', 'requests/s'], ...rows]));
       }),
@@ -45,7 +55,7 @@ export function addQuotaCommands(program: Command): void {
     .addHelpText('after', '\nExample:\n  kvorum quota set teams/blue/ --bytes 64M --keys 10000')
     .action((prefix: string, { bytes, keys, rate }: SetOptions) =>
       withAdmin(globals(), async (admin) => {
-        const revision = await admin.maintenance.setQuota(keyOf(prefix), {
+        const revision = await admin.maintenance.setQuota(parseKeyArgument(prefix), {
           maxBytes: bytes === undefined ? 0 : byteCount(bytes),
           maxKeys: keys === undefined ? 0 : positiveInteger('--keys', keys),
           maxRequestsPerSecond: rate === undefined ? 0 : positiveInteger('--rate', rate),
@@ -57,19 +67,19 @@ export function addQuotaCommands(program: Command): void {
 
   quota
     .command('remove')
-    .aliases(otherVerbs('remove'))
+    .aliases(deleteAliases('remove'))
     .description('remove the quota of a prefix')
     .argument('<prefix>')
     .action((prefix: string) =>
       withAdmin(globals(), async (admin) => {
-        const revision = await admin.maintenance.removeQuota(keyOf(prefix));
+        const revision = await admin.maintenance.removeQuota(parseKeyArgument(prefix));
         if (globals().json) printJson({ prefix, revision });
         else print('removed');
       }),
     );
 }
 
-function limitOf(limit: number): string {
+function formatLimit(limit: number): string {
   return limit === 0 ? '-' : String(limit);
 }
 

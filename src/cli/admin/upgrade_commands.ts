@@ -16,7 +16,7 @@ export function addUpgradeCommands(program: Command): void {
   upgrade
     .command('status')
     .description('the release of each member, and what the cluster waits for before it uses what is new')
-    .action(() => withAdmin(globals(), async (admin) => show(await statusOf(admin), globals())));
+    .action(() => withAdmin(globals(), async (admin) => show(await fetchUpgradeStatus(admin), globals())));
 
   upgrade
     .command('finish')
@@ -29,7 +29,7 @@ export function addUpgradeCommands(program: Command): void {
           if (!isUnknownCall(error)) throw error;
           throw new KvError(
             'UNSUPPORTED',
-            `the upgrade cannot be finished: ${(await statusOf(admin)).waitingFor}`,
+            `the upgrade cannot be finished: ${(await fetchUpgradeStatus(admin)).waitingFor}`,
           );
         }
       }),
@@ -44,20 +44,22 @@ export function addUpgradeCommands(program: Command): void {
 const isUnknownCall = (error: unknown): boolean =>
   error instanceof KvError && error.code === 'UNSUPPORTED' && error.message.startsWith('unknown opcode');
 
-async function statusOf(admin: AdminClient): Promise<UpgradeStatus> {
+async function fetchUpgradeStatus(admin: AdminClient): Promise<UpgradeStatus> {
   try {
     return await admin.upgradeStatus();
   } catch (error) {
     if (!isUnknownCall(error)) throw error;
   }
   const [statuses, { members }] = await Promise.all([admin.clusterStatus(), admin.members()]);
-  const told = members.map(({ id, peerAddress }) => {
+  const memberReleases = members.map(({ id, peerAddress }) => {
     const release = statuses.find((status) => status.id === id)?.version ?? '';
     return { id, peerAddress, release, level: 0, problem: release === '' ? 'no answer' : '' };
   });
-  const old = told.filter(({ release }) => release === '0.1.0').map(({ id }) => `node ${id} runs 0.1.0`);
+  const old = memberReleases
+    .filter(({ release }) => release === '0.1.0')
+    .map(({ id }) => `node ${id} runs 0.1.0`);
   return {
-    ...{ level: 0, knownLevel: 0, members: told, heldBack: [] },
+    ...{ level: 0, knownLevel: 0, members: memberReleases, heldBack: [] },
     waitingFor: `${old.join(', ')}: install the new release there and start it again`,
   };
 }

@@ -19,9 +19,9 @@ export function backupMetrics(
   ];
   if (progress !== undefined) {
     const { index, clusterIndex, waitingBytes, confirmedMs, problem } = progress;
-    const behind = confirmedMs === 0 ? Number.NaN : Math.max(0, nowMs - confirmedMs) / 1_000;
+    const lagSeconds = confirmedMs === 0 ? Number.NaN : Math.max(0, nowMs - confirmedMs) / 1_000;
     rows.push(
-      ['kvorum_backup_lag_seconds', 'Everything that was written before so long is archived.', behind],
+      ['kvorum_backup_lag_seconds', 'Everything that was written before so long is archived.', lagSeconds],
       ['kvorum_backup_lag_entries', 'Log entries that are not archived yet.', clusterIndex - index],
       ['kvorum_backup_waiting_bytes', 'Log that was fetched and waits to be archived.', waitingBytes],
       [
@@ -41,13 +41,13 @@ export async function serveBackupMetrics(
   address: string,
   archiver: Pick<Archiver, 'state' | 'progress'>,
 ): Promise<{ readonly port: number; close(): void }> {
-  const given = address.trim();
-  if (!addressSchema.safeParse(given).success)
+  const hostPort = address.trim();
+  if (!addressSchema.safeParse(hostPort).success)
     throw new KvError(
       'INVALID_ARGUMENT',
       `--metrics-listen is ${JSON.stringify(address)}, allowed: HOST:PORT`,
     );
-  const at = given.lastIndexOf(':');
+  const at = hostPort.lastIndexOf(':');
   const server = createServer((request, response) => {
     const isMetrics = request.method === 'GET' && request.url?.split('?')[0] === '/metrics';
     response.writeHead(isMetrics ? 200 : 404, { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' });
@@ -55,9 +55,9 @@ export async function serveBackupMetrics(
   });
   await new Promise<void>((resolve, reject) => {
     server.once('error', (cause) =>
-      reject(new KvError('UNAVAILABLE', `cannot listen on ${given}: ${cause.message}`, { cause })),
+      reject(new KvError('UNAVAILABLE', `cannot listen on ${hostPort}: ${cause.message}`, { cause })),
     );
-    server.listen(Number(given.slice(at + 1)), given.slice(0, at).replace(/^\[|\]$/g, ''), resolve);
+    server.listen(Number(hostPort.slice(at + 1)), hostPort.slice(0, at).replace(/^\[|\]$/g, ''), resolve);
   });
   const bound = server.address();
   return {

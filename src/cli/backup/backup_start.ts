@@ -3,9 +3,9 @@ import { createHash } from 'node:crypto';
 import { hostname } from 'node:os';
 import type { Archiver, HeldLock } from '../../backup/archiver/archiver.ts';
 import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
-import { connect, wayTo } from '../../connect.ts';
-import { millisecondsOf } from '../../foundation/durations.ts';
-import { endpointsOf, type GlobalOptions, tlsOf, userOf } from '../endpoints.ts';
+import { connect, resolveTransport } from '../../connect.ts';
+import { parseDurationMs } from '../../foundation/durations.ts';
+import { endpointsOf, type GlobalOptions, resolveCredentials, tlsOf } from '../endpoints.ts';
 import { EXIT_FAILED, note } from '../terminal/output.ts';
 import { onSignals } from '../terminal/signals.ts';
 import { openArchive, type TargetFlags } from './target_flags.ts';
@@ -19,19 +19,19 @@ export interface StartFlags extends TargetFlags {
   readonly metricsListen?: string;
 }
 
-const LEAST_SNAPSHOT_MS = 1_000;
-const LEAST_LEASE_MS = 1_000;
+const MIN_SNAPSHOT_INTERVAL_MS = 1_000;
+const MIN_LEASE_TTL_MS = 1_000;
 /** The prefix of the cluster lock that archivers use if the target lacks conditional writes. */
-const LOCK = 'kvorum/backup/';
+const LOCK_PREFIX = 'kvorum/backup/';
 
 export async function startBackup(globals: GlobalOptions, flags: StartFlags): Promise<void> {
-  const snapshotEveryMs = millisecondsOf('--every', flags.every, LEAST_SNAPSHOT_MS);
-  const keepMs = flags.keep.trim() === 'forever' ? undefined : millisecondsOf('--keep', flags.keep);
-  const logEveryMs = millisecondsOf('--log-every', flags.logEvery);
-  const leaseTtlMs = millisecondsOf('--takeover-after', flags.takeoverAfter, LEAST_LEASE_MS);
-  const who = await userOf(globals);
+  const snapshotEveryMs = parseDurationMs('--every', flags.every, MIN_SNAPSHOT_INTERVAL_MS);
+  const keepMs = flags.keep.trim() === 'forever' ? undefined : parseDurationMs('--keep', flags.keep);
+  const logEveryMs = parseDurationMs('--log-every', flags.logEvery);
+  const leaseTtlMs = parseDurationMs('--takeover-after', flags.takeoverAfter, MIN_LEASE_TTL_MS);
+  const credentials = await resolveCredentials(globals);
   const tls = tlsOf(globals);
-  const way = await wayTo({ endpoints: endpointsOf(globals), tls });
+  const transport = await resolveTransport({ endpoints: endpointsOf(globals), tls });
   const [{ Archiver: Made }, { ClusterLogSource }, { ClusterClient: Client }, { pinoLogger }] =
     await Promise.all([
       import('../../backup/archiver/archiver.ts'),
@@ -40,9 +40,10 @@ export async function startBackup(globals: GlobalOptions, flags: StartFlags): Pr
       import('../../observability/pino_logger.ts'),
     ]);
   const { target, key, ports } = await openArchive(flags, true);
-  const place = createHash('sha256').update(target.shownName).digest('hex').slice(0, 16);
-  const client = (): ClusterClient => new Client({ ...way, ...who, ports, name: 'kvorum-backup' });
-  const source = new ClusterLogSource(client, place);
+  const targetId = createHash('sha256').update(target.shownName).digest('hex').slice(0, 16);
+  const client = (): ClusterClient =>
+    new Client({ ...transport, ...credentials, ports, name: 'kvorum-backup' });
+  const source = new ClusterLogSource(client, targetId);
   const archiver: Archiver = new Made({
     ...{ target, source, ports, snapshotEveryMs, keepMs, logEveryMs, leaseTtlMs },
     logger: pinoLogger('info', { pid: process.pid }),
@@ -50,9 +51,9 @@ export async function startBackup(globals: GlobalOptions, flags: StartFlags): Pr
     id: Buffer.from(ports.random.bytes(8)).toString('hex'),
     holder: `${hostname()}:${process.pid}`,
     lock: async (signal): Promise<HeldLock> => {
-      const store = await connect({ endpoints: endpointsOf(globals), tls, ...who });
+      const store = await connect({ endpoints: endpointsOf(globals), tls, ...credentials });
       try {
-        const held = await store.lock(`${LOCK}${place}`, { signal, ttlMs: leaseTtlMs });
+        const held = await store.lock(`${LOCK_PREFIX}${targetId}`, { signal, ttlMs: leaseTtlMs });
         return { signal: held.signal, release: () => held.release().finally(() => store.close()) };
       } catch (error) {
         await store.close();
@@ -61,7 +62,7 @@ export async function startBackup(globals: GlobalOptions, flags: StartFlags): Pr
     },
   });
   const stopping = new AbortController();
-  const ignore = onSignals(() => {
+  const removeSignalListeners = onSignals(() => {
     if (stopping.signal.aborted) process.exit(EXIT_FAILED);
     note('kvorum: archiving what was fetched; a second signal ends at once');
     stopping.abort();
@@ -70,7 +71,7 @@ export async function startBackup(globals: GlobalOptions, flags: StartFlags): Pr
   try {
     await archiver.run(stopping.signal);
   } finally {
-    ignore();
+    removeSignalListeners();
     metrics?.close();
     source.close();
   }

@@ -5,12 +5,12 @@
 
 import { readArchiveStatus } from '../../backup/archive/archive_lease.ts';
 import { ArchiveReader } from '../../backup/archive/archive_reader.ts';
-import { type ArchivePoint, pointOf, type Stretch } from '../../backup/archive/coverage.ts';
+import { type ArchivePoint, pointOf, type RestorableRange } from '../../backup/archive/coverage.ts';
 import { healthOf } from '../../backup/archive_health.ts';
 import { pruneArchive } from '../../backup/archiver/prune_archive.ts';
 import { verifyArchive } from '../../backup/verify_archive.ts';
 import { KvError } from '../../errors.ts';
-import { millisecondsOf, shownTime } from '../../foundation/durations.ts';
+import { formatDuration, parseDurationMs } from '../../foundation/durations.ts';
 import { EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 import { openArchive, type TargetFlags } from './target_flags.ts';
 
@@ -26,17 +26,17 @@ export interface PruneFlags extends TargetFlags {
 }
 
 const timeText = (timeMs: number): string => (timeMs === 0 ? '-' : new Date(timeMs).toISOString());
-const shownPoint = ({ timeMs, revision, index }: ArchivePoint) => ({
+const pointJson = ({ timeMs, revision, index }: ArchivePoint) => ({
   time: timeText(timeMs),
   revision,
   index,
 });
 const pointText = ({ timeMs, revision }: ArchivePoint): string =>
   `${timeText(timeMs)} (revision ${revision})`;
-const startOf = ({ snapshots }: Stretch): ArchivePoint => pointOf(snapshots[0]!);
+const startOf = ({ snapshots }: RestorableRange): ArchivePoint => pointOf(snapshots[0]!);
 
 export async function showStatus(flags: StatusFlags, isJson: boolean): Promise<void> {
-  const maxLagMs = millisecondsOf('--max-lag', flags.maxLag);
+  const maxLagMs = parseDurationMs('--max-lag', flags.maxLag);
   const { target, key, ports } = await openArchive(flags);
   const [coverage, status] = await Promise.all([
     new ArchiveReader(target, key).coverage(),
@@ -45,10 +45,10 @@ export async function showStatus(flags: StatusFlags, isJson: boolean): Promise<v
   const nowMs = ports.clock.wallMs();
   const { upToMs, problems } = healthOf(coverage, status, { nowMs, maxLagMs });
   const { stretches, gaps } = coverage;
-  const ranges = stretches.map((stretch, at) => {
+  const ranges = stretches.map((range, at) => {
     const isLast = at === stretches.length - 1;
-    const to = isLast ? { ...stretch.to, timeMs: Math.max(stretch.to.timeMs, upToMs) } : stretch.to;
-    return { generation: stretch.generation, from: startOf(stretch), to };
+    const to = isLast ? { ...range.to, timeMs: Math.max(range.to.timeMs, upToMs) } : range.to;
+    return { generation: range.generation, from: startOf(range), to };
   });
   let last = { name: '', modifiedMs: 0 };
   for await (const object of target.list('generations/'))
@@ -59,10 +59,10 @@ export async function showStatus(flags: StatusFlags, isJson: boolean): Promise<v
       ...{ place: target.shownName, ok: problems.length === 0, problems },
       ranges: ranges.map(({ generation, from, to }) => ({
         ...{ generation: generation.name, cluster: generation.clusterId },
-        ...{ from: shownPoint(from), to: shownPoint(to) },
+        ...{ from: pointJson(from), to: pointJson(to) },
       })),
       gaps: gaps.map(({ generation, after, before }) => ({
-        ...{ generation: generation.name, after: shownPoint(after), before: shownPoint(before) },
+        ...{ generation: generation.name, after: pointJson(after), before: pointJson(before) },
       })),
       lastObject: last.name === '' ? null : { name: last.name, time: timeText(last.modifiedMs) },
       archiver: status ?? null,
@@ -84,26 +84,26 @@ export async function showStatus(flags: StatusFlags, isJson: boolean): Promise<v
 }
 
 const agoText = (ms: number): string =>
-  `${shownTime(Math.max(0, Math.round(ms / 1_000)) * 1_000)} ago`.replace('0 ms ago', 'just now');
+  `${formatDuration(Math.max(0, Math.round(ms / 1_000)) * 1_000)} ago`.replace('0 ms ago', 'just now');
 
 export async function listBackup(flags: TargetFlags, isJson: boolean): Promise<void> {
   const { target, key } = await openArchive(flags);
   const { stretches } = await new ArchiveReader(target, key).coverage();
-  const rows = stretches.flatMap((stretch) =>
-    stretch.snapshots.map((snapshot, at) => {
-      const next = stretch.snapshots[at + 1];
-      const to = next === undefined ? stretch.to : pointOf(next);
-      const segments = stretch.segments.filter(
+  const rows = stretches.flatMap((range) =>
+    range.snapshots.map((snapshot, at) => {
+      const next = range.snapshots[at + 1];
+      const to = next === undefined ? range.to : pointOf(next);
+      const segments = range.segments.filter(
         ({ first, last }) => last > snapshot.index && first <= (next?.index ?? Number.POSITIVE_INFINITY),
       );
-      return { generation: stretch.generation, snapshot: pointOf(snapshot), to, segments: segments.length };
+      return { generation: range.generation, snapshot: pointOf(snapshot), to, segments: segments.length };
     }),
   );
   if (isJson) {
     for (const { generation, snapshot, to, segments } of rows)
       printJson({
         ...{ generation: generation.name, cluster: generation.clusterId },
-        ...{ snapshot: shownPoint(snapshot), logTo: shownPoint(to), logObjects: segments },
+        ...{ snapshot: pointJson(snapshot), logTo: pointJson(to), logObjects: segments },
       });
     return;
   }
@@ -138,7 +138,7 @@ export async function verifyBackup(flags: VerifyFlags, isJson: boolean): Promise
 }
 
 export async function pruneBackup(flags: PruneFlags, isJson: boolean): Promise<void> {
-  const keepMs = millisecondsOf('--keep', flags.keep);
+  const keepMs = parseDurationMs('--keep', flags.keep);
   const { target, ports } = await openArchive(flags);
   const dryRun = flags.dryRun === true;
   const names = await pruneArchive(target, { keepMs, nowMs: ports.clock.wallMs(), dryRun });

@@ -23,7 +23,7 @@ import {
 import { basename, dirname, join } from 'node:path';
 import { pemBlocks, pemOf } from '../../certificates/pem.ts';
 import { KvError, messageOf } from '../../errors.ts';
-import { savedText } from '../../foundation/text_file.ts';
+import { decodeTextFile } from '../../foundation/text_file.ts';
 import { onSignals } from '../terminal/signals.ts';
 
 const MAX_FILE_BYTES = 16 * 1024 * 1024;
@@ -38,7 +38,7 @@ export interface NewFile {
 
 /** Creates the directory with owner-only permissions if it is missing. */
 export function makeFolder(path: string): void {
-  told(`make the folder ${path}`, () => mkdirSync(path, { recursive: true, mode: 0o700 }));
+  withFileErrors(`make the folder ${path}`, () => mkdirSync(path, { recursive: true, mode: 0o700 }));
 }
 
 /**
@@ -46,7 +46,7 @@ export function makeFolder(path: string): void {
  * @param mayReplace If false, the call fails when a file already exists.
  */
 export function writeFiles(files: readonly NewFile[], mayReplace: boolean): void {
-  const drafts = files.map((file) => {
+  const tempFiles = files.map((file) => {
     const { path } = file;
     return {
       file,
@@ -55,21 +55,22 @@ export function writeFiles(files: readonly NewFile[], mayReplace: boolean): void
     };
   });
   // Ignore signals, so that the command does not exit between two related files.
-  const off = onSignals(() => undefined);
+  const restoreSignals = onSignals(() => undefined);
   try {
-    for (const { file, path, draft } of drafts) told(`write ${path}`, () => writeDraft(draft, file));
-    for (const { path } of drafts)
+    for (const { file, path, draft } of tempFiles)
+      withFileErrors(`write ${path}`, () => writeTempFile(draft, file));
+    for (const { path } of tempFiles)
       if (lstatSync(path, { throwIfNoEntry: false })?.isDirectory() === true)
         throw new KvError('INVALID_ARGUMENT', `cannot write ${path}: it is a folder`);
-    const put = mayReplace ? renameSync : renameToNew;
-    for (const { path, draft } of drafts) told(`write ${path}`, () => put(draft, path));
+    const put = mayReplace ? renameSync : renameNoReplace;
+    for (const { path, draft } of tempFiles) withFileErrors(`write ${path}`, () => put(draft, path));
   } finally {
-    for (const { draft } of drafts) rmSync(draft, { force: true });
-    off();
+    for (const { draft } of tempFiles) rmSync(draft, { force: true });
+    restoreSignals();
   }
 }
 
-function writeDraft(draft: string, { text, secret }: NewFile): void {
+function writeTempFile(draft: string, { text, secret }: NewFile): void {
   const file = openSync(draft, 'wx', secret === true ? 0o600 : 0o644);
   try {
     writeFileSync(file, text);
@@ -80,7 +81,7 @@ function writeDraft(draft: string, { text, secret }: NewFile): void {
 }
 
 /** Fails if `to` exists, so only one of two concurrent commands creates the file. */
-function renameToNew(from: string, to: string): void {
+function renameNoReplace(from: string, to: string): void {
   try {
     linkSync(from, to);
   } catch (error) {
@@ -105,13 +106,13 @@ export function readCertificate(path: string): string {
  */
 export function readBlocks(path: string, labels: readonly string[]): ReturnType<typeof pemBlocks> {
   const bytes = readBytes(path);
-  const blocks = pemBlocks(savedText(bytes));
+  const blocks = pemBlocks(decodeTextFile(bytes));
   // Accept a DER certificate too, as nodes do.
   if (isCertificate(bytes))
     blocks.push({ label: 'CERTIFICATE', pem: pemOf('CERTIFICATE', bytes), der: bytes });
   const wanted = blocks.filter(({ label }) => labels.includes(label));
   if (wanted.length > 0) return wanted;
-  throw new KvError('INVALID_ARGUMENT', `${path} ${insteadOf(bytes, blocks[0]?.label)}`);
+  throw new KvError('INVALID_ARGUMENT', `${path} ${describeContent(bytes, blocks[0]?.label)}`);
 }
 
 function isCertificate(bytes: Buffer): boolean {
@@ -124,7 +125,7 @@ function isCertificate(bytes: Buffer): boolean {
   }
 }
 
-function insteadOf(bytes: Buffer, label: string | undefined): string {
+function describeContent(bytes: Buffer, label: string | undefined): string {
   if (label?.endsWith('PRIVATE KEY')) return 'is a private key, not a certificate';
   if (label !== undefined) return `holds no certificate but: ${label}`;
   if (bytes.length === 0) return 'is empty';
@@ -140,7 +141,7 @@ function insteadOf(bytes: Buffer, label: string | undefined): string {
  * @throws KvError
  */
 export function readBytes(path: string): Buffer {
-  return told(`read ${path}`, () => {
+  return withFileErrors(`read ${path}`, () => {
     const file = openSync(path, 'r');
     try {
       const chunks: Buffer[] = [];
@@ -166,7 +167,7 @@ const isSystemError = (error: unknown): error is NodeJS.ErrnoException =>
   error instanceof Error && 'syscall' in error;
 
 /** Runs `work` and wraps any system error in a KvError that names the failed action. */
-function told<T>(what: string, work: () => T): T {
+function withFileErrors<T>(what: string, work: () => T): T {
   try {
     return work();
   } catch (cause) {

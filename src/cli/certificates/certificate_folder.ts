@@ -22,7 +22,7 @@ import { pemBlocks } from '../../certificates/pem.ts';
 import { issueRevocationList, readRevocationList } from '../../certificates/revocation_list.ts';
 import { KvError } from '../../errors.ts';
 import { isNatsName } from '../../foundation/address.ts';
-import { OWN_NAME } from '../own_name.ts';
+import { COMMAND_NAME } from '../command_name.ts';
 import { makeFolder, readBytes, readCertificate, writeFiles } from './certificate_files.ts';
 
 /** Node certificates carry the URI `kvorum://CLUSTER/ID`. The CA certificate carries `kvorum://CLUSTER`. */
@@ -30,14 +30,14 @@ const SCHEME = 'kvorum://';
 const LOCAL_HOSTS = ['localhost', '127.0.0.1', '::1'];
 const MAX_PLAIN_NAME_LENGTH = 64;
 
-export interface MadeFiles {
+export interface IssuedFiles {
   readonly certificate: string;
   readonly key: string;
   readonly until: string;
 }
 
 /** @throws KvError if the CA certificate or key already exists */
-export function initAuthority(directory: string, cluster: string, days: number | undefined): MadeFiles {
+export function initAuthority(directory: string, cluster: string, days: number | undefined): IssuedFiles {
   const [certificate, key] = authorityPaths(directory);
   for (const path of [certificate, key])
     if (existsSync(path))
@@ -46,7 +46,7 @@ export function initAuthority(directory: string, cluster: string, days: number |
         `${path} is there already, and an authority is never overwritten. For another one: --dir FOLDER`,
       );
   const nowMs = Date.now();
-  const made = makeAuthority({
+  const issued = makeAuthority({
     // The date distinguishes this CA from a later replacement.
     name: `${checkCluster(cluster).slice(0, 40)} authority ${new Date(nowMs).toISOString().slice(0, 10)}`,
     uris: [SCHEME + cluster],
@@ -54,7 +54,7 @@ export function initAuthority(directory: string, cluster: string, days: number |
     nowMs,
   });
   makeFolder(directory);
-  return save(certificate, key, made, false);
+  return save(certificate, key, issued, false);
 }
 
 export interface NodeRequest {
@@ -70,7 +70,7 @@ export interface NodeRequest {
 export function issueForNode(
   directory: string,
   request: NodeRequest,
-): MadeFiles & { readonly names: readonly string[] } {
+): IssuedFiles & { readonly names: readonly string[] } {
   const authority = readAuthority(directory);
   const cluster = checkCluster(request.cluster ?? clusterOf(authority) ?? 'main');
   const { id, days, hosts = [...LOCAL_HOSTS, ...[hostname()].filter(isHost)] } = request;
@@ -78,18 +78,18 @@ export function issueForNode(
   const name = request.name ?? id?.toString() ?? hosts[0] ?? '';
   const unique = [...new Set(hosts)];
   const commonName = `node-${name}`.slice(0, 64);
-  const made = issue(directory, authority, `node-${fileNameOf(name)}`, {
+  const issued = issue(directory, authority, `node-${fileNameOf(name)}`, {
     commonName,
     usage: 'node',
     hosts: unique,
     uris: [uri],
     days,
   });
-  return { ...made, names: [...unique, uri] };
+  return { ...issued, names: [...unique, uri] };
 }
 
 /** @param name The user name, which must be a valid common name. */
-export function issueForClient(directory: string, name: string, days: number | undefined): MadeFiles {
+export function issueForClient(directory: string, name: string, days: number | undefined): IssuedFiles {
   const authority = readAuthority(directory);
   return issue(directory, authority, `client-${fileNameOf(name)}`, {
     commonName: name,
@@ -121,7 +121,7 @@ function readAuthority(directory: string): CertificateAndKey {
   if (!existsSync(certificate) && !existsSync(key))
     throw new KvError(
       'NOT_FOUND',
-      `there is no authority in ${directory}: make one with \`${OWN_NAME} certs init\`, or name its folder with --dir`,
+      `there is no authority in ${directory}: make one with \`${COMMAND_NAME} certs init\`, or name its folder with --dir`,
     );
   return { certificatePem: readCertificate(certificate), keyPem: readBytes(key).toString() };
 }
@@ -144,23 +144,23 @@ function issue(
   authority: CertificateAndKey,
   fileName: string,
   options: Omit<CertificateOptions, 'nowMs'>,
-): MadeFiles {
-  const made = issueCertificate(authority, { ...options, nowMs: Date.now() });
-  return save(join(directory, `${fileName}.pem`), join(directory, `${fileName}-key.pem`), made, true);
+): IssuedFiles {
+  const issued = issueCertificate(authority, { ...options, nowMs: Date.now() });
+  return save(join(directory, `${fileName}.pem`), join(directory, `${fileName}-key.pem`), issued, true);
 }
 
-function save(certificate: string, key: string, made: CertificateAndKey, mayReplace: boolean): MadeFiles {
+function save(certificate: string, key: string, issued: CertificateAndKey, mayReplace: boolean): IssuedFiles {
   writeFiles(
     [
-      { path: key, text: made.keyPem, secret: true },
-      { path: certificate, text: made.certificatePem },
+      { path: key, text: issued.keyPem, secret: true },
+      { path: certificate, text: issued.certificatePem },
     ],
     mayReplace,
   );
   return {
     certificate,
     key,
-    until: new Date(new X509Certificate(made.certificatePem).validTo).toISOString(),
+    until: new Date(new X509Certificate(issued.certificatePem).validTo).toISOString(),
   };
 }
 

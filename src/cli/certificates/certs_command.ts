@@ -1,10 +1,10 @@
 /** `kvorum certs`: creates a CA and issues certificates, for development and small teams. */
 import type { Command } from 'commander';
 import { KvError } from '../../errors.ts';
+import { COMMAND_NAME } from '../command_name.ts';
 import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
-import { OWN_NAME } from '../own_name.ts';
 import { fail, note, print, printJson } from '../terminal/output.ts';
-import type { MadeFiles } from './certificate_folder.ts';
+import type { IssuedFiles } from './certificate_folder.ts';
 
 interface Flags {
   dir: string;
@@ -12,8 +12,8 @@ interface Flags {
 }
 
 // Imported lazily, because other commands do not need these modules.
-const folder = () => import('./certificate_folder.ts');
-const shownCertificates = () => import('./shown_certificates.ts');
+const loadFolderModule = () => import('./certificate_folder.ts');
+const loadDescribeModule = () => import('./describe_certificates.ts');
 
 const daysOf = ({ days }: Flags): number | undefined =>
   days === undefined ? undefined : positiveInteger('--days', days);
@@ -30,7 +30,7 @@ export function addCertsCommands(program: Command): void {
   const withDirectory = (command: Command): Command =>
     command.option('--dir <folder>', 'where the authority and its certificates are', './certs');
 
-  const report = ({ certificate, key, until }: MadeFiles, more: Record<string, unknown> = {}): void => {
+  const report = ({ certificate, key, until }: IssuedFiles, more: Record<string, unknown> = {}): void => {
     if (isJson()) return printJson({ certificate, key, until, ...more });
     print(`${certificate}\n${key}`);
     note(`valid until ${until.slice(0, 10)}`);
@@ -42,12 +42,12 @@ export function addCertsCommands(program: Command): void {
     .option('--days <n>', 'how long it is valid (default 3650)')
     .addHelpText('after', '\nExample:\n  kvorum certs init --dir ./certs --cluster main')
     .action(async (flags: Flags & { cluster: string }) => {
-      report((await folder()).initAuthority(flags.dir, flags.cluster, daysOf(flags)));
+      report((await loadFolderModule()).initAuthority(flags.dir, flags.cluster, daysOf(flags)));
       const where = flags.dir === './certs' ? '' : ` --dir ${flags.dir}`;
       note(`Keep ca-key.pem secret: with it anyone can make certificates. Nodes need only ca.pem.
 Next, a certificate for each node and each user:
-  ${OWN_NAME} certs node${where} --id 1 --host db1.example.com,10.0.0.1
-  ${OWN_NAME} certs client${where} ann`);
+  ${COMMAND_NAME} certs node${where} --id 1 --host db1.example.com,10.0.0.1
+  ${COMMAND_NAME} certs client${where} ann`);
     });
 
   withDirectory(certs.command('node'))
@@ -62,7 +62,7 @@ Next, a certificate for each node and each user:
     .option('--days <n>', 'how long it is valid (default 365)')
     .addHelpText('after', '\nExample:\n  kvorum certs node --id 1 --host db1.example.com,10.0.0.1')
     .action(async (flags: Flags & { id?: string; host?: string; name?: string; cluster?: string }) => {
-      const { names, ...made } = (await folder()).issueForNode(flags.dir, {
+      const { names, ...made } = (await loadFolderModule()).issueForNode(flags.dir, {
         id: flags.id === undefined ? undefined : positiveInteger('--id', flags.id),
         hosts: flags.host?.split(',').map((host) => host.trim()),
         name: flags.name,
@@ -79,7 +79,7 @@ Next, a certificate for each node and each user:
     .option('--days <n>', 'how long it is valid (default 365)')
     .addHelpText('after', '\nExample:\n  kvorum certs client ann')
     .action(async (name: string, flags: Flags) =>
-      report((await folder()).issueForClient(flags.dir, name, daysOf(flags))),
+      report((await loadFolderModule()).issueForClient(flags.dir, name, daysOf(flags))),
     );
 
   withDirectory(certs.command('revoke'))
@@ -87,7 +87,7 @@ Next, a certificate for each node and each user:
     .argument('[file...]', 'certificates; without any, the list is made anew with those it has')
     .addHelpText('after', '\nExample:\n  kvorum certs revoke certs/client-ann.pem')
     .action(async (files: string[], { dir }: Flags) => {
-      const { list, count } = (await folder()).revoke(dir, files);
+      const { list, count } = (await loadFolderModule()).revoke(dir, files);
       if (isJson()) return printJson({ list, revoked: count });
       print(list);
       note(`${count} revoked`);
@@ -99,11 +99,10 @@ Next, a certificate for each node and each user:
     .argument('<file...>')
     .addHelpText('after', '\nExample:\n  kvorum certs show certs/ca.pem certs/node-1.pem')
     .action(async (files: string[]) => {
-      const { describeFile, asText } = await shownCertificates();
+      const { describeFile, asText } = await loadDescribeModule();
       for (const file of files)
         try {
-          for (const shown of describeFile(file, Date.now()))
-            isJson() ? printJson(shown) : print(asText(shown));
+          for (const info of describeFile(file, Date.now())) isJson() ? printJson(info) : print(asText(info));
         } catch (error) {
           // Report the error and continue with the remaining files.
           if (!(error instanceof KvError)) throw error;

@@ -1,5 +1,5 @@
 /** Parses and formats numeric settings with units, such as `64MB`, `5s` or `10000`. */
-import { millisecondsOf } from '../../foundation/durations.ts';
+import { parseDurationMs } from '../../foundation/durations.ts';
 
 const SIZE = /^(\d+(?:\.\d+)?)\s*([kmgt])i?b?$/i;
 const SIZE_POWERS = { k: 1, m: 2, g: 3, t: 4 } as const;
@@ -25,7 +25,7 @@ export function parseAmount(name: string, text: string): number | string {
   // All size units are powers of 1,024, so M, MB and MiB are equal.
   if (digits !== undefined)
     return Math.round(Number(digits) * 1_024 ** SIZE_POWERS[unit!.toLowerCase() as keyof typeof SIZE_POWERS]);
-  if (name.endsWith('Ms')) return millisecondsOf(name, text, 0);
+  if (name.endsWith('Ms')) return parseDurationMs(name, text, 0);
   return /^\d+$/.test(text.trim()) ? Number(text) : text;
 }
 

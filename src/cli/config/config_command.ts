@@ -34,7 +34,7 @@ export function addConfigCommands(program: Command): void {
     .option('--given', 'without those that have their default')
     .addHelpText('after', '\nExample:\n  KVORUM_NODE_LOG_LEVEL=warn kvorum config print --config kvorum.yaml')
     .action(async (options: SettingOptions & { given?: boolean }) => {
-      const { settingsAsYaml, settingsAsJson } = await import('./shown_settings.ts');
+      const { settingsAsYaml, settingsAsJson } = await import('./format_settings.ts');
       const settings = await readSettings(options);
       if (globals().json) printJson(settingsAsJson(settings, options.given === true));
       else print(settingsAsYaml(settings, options.given === true));

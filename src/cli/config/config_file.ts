@@ -17,10 +17,10 @@ import {
 import { isMap, isPair, isScalar, LineCounter, parseDocument } from 'yaml';
 import { KvError } from '../../errors.ts';
 import { isObject } from '../../foundation/is_object.ts';
-import { savedText } from '../../foundation/text_file.ts';
+import { decodeTextFile } from '../../foundation/text_file.ts';
 import type { SettingsSource } from './settings_source.ts';
 
-interface Parsed {
+interface ParsedConfig {
   readonly value: unknown;
   /** Returns the 1-based line of a setting, or undefined if it is absent. */
   lineOf(path: readonly string[]): number | undefined;
@@ -30,40 +30,40 @@ interface Parsed {
 export function readConfigFile(path: string): SettingsSource {
   let text: string;
   try {
-    text = savedText(readFileSync(path));
+    text = decodeTextFile(readFileSync(path));
   } catch (cause) {
     throw new KvError('CONFIG_INVALID', `${path} can't be read`, { cause });
   }
   const { value, lineOf } = parse(path, text);
-  if (!isObject(value)) throw wrong(path, undefined, 'holds no object with settings');
-  return { settings: value, placeOf: (setting) => placeOf(path, lineOf(setting)) };
+  if (!isObject(value)) throw configError(path, undefined, 'holds no object with settings');
+  return { settings: value, locationOf: (setting) => formatLocation(path, lineOf(setting)) };
 }
 
-function parse(path: string, text: string): Parsed {
+function parse(path: string, text: string): ParsedConfig {
   try {
     return /\.ya?ml$/i.test(path) ? parseYaml(path, text) : parseJson(path, text);
   } catch (error) {
     // The parsers are recursive, so deep nesting overflows the stack.
-    if (error instanceof RangeError) throw wrong(path, undefined, 'is nested too deeply');
+    if (error instanceof RangeError) throw configError(path, undefined, 'is nested too deeply');
     // The YAML parser throws this for an unresolved alias, or for so many aliases that a few lines would
     // expand to gigabytes.
-    if (error instanceof ReferenceError) throw wrong(path, undefined, `is not YAML: ${error.message}`);
+    if (error instanceof ReferenceError) throw configError(path, undefined, `is not YAML: ${error.message}`);
     throw error;
   }
 }
 
-function parseJson(path: string, text: string): Parsed {
+function parseJson(path: string, text: string): ParsedConfig {
   const errors: ParseError[] = [];
   const tree = parseTree(text, errors, { allowTrailingComma: true });
   const lineAt = (offset: number): number => text.slice(0, offset).split('\n').length;
   const [error] = errors;
   if (error !== undefined || tree === undefined) {
     const what = error === undefined ? 'is empty' : `is not JSON: ${printParseErrorCode(error.error)}`;
-    throw wrong(path, lineAt(error?.offset ?? 0), what);
+    throw configError(path, lineAt(error?.offset ?? 0), what);
   }
-  const again = repeatedIn(tree);
-  if (again !== undefined)
-    throw wrong(path, lineAt(again.offset), `has ${JSON.stringify(getNodeValue(again))} twice`);
+  const duplicate = findDuplicateKey(tree);
+  if (duplicate !== undefined)
+    throw configError(path, lineAt(duplicate.offset), `has ${JSON.stringify(getNodeValue(duplicate))} twice`);
   return {
     value: getNodeValue(tree),
     lineOf: (setting) => {
@@ -74,24 +74,24 @@ function parseJson(path: string, text: string): Parsed {
 }
 
 /** Finds a duplicate property name, which would otherwise silently override the first. */
-function repeatedIn(node: Node): Node | undefined {
+function findDuplicateKey(node: Node): Node | undefined {
   const seen = new Set<unknown>();
   for (const child of node.children ?? []) {
     const [name] = child.type === 'property' ? (child.children ?? []) : [];
     if (name !== undefined && seen.has(name.value)) return name;
     if (name !== undefined) seen.add(name.value);
-    const within = repeatedIn(child);
-    if (within !== undefined) return within;
+    const nested = findDuplicateKey(child);
+    if (nested !== undefined) return nested;
   }
   return undefined;
 }
 
-function parseYaml(path: string, text: string): Parsed {
+function parseYaml(path: string, text: string): ParsedConfig {
   const lineCounter = new LineCounter();
   const document = parseDocument(text, { lineCounter });
   const [error] = document.errors;
   if (error !== undefined)
-    throw wrong(path, error.linePos?.[0].line, `is not YAML: ${error.message.split('\n')[0]}`);
+    throw configError(path, error.linePos?.[0].line, `is not YAML: ${error.message.split('\n')[0]}`);
   return {
     // A file with only comments has no settings.
     value: document.toJS() ?? {},
@@ -111,9 +111,9 @@ function parseYaml(path: string, text: string): Parsed {
   };
 }
 
-const placeOf = (path: string, line: number | undefined): string =>
+const formatLocation = (path: string, line: number | undefined): string =>
   line === undefined ? path : `${path}, line ${line}`;
 
-function wrong(path: string, line: number | undefined, what: string): KvError {
-  return new KvError('CONFIG_INVALID', `${placeOf(path, line)}: ${what}`);
+function configError(path: string, line: number | undefined, what: string): KvError {
+  return new KvError('CONFIG_INVALID', `${formatLocation(path, line)}: ${what}`);
 }

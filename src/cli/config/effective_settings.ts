@@ -20,7 +20,7 @@ export interface EffectiveSettings {
   /** The explicitly set values, without defaults. */
   readonly given: ConfigInput;
   /** Returns where a setting was set, or undefined if it has its default. */
-  placeOf(section: string, name: string): string | undefined;
+  locationOf(section: string, name: string): string | undefined;
 }
 
 /**
@@ -29,11 +29,11 @@ export interface EffectiveSettings {
  */
 export function effectiveSettings(givenSources: readonly SettingsSource[]): EffectiveSettings {
   const sources = givenSources.map(withCurrentNames);
-  const placeOf = (path: readonly string[]): string | undefined =>
-    sources.findLast(({ settings }) => has(settings, path))?.placeOf(path);
+  const locationOf = (path: readonly string[]): string | undefined =>
+    sources.findLast(({ settings }) => hasPath(settings, path))?.locationOf(path);
   const fail = (message: string, setting: readonly string[]): never => {
-    const place = placeOf(setting);
-    throw new KvError('CONFIG_INVALID', place === undefined ? message : `${place}: ${message}`);
+    const location = locationOf(setting);
+    throw new KvError('CONFIG_INVALID', location === undefined ? message : `${location}: ${message}`);
   };
 
   const sections = new Map<string, unknown>();
@@ -47,7 +47,7 @@ export function effectiveSettings(givenSources: readonly SettingsSource[]): Effe
     }
   const read = (section: string, name: string, value: unknown): unknown => {
     const known = knownSettings().find((one) => one.section === section && one.name === name);
-    if (known?.words?.includes('yes')) return asWord(value);
+    if (known?.words?.includes('yes')) return booleanToYesNo(value);
     if (typeof value !== 'string' || !known?.isNumber) return value;
     try {
       return parseAmount(name, value);
@@ -69,7 +69,7 @@ export function effectiveSettings(givenSources: readonly SettingsSource[]): Effe
   );
   try {
     const config = parseConfig(given);
-    return { config, given, placeOf: (section, name) => placeOf([section, name]) };
+    return { config, given, locationOf: (section, name) => locationOf([section, name]) };
   } catch (error) {
     if (!(error instanceof KvError)) throw error;
     const { setting } = error.details;
@@ -80,20 +80,22 @@ export function effectiveSettings(givenSources: readonly SettingsSource[]): Effe
 function withCurrentNames(source: SettingsSource): SettingsSource {
   return {
     settings: withCurrentSections(source.settings),
-    placeOf(path) {
+    locationOf(path) {
       const formerPath = [FORMER_SECTION, ...path.slice(1)];
-      return source.placeOf(path[0] === SECTION && has(source.settings, formerPath) ? formerPath : path);
+      return source.locationOf(
+        path[0] === SECTION && hasPath(source.settings, formerPath) ? formerPath : path,
+      );
     },
   };
 }
 
 /** Maps true and false to yes and no, because users and etcd's flags commonly use booleans. */
-function asWord(value: unknown): unknown {
+function booleanToYesNo(value: unknown): unknown {
   if (value === true || value === 'true') return 'yes';
   return value === false || value === 'false' ? 'no' : value;
 }
 
-function has(settings: unknown, path: readonly string[]): boolean {
+function hasPath(settings: unknown, path: readonly string[]): boolean {
   let at = settings;
   for (const name of path) {
     if (!isObject(at) || !Object.hasOwn(at, name)) return false;

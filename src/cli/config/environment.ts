@@ -6,14 +6,14 @@
  * resembles one: others put variables of such names there, too (Kubernetes for a service `kvorum`).
  */
 
-import { nearestOf } from '../../foundation/did_you_mean.ts';
+import { findSimilarWord } from '../../foundation/did_you_mean.ts';
 import { FORMER_SECTION, SECTION } from '../../settings/renamed_section.ts';
 import { knownSettings } from './known_settings.ts';
 import type { SettingsSource } from './settings_source.ts';
 import { CLIENT_VARIABLES, CONFIG_VARIABLE, NODE_VARIABLES } from './variables.ts';
 
 const PREFIX = 'KVORUM_';
-const OTHERS: readonly string[] = [
+const NON_SETTING_VARIABLES: readonly string[] = [
   ...Object.values(NODE_VARIABLES),
   ...Object.values(CLIENT_VARIABLES),
   CONFIG_VARIABLE,
@@ -40,23 +40,26 @@ export function environmentSettings(environment: Environment): SettingsSource {
     sections[section] ??= {};
     sections[section][name] = value;
   }
-  return { settings: sections, placeOf: ([section = '', name = '']) => variableOf(section, name) };
+  return { settings: sections, locationOf: ([section = '', name = '']) => variableOf(section, name) };
 }
 
 /** Returns a warning for each variable that looks like a misspelled setting. */
 export function unknownVariables(environment: Environment): string[] {
   const known = acceptedNames().map(({ section, name }) => variableOf(section, name));
-  return Object.keys(environment).flatMap((given) => {
-    if (!given.startsWith(PREFIX) || known.includes(given) || OTHERS.includes(given)) return [];
-    const ending = given.slice(PREFIX.length - 1);
-    const near = nearestOf(
-      given.replaceAll('_', ''),
+  return Object.keys(environment).flatMap((variable) => {
+    if (!variable.startsWith(PREFIX) || known.includes(variable) || NON_SETTING_VARIABLES.includes(variable))
+      return [];
+    const suffix = variable.slice(PREFIX.length - 1);
+    const closest = findSimilarWord(
+      variable.replaceAll('_', ''),
       known.map((one) => one.replaceAll('_', '')),
     );
-    const meant =
-      near === undefined
-        ? known.filter((one) => one.endsWith(ending) && !one.startsWith(variableOf(FORMER_SECTION, '')))
-        : known.filter((one) => one.replaceAll('_', '') === near);
-    return meant.length === 0 ? [] : [`${given} is no setting; did you mean ${meant.join(' or ')}?`];
+    const suggestions =
+      closest === undefined
+        ? known.filter((one) => one.endsWith(suffix) && !one.startsWith(variableOf(FORMER_SECTION, '')))
+        : known.filter((one) => one.replaceAll('_', '') === closest);
+    return suggestions.length === 0
+      ? []
+      : [`${variable} is no setting; did you mean ${suggestions.join(' or ')}?`];
   });
 }

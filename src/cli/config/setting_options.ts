@@ -295,8 +295,8 @@ function optionSettings(options: SettingOptions): SettingsSource {
     settings[section] ??= {};
     settings[section][name] = value;
   }
-  const placeOf = ([section, name]: readonly string[]): string =>
+  const locationOf = ([section, name]: readonly string[]): string =>
     OPTIONS.find((one) => one.section === section && one.name === name && options[one.option] !== undefined)
       ?.flag ?? 'options';
-  return { settings, placeOf };
+  return { settings, locationOf };
 }

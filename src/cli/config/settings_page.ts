@@ -73,11 +73,11 @@ export function page(): string {
 
 function rowOf(setting: KnownSetting): string[] {
   const { section, name, usual, effect } = setting;
-  const standard = typeof usual === 'number' ? formatAmount(name, usual) : usual || '-';
-  return [`\`${name}\`<br>\`${variableOf(section, name)}\``, standard, allowedOf(setting), effect];
+  const defaultText = typeof usual === 'number' ? formatAmount(name, usual) : usual || '-';
+  return [`\`${name}\`<br>\`${variableOf(section, name)}\``, defaultText, allowedValuesText(setting), effect];
 }
 
-function allowedOf({ name, least, most, words, isNumber }: KnownSetting): string {
+function allowedValuesText({ name, least, most, words, isNumber }: KnownSetting): string {
   if (words !== undefined) return words.map((word) => `\`${word}\``).join(', ');
   if (!isNumber) return /(?:Listen|Advertise)$/.test(name) ? 'HOST:PORT' : 'text';
   const from = formatAmount(name, least ?? 0);

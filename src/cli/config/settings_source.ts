@@ -6,5 +6,5 @@ export type Settings = Readonly<Record<string, unknown>>;
 export interface SettingsSource {
   readonly settings: Settings;
   /** Returns a setting's location for messages, such as `kvorum.yaml, line 3`. */
-  placeOf(setting: readonly string[]): string;
+  locationOf(setting: readonly string[]): string;
 }

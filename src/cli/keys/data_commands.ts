@@ -3,11 +3,19 @@
 import type { Command } from 'commander';
 import type { Store, WatchOptions } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
-import { millisecondsOf } from '../../foundation/durations.ts';
+import { parseDurationMs } from '../../foundation/durations.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
-import { EXIT_ABSENT, keyOf, note, otherVerbs, print, printJson, shown } from '../terminal/output.ts';
+import {
+  deleteAliases,
+  displayBytes,
+  EXIT_ABSENT,
+  note,
+  parseKeyArgument,
+  print,
+  printJson,
+} from '../terminal/output.ts';
 import { standardInput } from '../terminal/standard_input.ts';
-import { tellTtl } from '../terminal/times.ts';
+import { reportTtl } from '../terminal/times.ts';
 import { deletePrefix } from './delete_prefix.ts';
 import { entryJson, eventJson, eventLine, printEntries } from './entry_lines.ts';
 import { leaseOf } from './lease_commands.ts';
@@ -35,13 +43,13 @@ export function addDataCommands(program: Command): void {
     )
     .action((key: string, value: string, flags: { ttl?: string; lease?: string }) =>
       withStore(globals(), async (store) => {
-        const ttlMs = flags.ttl === undefined ? undefined : millisecondsOf('--ttl', flags.ttl);
+        const ttlMs = flags.ttl === undefined ? undefined : parseDurationMs('--ttl', flags.ttl);
         const lease = flags.lease === undefined ? undefined : leaseOf(flags.lease);
         const given = value === '-' ? await standardInput() : value;
-        const { revision } = await store.put(keyOf(key), given, { ttlMs, lease });
+        const { revision } = await store.put(parseKeyArgument(key), given, { ttlMs, lease });
         if (globals().json) printJson({ key, revision });
         else print(`OK revision ${revision}`);
-        if (flags.ttl !== undefined && ttlMs !== undefined) tellTtl('expires in', ttlMs, flags.ttl);
+        if (flags.ttl !== undefined && ttlMs !== undefined) reportTtl('expires in', ttlMs, flags.ttl);
       }),
     );
 
@@ -56,14 +64,17 @@ export function addDataCommands(program: Command): void {
     .action((key: string, flags: ReadFlags & { prefix?: boolean }) =>
       withStore(globals(), async (store) => {
         if (flags.prefix === true)
-          return printEntries(store.scan({ ...readOptions(flags), prefix: keyOf(key) }), globals());
-        const entry = await store.getEntry(keyOf(key), readOptions(flags));
+          return printEntries(
+            store.scan({ ...readOptions(flags), prefix: parseKeyArgument(key) }),
+            globals(),
+          );
+        const entry = await store.getEntry(parseKeyArgument(key), readOptions(flags));
         if (entry === undefined) {
           process.exitCode = EXIT_ABSENT;
           if (globals().json) printJson(null);
           else note(`no key ${JSON.stringify(key)}`);
         } else if (globals().json) printJson(entryJson(entry));
-        else if (process.stdout.isTTY) print(shown(entry.value));
+        else if (process.stdout.isTTY) print(displayBytes(entry.value));
         // As it is, for pipes and files.
         else process.stdout.write(entry.value);
       }),
@@ -71,7 +82,7 @@ export function addDataCommands(program: Command): void {
 
   program
     .command('del')
-    .aliases(otherVerbs('del'))
+    .aliases(deleteAliases('del'))
     .description('delete a key; exit status 2 when there was none')
     .argument('[key]')
     .option('--prefix', 'delete all keys that begin with KEY')
@@ -100,7 +111,7 @@ export function addDataCommands(program: Command): void {
         const stop = new AbortController();
         process.once('SIGINT', () => stop.abort());
         const fromRevision = flags.from === undefined ? undefined : positiveInteger('--from', flags.from);
-        const target = key === undefined ? undefined : keyOf(key);
+        const target = key === undefined ? undefined : parseKeyArgument(key);
         const watched: WatchOptions = flags.prefix ? { prefix: target } : { key: target };
         note(whatIsWatched(key, flags.prefix === true));
         try {
@@ -124,7 +135,7 @@ function whatIsWatched(key: string | undefined, prefix: boolean): string {
 
 async function deleteOne(store: Store, key: string | undefined, { json }: GlobalOptions): Promise<void> {
   if (key === undefined) throw new KvError('INVALID_ARGUMENT', 'which key? KEY, KEY --prefix, or --all');
-  const { deleted, revision } = await store.delete(keyOf(key));
+  const { deleted, revision } = await store.delete(parseKeyArgument(key));
   if (!deleted) process.exitCode = EXIT_ABSENT;
   if (json) printJson({ key, deleted, revision });
   else print(deleted ? `deleted, revision ${revision}` : 'no such key');
@@ -139,7 +150,7 @@ function prefixOf(key = '', { all, prefix }: DeleteFlags): string {
 }
 
 async function deleteMany(store: Store, prefix: string, { json }: GlobalOptions): Promise<void> {
-  const { deleted, revision } = await deletePrefix(store, keyOf(prefix));
+  const { deleted, revision } = await deletePrefix(store, parseKeyArgument(prefix));
   if (deleted === 0) process.exitCode = EXIT_ABSENT;
   if (json) printJson({ prefix, deleted, revision });
   else print(`deleted ${deleted}, revision ${revision}`);

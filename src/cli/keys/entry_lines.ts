@@ -1,11 +1,11 @@
 /** Keys, values and changes as lines and as JSON. */
 import type { KeyEntry, WatchEvent } from '../../client/types/store_types.ts';
 import type { GlobalOptions } from '../endpoints.ts';
-import { print, printJson, shown, shownKey } from '../terminal/output.ts';
+import { displayBytes, displayKey, print, printJson } from '../terminal/output.ts';
 
 /** Of an entry without a value the key alone. */
 export function entryLine({ key, value }: KeyEntry<Uint8Array | undefined>): string {
-  return value === undefined ? shownKey(key) : `${shownKey(key)}\t${shown(value)}`;
+  return value === undefined ? displayKey(key) : `${displayKey(key)}\t${displayBytes(value)}`;
 }
 
 export async function printEntries(
@@ -19,17 +19,17 @@ export async function printEntries(
 
 export function entryJson(entry: KeyEntry<Uint8Array | undefined>): Record<string, unknown> {
   const { key, value, createRevision, modRevision, version, expiresAtMs, lease } = entry;
-  const shownValue = value === undefined ? undefined : shown(value);
+  const shownValue = value === undefined ? undefined : displayBytes(value);
   const numbers = { createRevision, modRevision, version, expiresAtMs };
-  return { key: shown(key), value: shownValue, ...numbers, lease: lease?.toString() };
+  return { key: displayBytes(key), value: shownValue, ...numbers, lease: lease?.toString() };
 }
 
 export function eventLine({ type, key, value, revision }: WatchEvent): string {
-  return `${revision}\t${type}\t${shownKey(key)}${value === undefined ? '' : `\t${shown(value)}`}`;
+  return `${revision}\t${type}\t${displayKey(key)}${value === undefined ? '' : `\t${displayBytes(value)}`}`;
 }
 
 export function eventJson(event: WatchEvent): Record<string, unknown> {
   const { type, key, value, revision, createRevision, version } = event;
-  const shownValue = value === undefined ? undefined : shown(value);
-  return { type, key: shown(key), value: shownValue, revision, createRevision, version };
+  const shownValue = value === undefined ? undefined : displayBytes(value);
+  return { type, key: displayBytes(key), value: shownValue, revision, createRevision, version };
 }

@@ -1,13 +1,16 @@
-/** `kvorum lease`: granting, revoking, keeping alive, looking. Leases are written in hexadecimal, as `etcdctl` does. */
+/**
+ * `kvorum lease`: granting, revoking, keeping alive, looking. Leases are written in hexadecimal, as `etcdctl`
+ * does.
+ */
 
 import type { Command } from 'commander';
 import { KvError } from '../../errors.ts';
-import { millisecondsOf } from '../../foundation/durations.ts';
+import { parseDurationMs } from '../../foundation/durations.ts';
 import { leaseFromText, leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
-import { EXIT_ABSENT, note, print, printJson, shown } from '../terminal/output.ts';
+import { displayBytes, EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';
 import { onSignals } from '../terminal/signals.ts';
-import { tellTtl } from '../terminal/times.ts';
+import { reportTtl } from '../terminal/times.ts';
 
 export function addLeaseCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
@@ -28,10 +31,10 @@ export function addLeaseCommands(program: Command): void {
     .action((ttl: string, flags: { id?: string }) =>
       withStore(globals(), async (store) => {
         const id = flags.id === undefined ? undefined : leaseOf(flags.id);
-        const granted = await store.leases.grant({ ttlMs: millisecondsOf('TTL', ttl), id });
+        const granted = await store.leases.grant({ ttlMs: parseDurationMs('TTL', ttl), id });
         if (globals().json) printJson({ lease: leaseText(granted.id), ttlMs: granted.ttlMs });
         else print(`${leaseText(granted.id)}`);
-        tellTtl('a lease of', granted.ttlMs, ttl);
+        reportTtl('a lease of', granted.ttlMs, ttl);
       }),
     );
 
@@ -86,7 +89,7 @@ export function addLeaseCommands(program: Command): void {
           return;
         }
         const { ttlMs, remainingMs } = found;
-        const keys = found.keys.map(shown);
+        const keys = found.keys.map(displayBytes);
         if (globals().json) {
           printJson({ lease: leaseText(found.id), ttlMs, remainingMs, ...(flags.keys ? { keys } : {}) });
           return;
@@ -120,7 +123,10 @@ export function leaseOf(text: string): bigint {
   );
 }
 
-/** Resolves with the first signal to this process; `say` is called when one may come. @throws what `lost` aborts with */
+/**
+ * Resolves with the first signal to this process; `say` is called when one may come. @throws what `lost`
+ * aborts with
+ */
 export async function untilSignalOr(lost: AbortSignal, say: () => void): Promise<void> {
   const stopped = new AbortController();
   const off = onSignals(() => stopped.abort());

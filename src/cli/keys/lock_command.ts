@@ -1,8 +1,9 @@
 /**
  * `kvorum lock` and `kvorum elect`.
  *
- * Invariants: the command of a lock runs only while the lock is held, as far as this process runs; the lock is released once the command has ended, whatever ended it; the exit status is the command's, 128 + N
- * where signal N ended it, and 1 where the lock was lost.
+ * Invariants: the command of a lock runs only while the lock is held, as far as this process runs; the lock
+ * is released once the command has ended, whatever ended it; the exit status is the command's, 128 + N where
+ * signal N ended it, and 1 where the lock was lost.
  */
 
 import { type ChildProcess, spawn } from 'node:child_process';
@@ -10,11 +11,11 @@ import type { Command } from 'commander';
 import type { ContendOptions, Lock } from '../../client/types/lock_types.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
-import { millisecondsOf } from '../../foundation/durations.ts';
+import { parseDurationMs } from '../../foundation/durations.ts';
 import { leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
-import { note, print, printJson, shown } from '../terminal/output.ts';
-import { type EndSignal, onSignals, statusOf } from '../terminal/signals.ts';
+import { displayBytes, note, print, printJson } from '../terminal/output.ts';
+import { onSignals, signalExitStatus, type TerminationSignal } from '../terminal/signals.ts';
 import { untilSignalOr } from './lease_commands.ts';
 
 /** For the command to end by itself after the lock was lost. */
@@ -90,12 +91,15 @@ Examples:
 
 function contendOf({ ttl, wait }: ContendFlags): ContendOptions {
   return {
-    ttlMs: ttl === undefined ? undefined : millisecondsOf('--ttl', ttl),
-    timeoutMs: wait === undefined ? undefined : millisecondsOf('--wait', wait),
+    ttlMs: ttl === undefined ? undefined : parseDurationMs('--ttl', ttl),
+    timeoutMs: wait === undefined ? undefined : parseDurationMs('--wait', wait),
   };
 }
 
-/** What the command has done stands, even where nobody can be told that the lock is free: others wait for the end of the lease then. */
+/**
+ * What the command has done stands, even where nobody can be told that the lock is free: others wait for the
+ * end of the lease then.
+ */
 async function givenUp(release: () => Promise<void>): Promise<void> {
   try {
     await release();
@@ -109,7 +113,7 @@ async function givenUp(release: () => Promise<void>): Promise<void> {
 async function whileUnsignalled<T>(run: (signal: AbortSignal) => Promise<T>): Promise<T | undefined> {
   const stop = new AbortController();
   const off = onSignals((signal) => {
-    process.exitCode = statusOf(signal);
+    process.exitCode = signalExitStatus(signal);
     stop.abort();
   });
   try {
@@ -124,7 +128,7 @@ async function whileUnsignalled<T>(run: (signal: AbortSignal) => Promise<T>): Pr
 
 /** @throws KvError when it is lost */
 async function hold(lock: Lock, json: boolean): Promise<void> {
-  const key = shown(lock.key);
+  const key = displayBytes(lock.key);
   await untilSignalOr(lock.signal, () => {
     if (json) printJson({ key, fence: lock.fence, lease: leaseText(lock.lease) });
     else print(key);
@@ -137,13 +141,13 @@ async function runUnder(lock: Lock, [command = '', ...args]: readonly string[]):
     stdio: 'inherit',
     env: {
       ...process.env,
-      KVORUM_LOCK_KEY: shown(lock.key),
+      KVORUM_LOCK_KEY: displayBytes(lock.key),
       KVORUM_LOCK_FENCE: String(lock.fence),
       KVORUM_LOCK_LEASE: leaseText(lock.lease),
     },
   });
   // What a terminal sends goes to its whole group: the command has heard it, too.
-  const passOn = (signal: EndSignal): void => {
+  const passOn = (signal: TerminationSignal): void => {
     if (signal !== 'SIGINT' || process.stdin.isTTY !== true) child.kill(signal);
   };
   const off = onSignals(passOn);
@@ -171,7 +175,7 @@ function ended(child: ChildProcess, command: string): Promise<number> {
     child.once('error', (cause) =>
       reject(new KvError('NOT_FOUND', `cannot run ${JSON.stringify(command)}: ${cause.message}`, { cause })),
     );
-    child.once('close', (code, signal) => resolve(signal === null ? (code ?? 1) : statusOf(signal)));
+    child.once('close', (code, signal) => resolve(signal === null ? (code ?? 1) : signalExitStatus(signal)));
   });
 }
 
@@ -187,7 +191,7 @@ async function lead(
   );
   if (office === undefined) return;
   try {
-    const key = shown(office.key);
+    const key = displayBytes(office.key);
     await untilSignalOr(office.signal, () => {
       if (json) printJson({ key, value, fence: office.fence, lease: leaseText(office.lease) });
       else print(`${key}\n${value}`);
@@ -202,7 +206,7 @@ async function listen(store: Store, name: string, json: boolean): Promise<void> 
   const off = onSignals(() => stop.abort());
   try {
     for await (const leader of store.election(name).observe({ signal: stop.signal })) {
-      const [key, value] = [shown(leader.key), shown(leader.value)];
+      const [key, value] = [displayBytes(leader.key), displayBytes(leader.value)];
       if (json) {
         const { fence, revision } = leader;
         printJson({ key, value, fence, revision, lease: leaseText(leader.lease) });

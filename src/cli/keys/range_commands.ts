@@ -1,13 +1,14 @@
 /**
  * `kvorum scan` and `kvorum count`: many keys at once.
  *
- * Keys in their own order are printed page by page, however many there are; those that are sorted or filtered come in one answer, which the nodes bound.
+ * Keys in their own order are printed page by page, however many there are; those that are sorted or filtered
+ * come in one answer, which the nodes bound.
  */
 import type { Command } from 'commander';
 import type { Key, KeyEntry, RangeOptions, RangeView, Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
-import { keyOf, note, print, printJson } from '../terminal/output.ts';
+import { note, parseKeyArgument, print, printJson } from '../terminal/output.ts';
 import { printEntries } from './entry_lines.ts';
 import { type ReadFlags, readOptions, withReadFlags } from './read_flags.ts';
 
@@ -95,7 +96,7 @@ function withSpan(command: Command): Command {
 /** @throws KvError INVALID_ARGUMENT */
 function spanOf(prefix: string | undefined, flags: SpanFlags): RangeOptions {
   const key = (typed: string | undefined): Key | undefined =>
-    typed === undefined ? undefined : keyOf(typed);
+    typed === undefined ? undefined : parseKeyArgument(typed);
   return { ...readOptions(flags), prefix: key(prefix), start: key(flags.start), end: key(flags.end) };
 }
 

@@ -36,7 +36,9 @@ export function readOptions(flags: ReadFlags): ReadCallOptions {
   return { level, revision, atTimeMs };
 }
 
-/** Milliseconds, or a date with a time; without a zone it is this machine's. @throws KvError INVALID_ARGUMENT */
+/**
+ * Milliseconds, or a date with a time; without a zone it is this machine's. @throws KvError INVALID_ARGUMENT
+ */
 function timeOf(text: string): number {
   const timeMs = /^\d+$/.test(text) ? Number(text) : Date.parse(text);
   if (Number.isSafeInteger(timeMs) && timeMs >= 0) return timeMs;

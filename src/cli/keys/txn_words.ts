@@ -1,16 +1,21 @@
 /**
  * The words of `kvorum txn`: conditions and operations from text.
  *
- *     condition := 'value' KEYS RELATION VALUE | ('version' | 'create' | 'mod' | 'lease') KEYS RELATION NUMBER | ('exists' | 'missing') KEYS
+ *     condition := 'value' KEYS RELATION VALUE | ('version' | 'create' | 'mod' | 'lease') KEYS RELATION
+ *         NUMBER | ('exists' | 'missing') KEYS
  *     KEYS      := KEY | 'prefix' PREFIX | 'range' KEY END
  *     RELATION  := = | != | < | >
- *     operation := 'put' KEY VALUE change* | 'keep' KEY change* | 'del' KEY ['prev'] | 'del-prefix' PREFIX ['prev'] | 'del-range' KEY END ['prev']
- *                | 'get' KEY ['revision=N'] | 'get-prefix' PREFIX view* | 'get-range' KEY END view* | 'touch' KEY MILLISECONDS
+ *     operation := 'put' KEY VALUE change* | 'keep' KEY change* | 'del' KEY ['prev'] | 'del-prefix' PREFIX
+ *         ['prev'] | 'del-range' KEY END ['prev']
+ *                | 'get' KEY ['revision=N'] | 'get-prefix' PREFIX view* | 'get-range' KEY END view* | 'touch'
+ *                    KEY MILLISECONDS
  *                | 'txn' ('if' CONDITION)* ('then' OPERATION)* ('else' OPERATION)*
  *     change    := 'prev' | 'keep-lease' | 'ttl=MILLISECONDS'
- *     view      := 'keys' | 'count' | 'counted' | 'descend' | 'sort=TARGET' | ('limit' | 'revision' | 'min-mod' | 'max-mod' | 'min-create' | 'max-create')=N
+ *     view      := 'keys' | 'count' | 'counted' | 'descend' | 'sort=TARGET' | ('limit' | 'revision' |
+ *               'min-mod' | 'max-mod' | 'min-create' | 'max-create')=N
  *
- * A word with spaces stands in double or single quotes; a backslash takes the next character as it is. A condition or operation within a `txn` is one such word.
+ * A word with spaces stands in double or single quotes; a backslash takes the next character as it is. A
+ * condition or operation within a `txn` is one such word.
  */
 
 import type {
@@ -21,9 +26,9 @@ import type {
   TxnOperation,
 } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
-import { millisecondsOf } from '../../foundation/durations.ts';
+import { parseDurationMs } from '../../foundation/durations.ts';
 import { positiveInteger } from '../endpoints.ts';
-import { keyOf } from '../terminal/output.ts';
+import { parseKeyArgument } from '../terminal/output.ts';
 
 const RELATIONS = ['=', '!=', '<', '>'] as const;
 const SORTS = {
@@ -68,9 +73,10 @@ export function parseCondition(text: string): TxnCompare {
 /** How many words there are says which they are: any of them may be a key. */
 function keysOf(words: readonly string[]): Keys | undefined {
   const [first = '', key = '', end = ''] = words;
-  if (words.length === 1) return { key: keyOf(first) };
-  if (words.length === 2 && first === 'prefix') return { prefix: keyOf(key) };
-  if (words.length === 3 && first === 'range') return { key: keyOf(key), end: keyOf(end) };
+  if (words.length === 1) return { key: parseKeyArgument(first) };
+  if (words.length === 2 && first === 'prefix') return { prefix: parseKeyArgument(key) };
+  if (words.length === 3 && first === 'range')
+    return { key: parseKeyArgument(key), end: parseKeyArgument(end) };
   return undefined;
 }
 
@@ -95,28 +101,36 @@ export function parseOperation(text: string): TxnOperation {
   };
   switch (verb) {
     case 'put':
-      return { type: 'put', key: keyOf(take()), value: take(), ...changes(words, wrong) };
+      return { type: 'put', key: parseKeyArgument(take()), value: take(), ...changes(words, wrong) };
     case 'keep':
-      return { type: 'put', key: keyOf(take()), ignoreValue: true, ...changes(words, wrong) };
+      return { type: 'put', key: parseKeyArgument(take()), ignoreValue: true, ...changes(words, wrong) };
     case 'del':
-      return { type: 'delete', key: keyOf(take()), ...prevOnly(words, wrong) };
+      return { type: 'delete', key: parseKeyArgument(take()), ...prevOnly(words, wrong) };
     case 'del-prefix':
-      return { type: 'deleteRange', prefix: keyOf(take()), ...prevOnly(words, wrong) };
+      return { type: 'deleteRange', prefix: parseKeyArgument(take()), ...prevOnly(words, wrong) };
     case 'del-range':
-      return { type: 'deleteRange', start: keyOf(take()), end: keyOf(take()), ...prevOnly(words, wrong) };
+      return {
+        type: 'deleteRange',
+        start: parseKeyArgument(take()),
+        end: parseKeyArgument(take()),
+        ...prevOnly(words, wrong),
+      };
     case 'get': {
-      const key = keyOf(take());
+      const key = parseKeyArgument(take());
       const { revision, ...more } = view(words, wrong);
       if (Object.keys(more).length > 0) throw wrong();
       return { type: 'get', key, ...(revision === undefined ? {} : { revision }) };
     }
     case 'get-prefix':
-      return rangeOperation({ prefix: keyOf(take()) }, view(words, wrong));
+      return rangeOperation({ prefix: parseKeyArgument(take()) }, view(words, wrong));
     case 'get-range':
-      return rangeOperation({ start: keyOf(take()), end: keyOf(take()) }, view(words, wrong));
+      return rangeOperation(
+        { start: parseKeyArgument(take()), end: parseKeyArgument(take()) },
+        view(words, wrong),
+      );
     case 'touch': {
-      const key = keyOf(take());
-      const ttlMs = millisecondsOf('touch', take(), 0);
+      const key = parseKeyArgument(take());
+      const ttlMs = parseDurationMs('touch', take(), 0);
       if (words.length > 0) throw wrong();
       return { type: 'touch', key, ttlMs };
     }
@@ -139,7 +153,7 @@ function changes(
   for (const word of words) {
     if (word === 'prev') found.prevKv = true;
     else if (word === 'keep-lease') found.ignoreLease = true;
-    else if (word.startsWith('ttl=')) found.ttlMs = millisecondsOf('ttl', word.slice(4));
+    else if (word.startsWith('ttl=')) found.ttlMs = parseDurationMs('ttl', word.slice(4));
     else throw wrong();
   }
   return found;

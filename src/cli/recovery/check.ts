@@ -9,7 +9,7 @@ import type { Damage } from '../../node/offline/check_directory.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { EXIT_FAILED, print, printJson } from '../terminal/output.ts';
 
-const SHOWN_KEY_BYTES = 60;
+const MAX_DISPLAY_KEY_BYTES = 60;
 
 export function addCheck(program: Command): void {
   program
@@ -19,7 +19,7 @@ export function addCheck(program: Command): void {
     .option('--salvage', 'for a store of one node: set a damaged log aside, and keep what can still be read')
     .addHelpText('after', '\nExample:\n  kvorum check ./data/node-1')
     .action(async (directory: string, { salvage }: { salvage?: boolean }) => {
-      if (salvage === true) await salvageIn(directory);
+      if (salvage === true) await salvageDirectory(directory);
       // Imported lazily, because other commands do not need these modules.
       const [{ checkDirectory }, { NodeDisk }, { SingleBar }] = await Promise.all([
         import('../../node/offline/check_directory.ts'),
@@ -46,7 +46,7 @@ export function addCheck(program: Command): void {
     });
 }
 
-async function salvageIn(path: string): Promise<void> {
+async function salvageDirectory(path: string): Promise<void> {
   const [{ salvageLog }, { NodeDisk }, { parseConfig }, { realPorts }] = await Promise.all([
     import('../../node/offline/salvage_log.ts'),
     import('../../storage/disk/node_disk.ts'),
@@ -80,10 +80,10 @@ function forJson({ keyRange, ...damage }: Damage): object {
 /** Formats a stored key without its key-space byte, escaped and truncated. */
 function keyText(key: Uint8Array | undefined): string {
   if (key === undefined) return 'the end';
-  const shown = Buffer.from(key.subarray(1, 1 + SHOWN_KEY_BYTES)).toString('latin1');
+  const shown = Buffer.from(key.subarray(1, 1 + MAX_DISPLAY_KEY_BYTES)).toString('latin1');
   const escaped = shown.replace(
     /[^ -~]|["\\]/g,
     (c) => `\\x${c.charCodeAt(0).toString(16).padStart(2, '0')}`,
   );
-  return `"${escaped}"${key.length > 1 + SHOWN_KEY_BYTES ? '...' : ''}`;
+  return `"${escaped}"${key.length > 1 + MAX_DISPLAY_KEY_BYTES ? '...' : ''}`;
 }

@@ -9,7 +9,7 @@ import type { Survivor } from '../../node/offline/survivor.ts';
 import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
 import { isConfirmed } from '../terminal/confirm.ts';
 import { note, print, printJson, table } from '../terminal/output.ts';
-import { progressNotes } from '../terminal/progress_notes.ts';
+import { progressReporter } from '../terminal/progress_notes.ts';
 
 interface RecoverFlags {
   readonly compare?: boolean;
@@ -50,14 +50,14 @@ export function addRecover(program: Command): void {
 }
 
 async function compare(directories: readonly string[], isJson: boolean): Promise<void> {
-  const [{ compareSurvivors, surveyDirectory }, { NodeDisk }] = await Promise.all([
+  const [{ compareSurvivors, lockAndInspectSurvivor }, { NodeDisk }] = await Promise.all([
     import('../../node/offline/survivor.ts'),
     import('../../storage/disk/node_disk.ts'),
   ]);
   const survivors: Survivor[] = [];
   for (const directory of directories) {
     try {
-      survivors.push(await surveyDirectory(new NodeDisk(), directory));
+      survivors.push(await lockAndInspectSurvivor(new NodeDisk(), directory));
     } catch (error) {
       // Report this directory and continue, because the others may still have the data.
       if (!(error instanceof KvError) || directories.length === 1) throw error;
@@ -104,7 +104,7 @@ async function recover(directory: string, flags: RecoverFlags, isJson: boolean):
     path: resolve(directory),
     ports,
     config: parseConfig({}),
-    onProgress: isJson ? undefined : progressNotes(ports.clock, progressLine),
+    onProgress: isJson ? undefined : progressReporter(ports.clock, progressLine),
     bumpRevision:
       bumpRevision === undefined
         ? DEFAULT_BUMP_REVISION

@@ -5,12 +5,12 @@
 import { resolve } from 'node:path';
 import { type Command, Option } from 'commander';
 import { KvError } from '../../errors.ts';
-import type { Moment } from '../../node/offline/replay.ts';
+import type { ReplayTarget } from '../../node/offline/replay.ts';
 import type { NewDirectoryOptions } from '../../node/offline/restore.ts';
 import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
-import { membersIn } from '../serve.ts';
-import { momentOf } from '../terminal/moments.ts';
+import { parseMembers } from '../serve.ts';
 import { print, printJson } from '../terminal/output.ts';
+import { parseTimestamp } from '../terminal/timestamps.ts';
 import { type PrefixFlags, restorePrefixCommand } from './restore_prefix_command.ts';
 
 interface RestoreFlags extends PrefixFlags {
@@ -63,11 +63,11 @@ export function addRestore(program: Command): void {
     )
     .action(async (file: string | undefined, flags: RestoreFlags) => {
       const globals = program.opts<GlobalOptions>();
-      const moment = momentIn(flags);
-      checkUse(file, flags, moment);
+      const moment = parseRestorePoint(flags);
+      checkOptions(file, flags, moment);
       if (flags.intoCluster === true) return restorePrefixCommand(globals, flags, moment);
       const isJson = globals.json === true;
-      if (file === undefined) return restoreMoment(flags, moment, isJson);
+      if (file === undefined) return restoreFromArchive(flags, moment, isJson);
       const { restoreDirectory } = await import('../../node/offline/restore.ts');
       const restored = await restoreDirectory({ ...(await directoryOptions(flags)), file: resolve(file) });
       if (isJson) return printJson(restored);
@@ -75,30 +75,34 @@ export function addRestore(program: Command): void {
     });
 }
 
-function momentIn({ at, revision }: RestoreFlags): Moment {
+function parseRestorePoint({ at, revision }: RestoreFlags): ReplayTarget {
   if (at !== undefined && revision !== undefined)
     throw new KvError('INVALID_ARGUMENT', 'give either --at or --revision');
   return {
-    timeMs: at === undefined ? undefined : momentOf('--at', at, Date.now()),
+    timeMs: at === undefined ? undefined : parseTimestamp('--at', at, Date.now()),
     revision: revision === undefined ? undefined : positiveInteger('--revision', revision),
   };
 }
 
 /** @throws KvError INVALID_ARGUMENT for an invalid combination of options */
-function checkUse(file: string | undefined, flags: RestoreFlags, { timeMs, revision }: Moment): void {
+function checkOptions(
+  file: string | undefined,
+  flags: RestoreFlags,
+  { timeMs, revision }: ReplayTarget,
+): void {
   const { from, data, intoCluster, prefix, replace, dryRun } = flags;
   const refuse = (message: string): never => {
     throw new KvError('INVALID_ARGUMENT', message);
   };
-  const hasMoment = (timeMs ?? revision) !== undefined;
+  const hasRestorePoint = (timeMs ?? revision) !== undefined;
   if (file !== undefined && from !== undefined) refuse('give either a snapshot file or --from');
-  if (file !== undefined && hasMoment)
+  if (file !== undefined && hasRestorePoint)
     refuse('a snapshot file holds one moment only: --at and --revision go with --from or --into-cluster');
   if (intoCluster === true) {
     if (file !== undefined) refuse('--into-cluster takes no snapshot file');
     if (data !== undefined) refuse('give either --data, for a new cluster, or --into-cluster');
     if (prefix === undefined) refuse('--into-cluster needs --prefix: which keys? "" stands for all');
-    if (!hasMoment) refuse('--into-cluster needs --at or --revision: as of when?');
+    if (!hasRestorePoint) refuse('--into-cluster needs --at or --revision: as of when?');
     return;
   }
   if (prefix !== undefined || replace === true || dryRun === true)
@@ -108,15 +112,15 @@ function checkUse(file: string | undefined, flags: RestoreFlags, { timeMs, revis
   if (data === undefined) refuse('--data is missing: the directory to make');
 }
 
-async function restoreMoment(flags: RestoreFlags, moment: Moment, isJson: boolean): Promise<void> {
-  const [{ restorePast }, { archivedPast }] = await Promise.all([
+async function restoreFromArchive(flags: RestoreFlags, moment: ReplayTarget, isJson: boolean): Promise<void> {
+  const [{ restoreToPointInTime }, { openRestoreSource }] = await Promise.all([
     import('../../node/offline/restore_past.ts'),
-    import('./archived_past.ts'),
+    import('./restore_source.ts'),
   ]);
   const options = await directoryOptions(flags);
-  const archived = await archivedPast(flags.from!, flags.encryptKeyFile, moment, isJson);
+  const archived = await openRestoreSource(flags.from!, flags.encryptKeyFile, moment, isJson);
   try {
-    const restored = await restorePast(options, archived.past);
+    const restored = await restoreToPointInTime(options, archived.past);
     if (isJson) return printJson(restored);
     const written = new Date(restored.pastTimeMs).toISOString();
     print(
@@ -139,7 +143,9 @@ async function directoryOptions(flags: RestoreFlags): Promise<NewDirectoryOption
     ]);
   const { bumpRevision, cluster, data = '', listen, peerListen, tree, id = '1' } = flags;
   const members =
-    cluster === undefined ? [{ id: 1, peerAddress: peerListen, clientAddress: listen }] : membersIn(cluster);
+    cluster === undefined
+      ? [{ id: 1, peerAddress: peerListen, clientAddress: listen }]
+      : parseMembers(cluster);
   checkFounders(members);
   return {
     disk: new NodeDisk(),

@@ -8,10 +8,10 @@ import { join } from 'node:path';
 import type { ChangeKind, PastEntry, RestoreMode } from '../../backup/prefix_changes.ts';
 import type { PrefixDifference } from '../../backup/restore_prefix.ts';
 import type { Store } from '../../client/types/store_types.ts';
-import type { Moment } from '../../node/offline/replay.ts';
+import type { ReplayTarget } from '../../node/offline/replay.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { isConfirmed } from '../terminal/confirm.ts';
-import { keyOf, note, print, printJson, shownKey, table } from '../terminal/output.ts';
+import { displayKey, note, parseKeyArgument, print, printJson, table } from '../terminal/output.ts';
 
 export interface PrefixFlags {
   readonly from?: string;
@@ -31,22 +31,22 @@ interface PastKeys {
 export async function restorePrefixCommand(
   globals: GlobalOptions,
   flags: PrefixFlags,
-  moment: Moment,
+  moment: ReplayTarget,
 ): Promise<void> {
   const [{ prefixDifference, restorePrefix }, { realPorts }] = await Promise.all([
     import('../../backup/restore_prefix.ts'),
     import('../../real_ports.ts'),
   ]);
-  const prefix = keyOf(flags.prefix ?? '');
+  const prefix = parseKeyArgument(flags.prefix ?? '');
   const mode: RestoreMode = flags.exact === true ? 'exact' : flags.replace === true ? 'replace' : 'missing';
   const isJson = globals.json === true;
   await withStore(globals, async (store) => {
-    const past = await pastKeys(store, prefix, flags, moment, isJson);
+    const past = await openPastKeys(store, prefix, flags, moment, isJson);
     try {
       const options = { store, prefix, mode, clock: realPorts().clock, past: () => past.read() };
       const difference = await prefixDifference(options);
       if (!isJson) print(differenceTable(difference, mode));
-      const count = undoneCount(difference, mode);
+      const count = countWrites(difference, mode);
       if (flags.dryRun === true || count === 0) {
         if (isJson) printJson(asJson(difference));
         return;
@@ -71,35 +71,41 @@ export async function restorePrefixCommand(
  * Opens the keys at the restore point, from an archive if `--from` is set and otherwise from the cluster's
  * own history.
  */
-async function pastKeys(
+async function openPastKeys(
   store: Store,
   prefix: string | Uint8Array,
   { from, encryptKeyFile }: PrefixFlags,
-  moment: Moment,
+  moment: ReplayTarget,
   isQuiet: boolean,
 ): Promise<PastKeys> {
   if (from === undefined) {
     const { revision, timeMs: atTimeMs } = moment;
     return { read: () => store.scan({ prefix, revision, atTimeMs }), close: async () => undefined };
   }
-  const [{ archivedPast }, { openPast }, { entriesOfPrefix }, { NodeDisk }, { parseConfig }, { realPorts }] =
-    await Promise.all([
-      import('./archived_past.ts'),
-      import('../../node/offline/past_store.ts'),
-      import('../../node/offline/past_entries.ts'),
-      import('../../storage/disk/node_disk.ts'),
-      import('../../config.ts'),
-      import('../../real_ports.ts'),
-    ]);
-  const archived = await archivedPast(from, encryptKeyFile, moment, isQuiet);
+  const [
+    { openRestoreSource },
+    { openAtPointInTime },
+    { scanPrefix },
+    { NodeDisk },
+    { parseConfig },
+    { realPorts },
+  ] = await Promise.all([
+    import('./restore_source.ts'),
+    import('../../node/offline/past_store.ts'),
+    import('../../node/offline/past_entries.ts'),
+    import('../../storage/disk/node_disk.ts'),
+    import('../../config.ts'),
+    import('../../real_ports.ts'),
+  ]);
+  const archived = await openRestoreSource(from, encryptKeyFile, moment, isQuiet);
   const directory = await mkdtemp(join(tmpdir(), 'kvorum-restore-'));
   const removeDirectory = (): Promise<void> => rm(directory, { recursive: true, force: true });
   try {
-    const place = { disk: new NodeDisk(), path: join(directory, 'tree'), ports: realPorts() };
-    const past = await openPast({ ...place, config: parseConfig({}) }, archived.past);
+    const treeOptions = { disk: new NodeDisk(), path: join(directory, 'tree'), ports: realPorts() };
+    const past = await openAtPointInTime({ ...treeOptions, config: parseConfig({}) }, archived.past);
     const bytes = typeof prefix === 'string' ? new TextEncoder().encode(prefix) : prefix;
     return {
-      read: () => entriesOfPrefix(past, bytes),
+      read: () => scanPrefix(past, bytes),
       close: async () => {
         await past.close();
         await removeDirectory();
@@ -113,13 +119,13 @@ async function pastKeys(
   }
 }
 
-function undoneCount({ counts }: PrefixDifference, mode: RestoreMode): number {
+function countWrites({ counts }: PrefixDifference, mode: RestoreMode): number {
   return counts.missing + (mode === 'missing' ? 0 : counts.changed) + (mode === 'exact' ? counts.added : 0);
 }
 
 /** Formats the changes since the restore point, with the planned action for each kind. */
 function differenceTable({ counts, examples }: PrefixDifference, mode: RestoreMode): string {
-  const words: Readonly<Record<ChangeKind, readonly [string, string]>> = {
+  const labels: Readonly<Record<ChangeKind, readonly [string, string]>> = {
     missing: ['deleted since', 'come back'],
     changed: [
       'changed since',
@@ -129,11 +135,11 @@ function differenceTable({ counts, examples }: PrefixDifference, mode: RestoreMo
     ended: ['deleted since', 'do not come back: their lease is gone, or their time is over'],
     same: ['unchanged', ''],
   };
-  const kinds = (Object.keys(words) as ChangeKind[]).filter((kind) => counts[kind] > 0);
+  const kinds = (Object.keys(labels) as ChangeKind[]).filter((kind) => counts[kind] > 0);
   const rows = kinds.map((kind) => {
-    const shown = kind === 'same' ? [] : examples[kind].map(shownKey);
-    const more = shown.length > 0 && counts[kind] > shown.length ? ', ...' : '';
-    return [String(counts[kind]), ...words[kind], `${shown.join(', ')}${more}`];
+    const exampleKeys = kind === 'same' ? [] : examples[kind].map(displayKey);
+    const more = exampleKeys.length > 0 && counts[kind] > exampleKeys.length ? ', ...' : '';
+    return [String(counts[kind]), ...labels[kind], `${exampleKeys.join(', ')}${more}`];
   });
   return table([['keys', '', 'what happens', 'such as'], ...rows]);
 }

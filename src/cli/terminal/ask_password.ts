@@ -1,17 +1,17 @@
 /** Prompts for a password on the terminal without echoing it. */
 import { createInterface } from 'node:readline/promises';
 import { Writable } from 'node:stream';
-import { statusOf } from './signals.ts';
+import { signalExitStatus } from './signals.ts';
 
-export const canAsk = (): boolean => process.stdin.isTTY === true && process.stderr.isTTY === true;
+export const canPrompt = (): boolean => process.stdin.isTTY === true && process.stderr.isTTY === true;
 
 export async function askPassword(question: string): Promise<string> {
-  const nowhere = new Writable({ write: (_chunk, _encoding, done) => done() });
-  const lines = createInterface({ input: process.stdin, output: nowhere, terminal: true, historySize: 0 });
+  const nullOutput = new Writable({ write: (_chunk, _encoding, done) => done() });
+  const lines = createInterface({ input: process.stdin, output: nullOutput, terminal: true, historySize: 0 });
   // readline intercepts Ctrl-C, so exit explicitly.
   lines.once('SIGINT', () => {
     process.stderr.write('\n');
-    process.exit(statusOf('SIGINT'));
+    process.exit(signalExitStatus('SIGINT'));
   });
   process.stderr.write(`${question}: `);
   try {

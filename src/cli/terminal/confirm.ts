@@ -1,19 +1,19 @@
 /** Asks for confirmation before an irreversible action. */
 import { createInterface } from 'node:readline/promises';
 import { KvError } from '../../errors.ts';
-import { canAsk } from './ask_password.ts';
-import { statusOf } from './signals.ts';
+import { canPrompt } from './ask_password.ts';
+import { signalExitStatus } from './signals.ts';
 
 /**
  * Returns true if the user answers yes.
  * @throws KvError INVALID_ARGUMENT if there is no interactive terminal
  */
 export async function isConfirmed(question: string): Promise<boolean> {
-  if (!canAsk())
+  if (!canPrompt())
     throw new KvError('INVALID_ARGUMENT', `${question} Nobody can answer here: say so with --yes`);
   const lines = createInterface({ input: process.stdin, output: process.stderr });
   // readline intercepts Ctrl-C, so exit explicitly.
-  lines.once('SIGINT', () => process.exit(statusOf('SIGINT')));
+  lines.once('SIGINT', () => process.exit(signalExitStatus('SIGINT')));
   try {
     return /^\s*y(es)?\s*$/i.test(await lines.question(`${question} [y/N] `));
   } finally {

@@ -1,6 +1,6 @@
 /** Formats the leader's view of unresponsive and spare members. */
-import { shownTime } from '../../foundation/durations.ts';
-import { conditionOf, type MemberCondition } from '../../service/member_metrics.ts';
+import { formatDuration } from '../../foundation/durations.ts';
+import { type MemberHealth, memberHealthOf } from '../../service/member_metrics.ts';
 import type { MemberInfo, NodeStatus } from '../../wire/messages/messages.ts';
 
 /**
@@ -8,7 +8,7 @@ import type { MemberInfo, NodeStatus } from '../../wire/messages/messages.ts';
  * ordinary healthy member.
  */
 export function conditionText(
-  { silentMs, replacedInMs, isSpare }: MemberCondition,
+  { silentMs, replacedInMs, isSpare }: MemberHealth,
   hasSpare: boolean,
   nowMs = Date.now(),
 ): string {
@@ -18,7 +18,7 @@ export function conditionText(
   if (replacedInMs === undefined) return since;
   const seconds = Math.ceil(replacedInMs / 1_000);
   if (!hasSpare) return `${since}, not replaced: there is no spare`;
-  return `${since}, ${seconds === 0 ? 'due to be replaced' : `replaced in ${shownTime(seconds * 1_000)}`}`;
+  return `${since}, ${seconds === 0 ? 'due to be replaced' : `replaced in ${formatDuration(seconds * 1_000)}`}`;
 }
 
 /** Returns the condition texts by member id, omitting members with nothing to report. */
@@ -26,7 +26,7 @@ export function conditionTexts(
   members: readonly MemberInfo[],
   nodes: readonly NodeStatus[],
 ): ReadonlyMap<number, string> {
-  const conditions = members.map(({ id }) => conditionOf(nodes, id));
+  const conditions = members.map(({ id }) => memberHealthOf(nodes, id));
   const hasSpare = conditions.some(({ isSpare }) => isSpare);
   const texts = conditions.map((one) => [one.id, conditionText(one, hasSpare)] as const);
   return new Map(texts.filter(([, text]) => text !== ''));

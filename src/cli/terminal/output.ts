@@ -13,8 +13,8 @@ import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
 import { ERROR_GUIDE } from './error_guide.ts';
 
 /** Every command that removes something accepts all of these aliases. */
-const REMOVING = ['del', 'rm', 'delete', 'remove'];
-export const otherVerbs = (verb: string): string[] => REMOVING.filter((other) => other !== verb);
+const DELETE_VERBS = ['del', 'rm', 'delete', 'remove'];
+export const deleteAliases = (verb: string): string[] => DELETE_VERBS.filter((other) => other !== verb);
 
 export const EXIT_FAILED = 1;
 export const EXIT_ABSENT = 2;
@@ -22,51 +22,51 @@ export const EXIT_ABSENT = 2;
 const BASE64 = 'base64:';
 /** Terminal control characters, except newline and tab. */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
-const COMMANDS_OF_TERMINALS = /[\0-\x08\x0b-\x1f\x7f-\x9f]/g;
+const CONTROL_CHARS = /[\0-\x08\x0b-\x1f\x7f-\x9f]/g;
 
 /**
  * Formats bytes as UTF-8 text or as `base64:...`. Text that starts with `base64:` is also encoded, so the
  * output is unambiguous.
  */
-export function shown(bytes: Uint8Array): string {
+export function displayBytes(bytes: Uint8Array): string {
   const text = tryDecodeUtf8(bytes);
   return text === undefined || text.startsWith(BASE64) ? base64Of(bytes) : text;
 }
 
-/** Formats a key for single-line output. `keyOf` parses the result back. */
-export function shownKey(bytes: Uint8Array): string {
-  const text = shown(bytes);
+/** Formats a key for single-line output. `parseKeyArgument` parses the result back. */
+export function displayKey(bytes: Uint8Array): string {
+  const text = displayBytes(bytes);
   // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
   return /[\0-\x1f\x7f-\x9f]/.test(text) ? base64Of(bytes) : text;
 }
 
 /** Parses a key argument, decoding the `base64:...` form that the CLI prints. */
-export function keyOf(typed: string): string | Uint8Array {
-  if (!typed.startsWith(BASE64)) return typed;
-  const bytes = Buffer.from(typed.slice(BASE64.length), 'base64');
-  return bytes.length > 0 && shownKey(bytes) === typed ? new Uint8Array(bytes) : typed;
+export function parseKeyArgument(input: string): string | Uint8Array {
+  if (!input.startsWith(BASE64)) return input;
+  const bytes = Buffer.from(input.slice(BASE64.length), 'base64');
+  return bytes.length > 0 && displayKey(bytes) === input ? new Uint8Array(bytes) : input;
 }
 
 const base64Of = (bytes: Uint8Array): string =>
   `${BASE64}${Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('base64')}`;
 
 /** Escapes control characters, so that user data cannot send commands to the terminal. */
-const forTerminal = (text: string): string =>
-  text.replaceAll(COMMANDS_OF_TERMINALS, (sign) => `\\x${sign.charCodeAt(0).toString(16).padStart(2, '0')}`);
+const escapeControlChars = (text: string): string =>
+  text.replaceAll(CONTROL_CHARS, (char) => `\\x${char.charCodeAt(0).toString(16).padStart(2, '0')}`);
 
 export function print(line: string): void {
-  process.stdout.write(`${process.stdout.isTTY ? forTerminal(line) : line}\n`);
+  process.stdout.write(`${process.stdout.isTTY ? escapeControlChars(line) : line}\n`);
 }
 
 export function note(line: string): void {
-  process.stderr.write(`${process.stderr.isTTY ? forTerminal(line) : line}\n`);
+  process.stderr.write(`${process.stderr.isTTY ? escapeControlChars(line) : line}\n`);
 }
 
 /** Makes a command exit quietly when its output pipe closes (`| head`). Server commands keep running. */
-export function exitOnBrokenPipe(goesOn: boolean): void {
+export function exitOnBrokenPipe(keepRunning: boolean): void {
   for (const stream of [process.stdout, process.stderr])
     stream.on('error', (error: NodeJS.ErrnoException) => {
-      if (goesOn) return;
+      if (keepRunning) return;
       // A closed pipe is not a failure. Other errors are, such as a full disk behind `>`. They can be
       // reported only if stderr still works.
       if (error.code === 'EPIPE') process.exit();

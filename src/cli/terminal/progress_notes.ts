@@ -5,16 +5,16 @@
 import type { Clock } from '../../ports.ts';
 import { note } from './output.ts';
 
-const REPORT_MS = 1_000;
+const REPORT_INTERVAL_MS = 1_000;
 
 /** Returns a throttled progress callback. It prints nothing during the first second. */
-export function progressNotes<T extends readonly unknown[]>(
+export function progressReporter<T extends readonly unknown[]>(
   clock: Clock,
   lineOf: (...progress: T) => string,
 ): (...progress: T) => void {
   let reportedMs = clock.monotonicMs();
   return (...progress) => {
-    if (clock.monotonicMs() - reportedMs < REPORT_MS) return;
+    if (clock.monotonicMs() - reportedMs < REPORT_INTERVAL_MS) return;
     reportedMs = clock.monotonicMs();
     note(lineOf(...progress));
   };

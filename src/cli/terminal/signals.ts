@@ -2,12 +2,12 @@
 import { constants } from 'node:os';
 
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
-export type EndSignal = (typeof SIGNALS)[number];
+export type TerminationSignal = (typeof SIGNALS)[number];
 
 /**
  * Calls `run` on each termination signal instead of exiting. Returns a function that removes the listeners.
  */
-export function onSignals(run: (signal: EndSignal) => void): () => void {
+export function onSignals(run: (signal: TerminationSignal) => void): () => void {
   for (const signal of SIGNALS) process.on(signal, run);
   return () => {
     for (const signal of SIGNALS) process.off(signal, run);
@@ -15,6 +15,6 @@ export function onSignals(run: (signal: EndSignal) => void): () => void {
 }
 
 /** Returns the conventional shell exit status of a process killed by `signal`. */
-export function statusOf(signal: NodeJS.Signals): number {
+export function signalExitStatus(signal: NodeJS.Signals): number {
   return 128 + constants.signals[signal];
 }

@@ -3,12 +3,12 @@ import type { AdminClient } from '../../client/cluster/admin.ts';
 import { KvError } from '../../errors.ts';
 import {
   type ActivityKind,
-  countedBy,
+  activityCount,
+  activityLatencyMs,
   type Quantile,
   type TimedKind,
-  timeOf,
 } from '../../service/call_activity.ts';
-import { conditionOf } from '../../service/member_metrics.ts';
+import { memberHealthOf } from '../../service/member_metrics.ts';
 import type { MemberInfo, MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
 import { alarmText } from '../terminal/alarm_text.ts';
 import { conditionTexts } from '../terminal/member_conditions.ts';
@@ -75,7 +75,7 @@ export function viewOf(before: ClusterSample | undefined, now: ClusterSample): T
   const leader = nodes.filter(({ role }) => role === 'leader').toSorted((a, b) => b.term - a.term)[0];
   const ids = new Set([...members, ...nodes].map(({ id }) => id));
   const alarms = new Set(nodes.flatMap((node) => node.alarms.map(alarmText)));
-  const dead = [...conditionTexts(members, nodes)].filter(([id]) => !conditionOf(nodes, id).isSpare);
+  const dead = [...conditionTexts(members, nodes)].filter(([id]) => !memberHealthOf(nodes, id).isSpare);
   return {
     clusterId: nodes[0]?.clusterId ?? '',
     leader: leader?.id ?? 0,
@@ -94,7 +94,7 @@ function nodeOf(
 ): TopNode {
   const member = members.find((one) => one.id === id);
   const status = nodes.find((one) => one.id === id);
-  const learner = conditionOf(nodes, id).isSpare === true ? 'spare' : 'learner';
+  const learner = memberHealthOf(nodes, id).isSpare === true ? 'spare' : 'learner';
   if (status === undefined) {
     const behind =
       leader === undefined || member?.matchIndex === undefined
@@ -105,7 +105,8 @@ function nodeOf(
   }
   const last = before?.nodes.find((one) => one.id === id);
   const rate = (kind: ActivityKind): number | undefined => rateOf(last, status, kind);
-  const time = (kind: TimedKind, quantile: Quantile): number | undefined => timeOf(status, kind, quantile);
+  const time = (kind: TimedKind, quantile: Quantile): number | undefined =>
+    activityLatencyMs(status, kind, quantile);
   return {
     id,
     role: status === leader ? 'leader' : status.role === 'learner' ? learner : 'voter',
@@ -132,8 +133,8 @@ function nodeOf(
  * report the counter.
  */
 function rateOf(before: NodeStatus | undefined, now: NodeStatus, kind: ActivityKind): number | undefined {
-  const counted = countedBy(now, kind);
-  const countedBefore = before === undefined ? undefined : countedBy(before, kind);
+  const counted = activityCount(now, kind);
+  const countedBefore = before === undefined ? undefined : activityCount(before, kind);
   if (before === undefined || counted === undefined || countedBefore === undefined) return undefined;
   const elapsedMs = now.uptimeMs - before.uptimeMs;
   if (elapsedMs <= 0 || counted < countedBefore || now.pid !== before.pid) return undefined;

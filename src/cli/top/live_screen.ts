@@ -6,16 +6,16 @@
 import type { ReadStream, WriteStream } from 'node:tty';
 
 /** Switches to the alternate screen, hides the cursor and disables line wrapping. */
-const ENTER = '\x1b[?1049h\x1b[?25l\x1b[?7l';
-const LEAVE = '\x1b[?7h\x1b[?25h\x1b[?1049l';
+const ENTER_ALT_SCREEN = '\x1b[?1049h\x1b[?25l\x1b[?7l';
+const LEAVE_ALT_SCREEN = '\x1b[?7h\x1b[?25h\x1b[?1049l';
 const HOME = '\x1b[H';
 const CLEAR_LINE = '\x1b[K';
 const CLEAR_BELOW = '\x1b[J';
 
 /** Includes Ctrl-C and Ctrl-D, which arrive as plain input in raw mode. */
-const ENDING_KEYS = ['q', 'Q', '\x03', '\x04'];
+const QUIT_KEYS = ['q', 'Q', '\x03', '\x04'];
 const CTRL_Z = '\x1a';
-const STOPPED_MS = 50;
+const RESUME_FALLBACK_MS = 50;
 
 export interface LiveScreenOptions {
   readonly input: ReadStream;
@@ -29,7 +29,7 @@ export interface LiveScreenOptions {
 export class LiveScreen {
   readonly #options: LiveScreenOptions;
   #isOpen = false;
-  #stopped: NodeJS.Timeout | undefined;
+  #resumeTimer: NodeJS.Timeout | undefined;
 
   constructor(options: LiveScreenOptions) {
     this.#options = options;
@@ -56,7 +56,7 @@ export class LiveScreen {
   close(): void {
     const { input, output, onRedraw } = this.#options;
     this.#leave();
-    clearTimeout(this.#stopped);
+    clearTimeout(this.#resumeTimer);
     input.off('data', this.#onKeys);
     // Otherwise stdin would keep the process alive.
     input.pause();
@@ -70,25 +70,25 @@ export class LiveScreen {
     const { input, output } = this.#options;
     this.#isOpen = true;
     if (input.isTTY) input.setRawMode(true);
-    output.write(ENTER);
+    output.write(ENTER_ALT_SCREEN);
   }
 
   readonly #leave = (): void => {
     if (!this.#isOpen) return;
     const { input, output } = this.#options;
     this.#isOpen = false;
-    output.write(LEAVE);
+    output.write(LEAVE_ALT_SCREEN);
     if (input.isTTY) input.setRawMode(false);
   };
 
   readonly #onKeys = (keys: Buffer): void => {
     for (const key of keys.toString('latin1')) {
-      if (ENDING_KEYS.includes(key)) return this.#options.onQuit();
+      if (QUIT_KEYS.includes(key)) return this.#options.onQuit();
       if (key !== CTRL_Z) continue;
       this.#leave();
       process.kill(process.pid, 'SIGTSTP');
       // Without a job-control shell, the kernel discards SIGTSTP and no SIGCONT follows. Resume on a timer.
-      this.#stopped = setTimeout(this.#onContinued, STOPPED_MS);
+      this.#resumeTimer = setTimeout(this.#onContinued, RESUME_FALLBACK_MS);
     }
   };
 

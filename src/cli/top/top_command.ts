@@ -3,17 +3,17 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
 import type { AdminClient } from '../../client/cluster/admin.ts';
 import { KvError } from '../../errors.ts';
-import { millisecondsOf } from '../../foundation/durations.ts';
+import { parseDurationMs } from '../../foundation/durations.ts';
 import { type GlobalOptions, withAdmin } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';
-import { type EndSignal, onSignals, statusOf } from '../terminal/signals.ts';
+import { onSignals, signalExitStatus, type TerminationSignal } from '../terminal/signals.ts';
 import { type ClusterSample, takeSample, viewOf } from './cluster_sample.ts';
 import { LiveScreen } from './live_screen.ts';
 import { plainTable, topLines } from './top_lines.ts';
 
 /** The delay between the first two samples, which the initial rates are computed from. */
-const FIRST_MS = 1_000;
-const LEAST_INTERVAL_MS = 100;
+const FIRST_INTERVAL_MS = 1_000;
+const MIN_INTERVAL_MS = 100;
 
 export function addTop(program: Command): void {
   program
@@ -24,21 +24,21 @@ export function addTop(program: Command): void {
     .addHelpText('after', '\nExamples:\n  kvorum top\n  kvorum top --once\n  kvorum top --json')
     .action(({ interval, once }: { interval: string; once?: boolean }) => {
       const globals = program.opts<GlobalOptions>();
-      const intervalMs = millisecondsOf('--interval', interval, LEAST_INTERVAL_MS);
-      const isLive = once !== true && globals.json !== true && isScreen();
+      const intervalMs = parseDurationMs('--interval', interval, MIN_INTERVAL_MS);
+      const isLive = once !== true && globals.json !== true && canRedraw();
       return withAdmin(globals, (admin) =>
-        isLive ? live(admin, intervalMs) : onePicture(admin, globals.json === true),
+        isLive ? runLive(admin, intervalMs) : printOnce(admin, globals.json === true),
       );
     });
 }
 
 /** Returns whether stdout is a terminal that supports redrawing. */
-const isScreen = (): boolean =>
+const canRedraw = (): boolean =>
   process.stdout.isTTY === true && !['dumb', '', undefined].includes(process.env['TERM']);
 
-async function onePicture(admin: AdminClient, isJson: boolean): Promise<void> {
+async function printOnce(admin: AdminClient, isJson: boolean): Promise<void> {
   const before = await takeSample(admin, undefined);
-  await sleep(FIRST_MS);
+  await sleep(FIRST_INTERVAL_MS);
   const view = viewOf(before, await takeSample(admin, before));
   if (isJson) return printJson(view);
   print(plainTable(view));
@@ -46,7 +46,7 @@ async function onePicture(admin: AdminClient, isJson: boolean): Promise<void> {
   if (view.leader === 0) note('no leader at the moment');
 }
 
-async function live(admin: AdminClient, intervalMs: number): Promise<void> {
+async function runLive(admin: AdminClient, intervalMs: number): Promise<void> {
   // Sample before entering full-screen mode, so that an unreachable cluster is reported as a normal error.
   let now: ClusterSample = await takeSample(admin, undefined);
   let before: ClusterSample | undefined;
@@ -64,8 +64,8 @@ async function live(admin: AdminClient, intervalMs: number): Promise<void> {
     onQuit: () => quit.abort(),
     onRedraw: draw,
   });
-  let endedBy: EndSignal | undefined;
-  const off = onSignals((signal) => {
+  let endedBy: TerminationSignal | undefined;
+  const restoreSignals = onSignals((signal) => {
     endedBy = signal;
     quit.abort();
   });
@@ -74,7 +74,7 @@ async function live(admin: AdminClient, intervalMs: number): Promise<void> {
   screen.open();
   try {
     draw();
-    for (let waitMs = FIRST_MS; await hasWaited(waitMs, quit.signal); waitMs = intervalMs) {
+    for (let waitMs = FIRST_INTERVAL_MS; await sleepUnlessAborted(waitMs, quit.signal); waitMs = intervalMs) {
       try {
         const next = await takeSample(admin, now, quit.signal);
         [before, now, problem] = [now, next, ''];
@@ -88,13 +88,13 @@ async function live(admin: AdminClient, intervalMs: number): Promise<void> {
     }
   } finally {
     screen.close();
-    off();
+    restoreSignals();
   }
-  if (endedBy !== undefined) process.exitCode = statusOf(endedBy);
+  if (endedBy !== undefined) process.exitCode = signalExitStatus(endedBy);
 }
 
 /** Sleeps for `ms`. Returns false if the signal aborts. */
-async function hasWaited(ms: number, signal: AbortSignal): Promise<boolean> {
+async function sleepUnlessAborted(ms: number, signal: AbortSignal): Promise<boolean> {
   try {
     await sleep(ms, undefined, { signal });
   } catch (error) {

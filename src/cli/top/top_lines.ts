@@ -7,7 +7,7 @@
  */
 
 import type { TopNode, TopView } from './cluster_sample.ts';
-import { cutTo, lineOf, padTo, widthOf } from './text_width.ts';
+import { escapeInvisible, padTo, truncateTo, widthOf } from './text_width.ts';
 
 export interface Window {
   readonly columns: number;
@@ -26,27 +26,27 @@ interface Column {
 const COLUMNS: readonly Column[] = [
   { title: 'node', rank: 0, cell: ({ id }) => String(id) },
   { title: 'role', rank: 0, isText: true, cell: ({ role }) => role },
-  { title: 'health', rank: 0, isText: true, cell: ({ health }) => lineOf(health) },
-  { title: 'lag', rank: 1, cell: ({ lag }) => count(lag) },
-  { title: 'writes/s', rank: 2, cell: ({ writesPerSecond }) => count(writesPerSecond) },
-  { title: 'reads/s', rank: 2, cell: ({ readsPerSecond }) => count(readsPerSecond) },
-  { title: 'events/s', rank: 5, cell: ({ watchEventsPerSecond }) => count(watchEventsPerSecond) },
-  { title: 'failed/s', rank: 6, cell: ({ failuresPerSecond }) => count(failuresPerSecond) },
-  { title: 'write p50', rank: 7, cell: ({ writeP50Ms }) => time(writeP50Ms) },
-  { title: 'write p99', rank: 3, cell: ({ writeP99Ms }) => time(writeP99Ms) },
-  { title: 'read p50', rank: 7, cell: ({ readP50Ms }) => time(readP50Ms) },
-  { title: 'read p99', rank: 3, cell: ({ readP99Ms }) => time(readP99Ms) },
-  { title: 'data', rank: 4, cell: ({ dataBytes }) => size(dataBytes) },
-  { title: 'memory', rank: 4, cell: ({ memoryBytes }) => size(memoryBytes) },
-  { title: 'version', rank: 9, isText: true, cell: ({ version }) => lineOf(version ?? '-') },
-  { title: 'clients', rank: 8, isText: true, cell: ({ clients }) => lineOf(clients) },
+  { title: 'health', rank: 0, isText: true, cell: ({ health }) => escapeInvisible(health) },
+  { title: 'lag', rank: 1, cell: ({ lag }) => formatCount(lag) },
+  { title: 'writes/s', rank: 2, cell: ({ writesPerSecond }) => formatCount(writesPerSecond) },
+  { title: 'reads/s', rank: 2, cell: ({ readsPerSecond }) => formatCount(readsPerSecond) },
+  { title: 'events/s', rank: 5, cell: ({ watchEventsPerSecond }) => formatCount(watchEventsPerSecond) },
+  { title: 'failed/s', rank: 6, cell: ({ failuresPerSecond }) => formatCount(failuresPerSecond) },
+  { title: 'write p50', rank: 7, cell: ({ writeP50Ms }) => formatLatency(writeP50Ms) },
+  { title: 'write p99', rank: 3, cell: ({ writeP99Ms }) => formatLatency(writeP99Ms) },
+  { title: 'read p50', rank: 7, cell: ({ readP50Ms }) => formatLatency(readP50Ms) },
+  { title: 'read p99', rank: 3, cell: ({ readP99Ms }) => formatLatency(readP99Ms) },
+  { title: 'data', rank: 4, cell: ({ dataBytes }) => formatSize(dataBytes) },
+  { title: 'memory', rank: 4, cell: ({ memoryBytes }) => formatSize(memoryBytes) },
+  { title: 'version', rank: 9, isText: true, cell: ({ version }) => escapeInvisible(version ?? '-') },
+  { title: 'clients', rank: 8, isText: true, cell: ({ clients }) => escapeInvisible(clients) },
 ];
-const BETWEEN = 2;
+const COLUMN_GAP = 2;
 
 const BOLD = '\x1b[1m';
 const RED = '\x1b[31m';
 const REVERSED = '\x1b[7m';
-const PLAIN = '\x1b[0m';
+const RESET = '\x1b[0m';
 
 /** Renders only the table, at full width, for pipes and files. */
 export function plainTable({ nodes }: TopView): string {
@@ -58,43 +58,43 @@ export function plainTable({ nodes }: TopView): string {
 /** @param problem Why the displayed data is not current. */
 export function topLines(view: TopView, window: Window, clock: string, problem = ''): string[] {
   const { columns, rows, hasColours } = window;
-  const marked = (line: string, mark: string): string => (hasColours ? mark + line + PLAIN : line);
-  const cut = (line: string): string => cutTo(line, columns);
+  const styled = (line: string, style: string): string => (hasColours ? style + line + RESET : line);
+  const cut = (line: string): string => truncateTo(line, columns);
   const [heading = '', ...table] = tableOf(view.nodes, columns);
-  const notes = [problem, ...view.notes].filter((note) => note !== '').map(lineOf);
-  const head = headOf(view, clock).map(cut);
+  const notes = [problem, ...view.notes].filter((note) => note !== '').map(escapeInvisible);
+  const head = summaryLines(view, clock).map(cut);
   // The table has priority over the notes, and reports how many rows it omits.
-  const room = Math.max(1, rows - head.length - 1 - Math.min(notes.length, 2));
-  const isCut = table.length > room;
-  const shown = isCut ? table.slice(0, room - 1) : table;
+  const availableRows = Math.max(1, rows - head.length - 1 - Math.min(notes.length, 2));
+  const isTruncated = table.length > availableRows;
+  const visibleRows = isTruncated ? table.slice(0, availableRows - 1) : table;
   const lines = [
     ...head,
-    marked(padTo(heading, Math.min(columns, widthOf(heading)), 'right'), REVERSED),
-    ...shown.map((line, at) => {
+    styled(padTo(heading, Math.min(columns, widthOf(heading)), 'right'), REVERSED),
+    ...visibleRows.map((line, at) => {
       const node = view.nodes[at]!;
-      if (!node.isUp || node.health !== 'ok') return marked(line, RED);
-      return node.role === 'leader' ? marked(line, BOLD) : line;
+      if (!node.isUp || node.health !== 'ok') return styled(line, RED);
+      return node.role === 'leader' ? styled(line, BOLD) : line;
     }),
-    ...(isCut ? [cut(`and ${table.length - shown.length} more: make the window higher`)] : []),
-    ...notes.map((note) => marked(cut(note), RED)),
+    ...(isTruncated ? [cut(`and ${table.length - visibleRows.length} more: make the window higher`)] : []),
+    ...notes.map((note) => styled(cut(note), RED)),
   ];
   return lines.slice(0, rows);
 }
 
-function headOf({ clusterId, leader, term, revision, nodes }: TopView, clock: string): string[] {
+function summaryLines({ clusterId, leader, term, revision, nodes }: TopView, clock: string): string[] {
   const up = nodes.filter(({ isUp }) => isUp);
   const sum = (of: (node: TopNode) => number | undefined): string => {
     const known = up.map(of).filter((value) => value !== undefined);
-    return known.length === 0 ? '-' : count(known.reduce((total, value) => total + value, 0));
+    return known.length === 0 ? '-' : formatCount(known.reduce((total, value) => total + value, 0));
   };
   const rates = [
     `${sum((node) => node.writesPerSecond)} writes/s`,
     `${sum((node) => node.readsPerSecond)} reads/s`,
     `${sum((node) => node.watchEventsPerSecond)} watch events/s`,
   ];
-  const who = leader === 0 ? 'no leader' : `node ${leader} leads in term ${term}`;
+  const leaderText = leader === 0 ? 'no leader' : `node ${leader} leads in term ${term}`;
   return [
-    `${clock}  ${who}, revision ${revision}, cluster ${lineOf(clusterId)}`,
+    `${clock}  ${leaderText}, revision ${revision}, cluster ${escapeInvisible(clusterId)}`,
     `${up.length} of ${nodes.length} members answer, ${rates.join(', ')}  (q ends)`,
   ];
 }
@@ -105,29 +105,29 @@ function tableOf(nodes: readonly TopNode[], columns: number): string[] {
     const cells = [column.title, ...nodes.map(column.cell)];
     return { column, cells, width: Math.max(...cells.map(widthOf)) };
   });
-  let left = columns + BETWEEN;
+  let left = columns + COLUMN_GAP;
   const fitting = new Set(
     all
       .toSorted((a, b) => a.column.rank - b.column.rank)
       .filter(({ column, width }) => {
-        if (column.rank > 0 && left < width + BETWEEN) return false;
-        left -= width + BETWEEN;
+        if (column.rank > 0 && left < width + COLUMN_GAP) return false;
+        left -= width + COLUMN_GAP;
         return true;
       }),
   );
   const chosen = all.filter((one) => fitting.has(one));
   return [0, ...nodes.map((_, at) => at + 1)].map((at) =>
-    cutTo(
+    truncateTo(
       chosen
         .map(({ column, cells, width }) => padTo(cells[at]!, width, column.isText ? 'right' : 'left'))
-        .join(' '.repeat(BETWEEN)),
+        .join(' '.repeat(COLUMN_GAP)),
       columns,
     ),
   );
 }
 
 /** Formats a number compactly: `0.3`, `42`, `9876`, `12.3k`, `4.6M`. */
-function count(value: number | undefined): string {
+function formatCount(value: number | undefined): string {
   if (value === undefined) return '-';
   if (value < 10) return String(Math.round(value * 10) / 10);
   if (value < 10_000) return String(Math.round(value));
@@ -135,13 +135,13 @@ function count(value: number | undefined): string {
   return `${(value / Number(scale)).toFixed(1)}${unit}`;
 }
 
-function time(ms: number | undefined): string {
+function formatLatency(ms: number | undefined): string {
   if (ms === undefined) return '-';
   if (ms >= 10_000) return `${Math.round(ms / 1_000)} s`;
   return `${ms >= 10 ? Math.round(ms) : ms >= 1 ? ms.toFixed(1) : ms.toFixed(2)} ms`;
 }
 
-function size(bytes: number | undefined): string {
+function formatSize(bytes: number | undefined): string {
   if (bytes === undefined) return '-';
   const gib = bytes / 1024 ** 3;
   return gib >= 1 ? `${gib.toFixed(1)} GiB` : `${Math.round(bytes / 1024 ** 2)} MiB`;

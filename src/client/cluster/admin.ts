@@ -75,7 +75,7 @@ export class AdminClient implements AsyncDisposable {
     };
     const call = { opcode: OPCODE.MEMBER_ADD, changes: true, write, read: readAdded };
     const added = await this.cluster.call(plainCall(call), options);
-    this.cluster.endpoints.learn({ ...added, leader: 0 });
+    this.cluster.endpoints.updateMembers({ ...added, leader: 0 });
     return added;
   }
 
@@ -113,7 +113,7 @@ export class AdminClient implements AsyncDisposable {
     const changed = this.cluster.call(plainCall(call), options);
     return changed.then((members) => {
       // Update the endpoints, so that the next call goes to a current member.
-      this.cluster.endpoints.learn(members);
+      this.cluster.endpoints.updateMembers(members);
       return members;
     });
   }

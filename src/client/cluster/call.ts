@@ -42,7 +42,7 @@ export interface CallRequest<T> {
 }
 
 /** The retry state that a call or stream carries from one attempt to the next. */
-export interface Attempts {
+export interface RetryState {
   /** The connection on which the last attempt failed. The next attempt prefers a different one. */
   avoid: TcpConnection | undefined;
   /**
@@ -55,7 +55,7 @@ export interface Attempts {
 }
 
 /** The owner's view of a call, independent of its result type. */
-export interface PendingCall extends Attempts {
+export interface PendingCall extends RetryState {
   readonly request: Omit<CallRequest<unknown>, 'read' | 'refusal'>;
   readonly deadlineMs: number;
   readonly settled: boolean;
@@ -132,8 +132,8 @@ export class Call<T> implements ConnectionCall, PendingCall {
     const { sizeBytes, repeatable } = this.request;
     // A non-idempotent request cannot be retried after a timeout, so its attempt gets all the remaining time.
     const { attemptTimeoutMs = repeatable ? ATTEMPT_TIMEOUT_MS : Number.POSITIVE_INFINITY } = this.request;
-    const travelMs = sizeBytes / SLOW_LINK_BYTES_PER_MS;
-    this.attemptTimeoutMs = Math.min(attemptTimeoutMs + travelMs, this.deadlineMs - nowMs);
+    const transferMs = sizeBytes / SLOW_LINK_BYTES_PER_MS;
+    this.attemptTimeoutMs = Math.min(attemptTimeoutMs + transferMs, this.deadlineMs - nowMs);
     this.attemptDeadlineMs = nowMs + this.attemptTimeoutMs;
     this.connection = connection;
     try {

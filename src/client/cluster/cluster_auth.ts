@@ -33,14 +33,14 @@ export class ClusterAuth implements AuthCalls {
     return this.#cluster.call(plainCall({ opcode: OPCODE.AUTH_STATUS, read: readAuthStatus }), options);
   }
   user(name: string, options: ChannelOptions): Promise<UserInfo> {
-    const call = { opcode: OPCODE.USER_GET, write: named(name), read: readUser };
+    const call = { opcode: OPCODE.USER_GET, write: nameField(name), read: readUser };
     return this.#cluster.call(plainCall(call), options);
   }
   users(options: ChannelOptions): Promise<string[]> {
     return this.#cluster.call(plainCall({ opcode: OPCODE.USER_LIST, read: readNames }), options);
   }
   role(name: string, options: ChannelOptions): Promise<RoleInfo> {
-    const call = { opcode: OPCODE.ROLE_GET, write: named(name), read: readRole };
+    const call = { opcode: OPCODE.ROLE_GET, write: nameField(name), read: readRole };
     return this.#cluster.call(plainCall(call), options);
   }
   roles(options: ChannelOptions): Promise<string[]> {
@@ -48,7 +48,7 @@ export class ClusterAuth implements AuthCalls {
   }
 }
 
-function named(name: string): (writer: ByteWriter) => void {
+function nameField(name: string): (writer: ByteWriter) => void {
   return (writer) => {
     writer.string(name);
   };

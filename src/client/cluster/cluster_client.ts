@@ -19,7 +19,7 @@ import { cancelled } from '../requests/deadline.ts';
 import { retryPauseMs } from '../retries/retry_pause.ts';
 import { isRetryableElsewhere, type RequestKind } from '../retries/retry_policy.ts';
 import type { ChannelOptions } from '../types/channel.ts';
-import { type Attempts, Call, type CallOwner, type CallRequest, type PendingCall } from './call.ts';
+import { Call, type CallOwner, type CallRequest, type PendingCall, type RetryState } from './call.ts';
 import { ClientCredentials, type LoginOptions } from './credentials.ts';
 import { type AddressOf, Endpoints } from './endpoints.ts';
 import type { TcpConnection } from './tcp_connection.ts';
@@ -39,11 +39,11 @@ const REFRESH_MS = 10_000;
 const MIN_REFRESH_MS = 200;
 const REFRESH_TIMEOUT_MS = 1_500;
 /** If membership refreshes go unanswered this long, the client also tries former members. */
-const LOST_MS = 3_000;
+const TRY_FORMER_MEMBERS_MS = 3_000;
 const CONNECT_TIMEOUT_MS = 2_000;
 const FOREVER_MS = 2 ** 31 - 1;
 /** How often a call is retried after being rejected as unauthenticated. */
-const MAX_NAMELESS_ATTEMPTS = 10;
+const MAX_REAUTH_ATTEMPTS = 10;
 /** Leader redirects back off after this many attempts, because two nodes may point to each other. */
 const MAX_REDIRECTS = 8;
 
@@ -114,7 +114,7 @@ export class ClusterClient implements CallOwner {
       connectTimeoutMs,
       name: options.name ?? 'kvorum-js',
       changed: () => this.drain(),
-      uncertain: () => this.refreshSoon(),
+      onStaleMembers: () => this.refreshSoon(),
     });
     this.sweeper = background.timers.every(SWEEP_MS, () => this.sweep());
   }
@@ -146,7 +146,7 @@ export class ClusterClient implements CallOwner {
    * @throws KvError TIMEOUT, CANCELLED, CLOSED, or a permanent error such as CLUSTER_MISMATCH
    */
   async connectionForStream(
-    of: Attempts,
+    retry: RetryState,
     deadlineMs: number,
     signal: AbortSignal | undefined,
     preferLeader = false,
@@ -154,10 +154,10 @@ export class ClusterClient implements CallOwner {
     for (;;) {
       if (this.closed) throw new KvError('CLOSED', 'the client was closed');
       if (signal?.aborted) throw cancelled(false);
-      const connection = this.pick(preferLeader, of);
+      const connection = this.pick(preferLeader, retry);
       if (connection !== undefined) return connection;
-      if (this.ports.clock.monotonicMs() >= deadlineMs || this.endpoints.allFailedForGood)
-        throw this.unreachable();
+      if (this.ports.clock.monotonicMs() >= deadlineMs || this.endpoints.failedPermanently)
+        throw this.unreachableError();
       await new Promise<void>((resolve) => this.streamWaiters.add(resolve));
     }
   }
@@ -166,15 +166,15 @@ export class ClusterClient implements CallOwner {
    * Returns the welcome message of the first node to complete the handshake.
    * @throws KvError the permanent error that all endpoints share, or UNAVAILABLE with each one's reason
    */
-  async firstGreeting(deadlineMs: number): Promise<Welcome> {
+  async firstWelcome(deadlineMs: number): Promise<Welcome> {
     this.begin();
     try {
       for (;;) {
         const connection = this.endpoints.usable[0];
         if (connection !== undefined) return connection.welcome;
-        const late = this.ports.clock.monotonicMs() >= deadlineMs;
-        const hopeless = this.endpoints.allFailedForGood;
-        if (late || hopeless) throw this.unreachable();
+        const timedOut = this.ports.clock.monotonicMs() >= deadlineMs;
+        const permanent = this.endpoints.failedPermanently;
+        if (timedOut || permanent) throw this.unreachableError();
         await new Promise<void>((resolve) => this.streamWaiters.add(resolve));
       }
     } finally {
@@ -212,13 +212,13 @@ export class ClusterClient implements CallOwner {
     const leaderless = error.code === 'NOT_LEADER' || error.code === 'NO_LEADER';
     if (leaderless) {
       if (error.code === 'NO_LEADER') this.endpoints.forgetLeader();
-      this.endpoints.hint(error.details);
+      this.endpoints.applyLeaderHint(error.details);
       this.refreshSoon();
     }
     const nowMs = this.ports.clock.monotonicMs();
     const kind = call.request.retryWhenBehind ? 'revision' : 'call';
-    const again = this.again(error, connection, call, kind);
-    if (this.closed || !again || (call.outcomeUnknown && !call.request.repeatable)) {
+    const shouldRetry = this.shouldRetry(error, connection, call, kind);
+    if (this.closed || !shouldRetry || (call.outcomeUnknown && !call.request.repeatable)) {
       call.fail(error);
       return;
     }
@@ -234,11 +234,11 @@ export class ClusterClient implements CallOwner {
     }
     call.lastError = error;
     // Skip the backoff after a leader redirect, or if the first attempt lost its connection.
-    const told = leaderless && this.endpoints.leaderKnown && call.attempts <= MAX_REDIRECTS;
-    const atOnce = told || (connection.ended && call.attempts === 1);
-    const pauseMs = atOnce ? 0 : retryPauseMs(error, call.attempts, () => this.ports.random.next());
+    const redirected = leaderless && this.endpoints.leaderKnown && call.attempts <= MAX_REDIRECTS;
+    const immediate = redirected || (connection.ended && call.attempts === 1);
+    const pauseMs = immediate ? 0 : retryPauseMs(error, call.attempts, () => this.ports.random.next());
     call.notBeforeMs = nowMs + pauseMs;
-    if (told) call.avoid = undefined;
+    if (redirected) call.avoid = undefined;
     this.enqueue(call);
   }
 
@@ -247,22 +247,22 @@ export class ClusterClient implements CallOwner {
    * reauthenticating. Authentication rejections have their own counter, so an earlier outage does not use up
    * their retries.
    */
-  again(error: KvError, connection: TcpConnection, of: Attempts, kind: RequestKind): boolean {
-    of.avoid = connection;
-    of.reauthentication = undefined;
+  shouldRetry(error: KvError, connection: TcpConnection, retry: RetryState, kind: RequestKind): boolean {
+    retry.avoid = connection;
+    retry.reauthentication = undefined;
     if (isRetryableElsewhere(error, kind)) return true;
-    if (of.unauthenticatedAttempts >= MAX_NAMELESS_ATTEMPTS) return false;
-    of.reauthentication = this.credentials?.reauthenticate(error, connection);
-    if (of.reauthentication === undefined) return false;
-    of.unauthenticatedAttempts++;
+    if (retry.unauthenticatedAttempts >= MAX_REAUTH_ATTEMPTS) return false;
+    retry.reauthentication = this.credentials?.reauthenticate(error, connection);
+    if (retry.reauthentication === undefined) return false;
+    retry.unauthenticatedAttempts++;
     return true;
   }
 
   /**
    * Backs off before a stream's retry. Skips that after reauthenticating, or the new token could go stale.
    */
-  async pause(of: Attempts, pauseMs: number): Promise<void> {
-    if (of.reauthentication !== undefined && (await of.reauthentication.over)) return;
+  async pause(retry: RetryState, pauseMs: number): Promise<void> {
+    if (retry.reauthentication !== undefined && (await retry.reauthentication.over)) return;
     await new Promise<void>((resolve) => this.ports.timers.after(pauseMs, resolve));
   }
 
@@ -297,7 +297,7 @@ export class ClusterClient implements CallOwner {
   }
 
   /** Returns a connection for the next attempt, or undefined if none is available yet. */
-  private pick(preferLeader: boolean, { avoid, reauthentication }: Attempts): TcpConnection | undefined {
+  private pick(preferLeader: boolean, { avoid, reauthentication }: RetryState): TcpConnection | undefined {
     if (
       reauthentication === undefined ||
       reauthentication.state === 'failed' ||
@@ -335,8 +335,8 @@ export class ClusterClient implements CallOwner {
     let blocked = false;
     for (const call of waiting) {
       if (call.settled) continue;
-      if (nowMs >= call.deadlineMs) call.fail(this.tooLate(call));
-      else if (blocked || pauses(call, nowMs)) this.enqueue(call);
+      if (nowMs >= call.deadlineMs) call.fail(this.deadlineError(call));
+      else if (blocked || mustWait(call, nowMs)) this.enqueue(call);
       else if (!this.trySend(call, nowMs)) {
         // Hold back later calls so that they do not overtake this one. The next response drains again.
         blocked = true;
@@ -347,16 +347,17 @@ export class ClusterClient implements CallOwner {
     this.draining = false;
   }
 
-  private tooLate(call: PendingCall): KvError {
+  private deadlineError(call: PendingCall): KvError {
     const { lastError } = call;
-    if (lastError === undefined) return this.unreachable();
+    if (lastError === undefined) return this.unreachableError();
     const message = `no answer in time; the last attempt failed with ${lastError.code}: ${lastError.message}`;
     return new KvError('TIMEOUT', message, { cause: lastError });
   }
 
-  private unreachable(): KvError {
+  private unreachableError(): KvError {
     const code = this.endpoints.usable.length === 0 ? this.endpoints.failureCode : 'TIMEOUT';
-    if (code === 'AUTH_FAILED' && this.credentials?.refused !== undefined) return this.credentials.refused;
+    if (code === 'AUTH_FAILED' && this.credentials?.rejection !== undefined)
+      return this.credentials.rejection;
     // The nodes are reachable and all reject the client with the same code.
     if (code === 'AUTH_FAILED' || code === 'UNSUPPORTED')
       return new KvError(code, this.endpoints.reasonsOf(code));
@@ -366,7 +367,10 @@ export class ClusterClient implements CallOwner {
   private sweep(): void {
     const nowMs = this.ports.clock.monotonicMs();
     const { unansweredSinceMs } = this;
-    this.endpoints.sweep(nowMs, unansweredSinceMs !== undefined && nowMs - unansweredSinceMs >= LOST_MS);
+    this.endpoints.sweep(
+      nowMs,
+      unansweredSinceMs !== undefined && nowMs - unansweredSinceMs >= TRY_FORMER_MEMBERS_MS,
+    );
     this.credentials?.renew(this.endpoints.usable, nowMs);
     this.drain();
     this.wakeStreams();
@@ -397,13 +401,13 @@ export class ClusterClient implements CallOwner {
       write: (writer) => writer.varint(REFRESH_TIMEOUT_MS),
       answered: (reader) => {
         this.refreshing = false;
-        this.endpoints.learn(readMembers(reader));
+        this.endpoints.updateMembers(readMembers(reader));
         this.unansweredSinceMs = undefined;
       },
       failed: (error) => {
         this.refreshing = false;
         this.refreshWanted = true;
-        this.endpoints.hint(error.details);
+        this.endpoints.applyLeaderHint(error.details);
       },
     });
   }
@@ -416,7 +420,7 @@ export class ClusterClient implements CallOwner {
 }
 
 /** Returns true while a call must wait for its backoff or for reauthentication. */
-function pauses({ reauthentication, notBeforeMs }: PendingCall, nowMs: number): boolean {
+function mustWait({ reauthentication, notBeforeMs }: PendingCall, nowMs: number): boolean {
   if (reauthentication?.state === 'named') return false;
   if (reauthentication?.state === 'under way' && reauthentication.connection.usable) return true;
   return nowMs < notBeforeMs;

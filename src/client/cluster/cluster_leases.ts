@@ -6,7 +6,7 @@
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import {
-  readKeptAlive,
+  readKeepAliveResponse,
   readLeases,
   readTimeToLive,
   writeLease,
@@ -30,22 +30,22 @@ export class ClusterLeases implements LeaseCalls {
 
   keepAlive(lease: bigint, options: ChannelOptions): Promise<LeaseKeepAliveResponse> {
     const write = (writer: ByteWriter): void => void writeLease(writer, lease);
-    return this.#cluster.call(callOf(OPCODE.LEASE_KEEP_ALIVE, write, readKeptAlive), options);
+    return this.#cluster.call(leaseCall(OPCODE.LEASE_KEEP_ALIVE, write, readKeepAliveResponse), options);
   }
   timeToLive(lease: bigint, withKeys: boolean, options: ChannelOptions): Promise<LeaseTimeToLiveResponse> {
     const write = (writer: ByteWriter): void => void writeLease(writer, lease).bool(withKeys);
-    return this.#cluster.call(callOf(OPCODE.LEASE_TIME_TO_LIVE, write, readTimeToLive), options);
+    return this.#cluster.call(leaseCall(OPCODE.LEASE_TIME_TO_LIVE, write, readTimeToLive), options);
   }
   list(options: ChannelOptions): Promise<LeasesResponse> {
     return this.#cluster.call(
-      callOf(OPCODE.LEASES, () => undefined, readLeases),
+      leaseCall(OPCODE.LEASES, () => undefined, readLeases),
       options,
     );
   }
 }
 
 /** Lease calls prefer the leader, which has the most accurate store time and batches keep-alives. */
-function callOf<T>(
+function leaseCall<T>(
   opcode: number,
   write: (writer: ByteWriter) => void,
   read: (reader: ByteReader) => T,

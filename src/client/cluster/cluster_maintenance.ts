@@ -3,10 +3,10 @@ import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts'
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import {
-  readAlarmsAnswer,
+  readAlarmsResponse,
   readClusterHash,
   readKeyHash,
-  readQuotasAnswer,
+  readQuotasResponse,
   writeCompact,
   writeHashRequest,
   writeQuotaRequest,
@@ -37,17 +37,17 @@ export class ClusterMaintenance implements MaintenanceCalls {
 
   compact(request: CompactRequest, options: ChannelOptions): Promise<number> {
     const write = (writer: ByteWriter): void => writeCompact(writer, request);
-    return this.#long({ opcode: OPCODE.COMPACT, changes: true, write, read: readNumber }, options);
+    return this.#longCall({ opcode: OPCODE.COMPACT, changes: true, write, read: readNumber }, options);
   }
   hash(request: HashRequest, options: ChannelOptions): Promise<KeyHash> {
     const write = (writer: ByteWriter): void => writeHashRequest(writer, request);
-    return this.#long({ opcode: OPCODE.HASH, write, read: readKeyHash }, options);
+    return this.#longCall({ opcode: OPCODE.HASH, write, read: readKeyHash }, options);
   }
   clusterHash(options: ChannelOptions): Promise<ClusterHash> {
-    return this.#long({ opcode: OPCODE.CLUSTER_HASH, read: readClusterHash }, options);
+    return this.#longCall({ opcode: OPCODE.CLUSTER_HASH, read: readClusterHash }, options);
   }
   alarms(options: ChannelOptions): Promise<AlarmsResponse> {
-    return this.#cluster.call(plainCall({ opcode: OPCODE.ALARMS, read: readAlarmsAnswer }), options);
+    return this.#cluster.call(plainCall({ opcode: OPCODE.ALARMS, read: readAlarmsResponse }), options);
   }
   changeAlarm(
     action: AlarmCommand['action'],
@@ -55,11 +55,11 @@ export class ClusterMaintenance implements MaintenanceCalls {
     options: ChannelOptions,
   ): Promise<AlarmsResponse> {
     const write = (writer: ByteWriter): void => writeAlarm(writer.bool(action === 'clear'), alarm);
-    const call = { opcode: OPCODE.ALARM, changes: true, write, read: readAlarmsAnswer };
+    const call = { opcode: OPCODE.ALARM, changes: true, write, read: readAlarmsResponse };
     return this.#cluster.call(plainCall(call), options);
   }
   quotas(options: ChannelOptions): Promise<QuotasResponse> {
-    return this.#cluster.call(plainCall({ opcode: OPCODE.QUOTAS, read: readQuotasAnswer }), options);
+    return this.#cluster.call(plainCall({ opcode: OPCODE.QUOTAS, read: readQuotasResponse }), options);
   }
   changeQuota(request: QuotaRequest, options: ChannelOptions): Promise<number> {
     const write = (writer: ByteWriter): void => writeQuotaRequest(writer, request);
@@ -67,9 +67,9 @@ export class ClusterMaintenance implements MaintenanceCalls {
     return this.#cluster.call(plainCall(call), options);
   }
 
-  #long<T>(call: PlainCall<T>, options: ChannelOptions): Promise<T> {
-    const patient = { ...options, timeoutMs: options.timeoutMs ?? LONG_TIMEOUT_MS };
-    return this.#cluster.call(plainCall({ ...call, attemptTimeoutMs: LONG_TIMEOUT_MS }), patient);
+  #longCall<T>(call: PlainCall<T>, options: ChannelOptions): Promise<T> {
+    const withTimeout = { ...options, timeoutMs: options.timeoutMs ?? LONG_TIMEOUT_MS };
+    return this.#cluster.call(plainCall({ ...call, attemptTimeoutMs: LONG_TIMEOUT_MS }), withTimeout);
   }
 }
 

@@ -15,7 +15,7 @@ import type { SnapshotHead } from '../../wire/messages/maintenance_messages.ts';
 import { cancelled } from '../requests/deadline.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import type { StoreSnapshot } from '../types/snapshot_types.ts';
-import type { Attempts } from './call.ts';
+import type { RetryState } from './call.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import type { ConnectionStream } from './tcp_connection.ts';
 
@@ -24,7 +24,7 @@ const WINDOW_BYTES = 4 * 1024 * 1024;
 const GRANT_BYTES = WINDOW_BYTES / 4;
 /** This is long because a node writes the whole snapshot before sending it. */
 const OPEN_TIMEOUT_MS = 120_000;
-const PAUSE_MS = 200;
+const RETRY_DELAY_MS = 200;
 
 /**
  * Resolves once a node has created the snapshot. The timeout covers only that step, while the signal also
@@ -44,73 +44,73 @@ export async function snapshotOfCluster(
   }
 }
 
-/** @param over Called once, when the consumer has read all chunks or stops reading. */
+/** @param done Called once, when the consumer has read all chunks or stops reading. */
 async function snapshotOf(
   cluster: ClusterClient,
   options: ChannelOptions,
-  over: () => void,
+  done: () => void,
 ): Promise<StoreSnapshot> {
   const { clock, timers } = cluster.ports;
   const { signal } = options;
   const deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? OPEN_TIMEOUT_MS);
-  const attempts: Attempts = { avoid: undefined, reauthentication: undefined, unauthenticatedAttempts: 0 };
+  const attempts: RetryState = { avoid: undefined, reauthentication: undefined, unauthenticatedAttempts: 0 };
   for (;;) {
     const connection = await cluster.connectionForStream(attempts, deadlineMs, signal, true);
-    const flow = new SnapshotFlow(Math.max(1, deadlineMs - clock.monotonicMs()));
-    const requestId = connection.open(flow);
+    const receiver = new SnapshotReceiver(Math.max(1, deadlineMs - clock.monotonicMs()));
+    const requestId = connection.open(receiver);
     const timer = timers.after(Math.max(0, deadlineMs - clock.monotonicMs()), () =>
-      flow.ended(new KvError('TIMEOUT', 'no node has made a snapshot in time')),
+      receiver.ended(new KvError('TIMEOUT', 'no node has made a snapshot in time')),
     );
-    const stop = (): void => flow.ended(cancelled(false));
+    const stop = (): void => receiver.ended(cancelled(false));
     signal?.addEventListener('abort', stop, { once: true });
     if (signal?.aborted) stop();
     const release = (): void => {
       signal?.removeEventListener('abort', stop);
       connection.cancel(requestId);
     };
-    const head = await flow.opened();
+    const head = await receiver.waitForHeader();
     timer.cancel();
     if (head !== undefined) {
       const grant = (bytes: number): void => connection.grant(requestId, bytes);
       const end = (): void => {
         release();
-        over();
+        done();
       };
-      return { ...head, chunks: chunksOf(flow, head, grant, end) };
+      return { ...head, chunks: chunksOf(receiver, head, grant, end) };
     }
     release();
-    const error = flow.error ?? new KvError('UNAVAILABLE', 'the node gave no snapshot');
-    const again = cluster.again(error, connection, attempts, 'snapshot');
-    if (!again || cluster.isClosed || clock.monotonicMs() + PAUSE_MS >= deadlineMs) throw error;
-    await cluster.pause(attempts, PAUSE_MS);
+    const error = receiver.error ?? new KvError('UNAVAILABLE', 'the node gave no snapshot');
+    const shouldRetry = cluster.shouldRetry(error, connection, attempts, 'snapshot');
+    if (!shouldRetry || cluster.isClosed || clock.monotonicMs() + RETRY_DELAY_MS >= deadlineMs) throw error;
+    await cluster.pause(attempts, RETRY_DELAY_MS);
   }
 }
 
 async function* chunksOf(
-  flow: SnapshotFlow,
+  receiver: SnapshotReceiver,
   { sizeBytes }: SnapshotHead,
   grant: (bytes: number) => void,
   release: () => void,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  let owedBytes = 0;
-  let taken = 0;
+  let ungrantedBytes = 0;
+  let consumedBytes = 0;
   try {
     for (;;) {
-      const chunk = await flow.next();
+      const chunk = await receiver.next();
       if (chunk === undefined) break;
-      taken += chunk.length;
-      owedBytes += chunk.length;
-      if (owedBytes >= GRANT_BYTES) {
-        grant(owedBytes);
-        owedBytes = 0;
+      consumedBytes += chunk.length;
+      ungrantedBytes += chunk.length;
+      if (ungrantedBytes >= GRANT_BYTES) {
+        grant(ungrantedBytes);
+        ungrantedBytes = 0;
       }
       yield chunk;
     }
-    const { error } = flow;
-    if (taken === sizeBytes && error === undefined) return;
+    const { error } = receiver;
+    if (consumedBytes === sizeBytes && error === undefined) return;
     if (error?.code === 'CANCELLED') throw error;
     const why = error === undefined ? 'the node ended it' : `${error.code}: ${error.message}`;
-    const message = `the snapshot broke off after ${taken} of ${sizeBytes} bytes (${why}); begin anew`;
+    const message = `the snapshot broke off after ${consumedBytes} of ${sizeBytes} bytes (${why}); begin anew`;
     throw new KvError('UNAVAILABLE', message, { cause: error });
   } finally {
     release();
@@ -118,14 +118,14 @@ async function* chunksOf(
 }
 
 /** Buffers received snapshot chunks until the consumer reads them. */
-class SnapshotFlow implements ConnectionStream {
+class SnapshotReceiver implements ConnectionStream {
   readonly opcode = OPCODE.SNAPSHOT;
   error: KvError | undefined;
   private readonly timeoutMs: number;
   private head: SnapshotHead | undefined;
-  private arrivedBytes = 0;
-  private arrived: Uint8Array[] = [];
-  private over = false;
+  private receivedBytes = 0;
+  private buffered: Uint8Array[] = [];
+  private done = false;
   private waiter: (() => void) | undefined;
 
   constructor(timeoutMs: number) {
@@ -141,34 +141,34 @@ class SnapshotFlow implements ConnectionStream {
       this.head = readSnapshotHead(reader);
     } else {
       const chunk = reader.rest();
-      this.arrivedBytes += chunk.length;
-      if (this.arrivedBytes > this.head.sizeBytes)
+      this.receivedBytes += chunk.length;
+      if (this.receivedBytes > this.head.sizeBytes)
         throw new KvError('PROTOCOL', 'a snapshot is longer than the node has said');
-      this.arrived.push(chunk);
+      this.buffered.push(chunk);
     }
     this.wake();
   }
 
   ended(error: KvError | undefined): void {
-    if (this.over) return;
-    this.over = true;
+    if (this.done) return;
+    this.done = true;
     this.error = error;
     this.wake();
   }
 
   /** Waits for the snapshot header. Returns undefined if the stream fails or ends first. */
-  async opened(): Promise<SnapshotHead | undefined> {
-    while (this.head === undefined && !this.over) await this.news();
-    return this.over && this.error !== undefined ? undefined : this.head;
+  async waitForHeader(): Promise<SnapshotHead | undefined> {
+    while (this.head === undefined && !this.done) await this.waitForData();
+    return this.done && this.error !== undefined ? undefined : this.head;
   }
 
   /** Returns the next chunk, or undefined at the end of the stream. */
   async next(): Promise<Uint8Array | undefined> {
-    while (this.arrived.length === 0 && !this.over) await this.news();
-    return this.arrived.shift();
+    while (this.buffered.length === 0 && !this.done) await this.waitForData();
+    return this.buffered.shift();
   }
 
-  private news(): Promise<void> {
+  private waitForData(): Promise<void> {
     return new Promise((resolve) => {
       this.waiter = resolve;
     });

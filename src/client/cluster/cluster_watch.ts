@@ -13,7 +13,7 @@ import { readBatch, wireTimeoutMs, writeWatch } from '../../wire/client/client_c
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import type { WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
 import type { ChannelOptions } from '../types/channel.ts';
-import type { Attempts } from './call.ts';
+import type { RetryState } from './call.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import type { ConnectionStream } from './tcp_connection.ts';
 
@@ -21,14 +21,14 @@ import type { ConnectionStream } from './tcp_connection.ts';
  * Credit is replenished once this fraction of the window is consumed. A node sends while any credit remains,
  * so delaying the grant never stalls it.
  */
-const GRANT_SHARE = 1 / 4;
+const GRANT_FRACTION = 1 / 4;
 const FIRST_PAUSE_MS = 25;
 const MAX_PAUSE_MS = 1_000;
 /**
  * A stream that lasted this long counts as authenticated, because nodes reject unauthenticated streams
  * immediately.
  */
-const NAMED_MS = 100;
+const AUTHENTICATED_AFTER_MS = 100;
 
 /**
  * Yields batches until the signal aborts. The timeout bounds opening the watch. Once open, the watch survives
@@ -56,14 +56,14 @@ async function* batches(
   const { clock, random } = cluster.ports;
   const { signal } = options;
   let fromRevision = request.fromRevision;
-  const grantBytes = cluster.watchWindowBytes * GRANT_SHARE;
-  const attempts: Attempts = { avoid: undefined, reauthentication: undefined, unauthenticatedAttempts: 0 };
+  const grantBytes = cluster.watchWindowBytes * GRANT_FRACTION;
+  const attempts: RetryState = { avoid: undefined, reauthentication: undefined, unauthenticatedAttempts: 0 };
   let failures = 0;
   let opened = false;
   let deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? cluster.timeoutMs);
   while (!signal?.aborted) {
     const connection = await cluster.connectionForStream(attempts, deadlineMs, signal);
-    const stream = new WatchFlow({ ...request, fromRevision }, cluster.watchWindowBytes);
+    const stream = new WatchReceiver({ ...request, fromRevision }, cluster.watchWindowBytes);
     const requestId = connection.open(stream);
     const openedMs = clock.monotonicMs();
     const stop = () => {
@@ -71,22 +71,22 @@ async function* batches(
       stream.wake();
     };
     signal?.addEventListener('abort', stop, { once: true });
-    let owedBytes = 0;
+    let ungrantedBytes = 0;
     try {
       for (;;) {
         const next = await stream.next(signal);
         if (next === undefined) break;
-        owedBytes += next.sizeBytes;
-        if (owedBytes >= grantBytes) {
-          connection.grant(requestId, owedBytes);
-          owedBytes = 0;
+        ungrantedBytes += next.sizeBytes;
+        if (ungrantedBytes >= grantBytes) {
+          connection.grant(requestId, ungrantedBytes);
+          ungrantedBytes = 0;
         }
         opened = true;
         // Suppress progress notifications that do not advance the revision, such as the first after a
         // reconnect.
-        const news = next.batch.events.length > 0 || next.batch.revision >= fromRevision;
+        const advances = next.batch.events.length > 0 || next.batch.revision >= fromRevision;
         fromRevision = Math.max(fromRevision, next.batch.revision + 1);
-        if (news) {
+        if (advances) {
           failures = 0;
           yield next.batch;
         }
@@ -98,8 +98,8 @@ async function* batches(
     }
     if (signal?.aborted) return;
     const error = stream.error ?? new KvError('UNAVAILABLE', 'the node ended the watch');
-    if (clock.monotonicMs() - openedMs >= NAMED_MS) attempts.unauthenticatedAttempts = 0;
-    if (!cluster.again(error, connection, attempts, 'revision') || cluster.isClosed) throw error;
+    if (clock.monotonicMs() - openedMs >= AUTHENTICATED_AFTER_MS) attempts.unauthenticatedAttempts = 0;
+    if (!cluster.shouldRetry(error, connection, attempts, 'revision') || cluster.isClosed) throw error;
     failures++;
     if (opened && failures === 1)
       deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Number.POSITIVE_INFINITY);
@@ -109,19 +109,19 @@ async function* batches(
   }
 }
 
-interface Arrived {
+interface ReceivedBatch {
   readonly batch: WatchBatch;
   readonly sizeBytes: number;
 }
 
 /** Reassembles one stream's batches and buffers them until the consumer reads them. */
-class WatchFlow implements ConnectionStream {
+class WatchReceiver implements ConnectionStream {
   readonly opcode = OPCODE.WATCH;
   error: KvError | undefined;
   private readonly request: WatchRequest;
-  private arrived: Arrived[] = [];
+  private buffered: ReceivedBatch[] = [];
   private readAt = 0;
-  private ending = false;
+  private hasEnded = false;
   private waiter: (() => void) | undefined;
   private partEvents: KvEvent[] = [];
   private partBytes = 0;
@@ -145,14 +145,14 @@ class WatchFlow implements ConnectionStream {
     }
     if (part.partial) return;
     const events = this.partEvents.length > 0 ? this.partEvents : part.events;
-    this.arrived.push({ batch: { revision: part.revision, events }, sizeBytes: this.partBytes });
+    this.buffered.push({ batch: { revision: part.revision, events }, sizeBytes: this.partBytes });
     this.partEvents = [];
     this.partBytes = 0;
     this.wake();
   }
 
   ended(error: KvError | undefined): void {
-    this.ending = true;
+    this.hasEnded = true;
     this.error = error;
     this.wake();
   }
@@ -164,18 +164,18 @@ class WatchFlow implements ConnectionStream {
   }
 
   /** Returns the next complete batch, or undefined if the stream has ended or the signal has aborted. */
-  async next(signal: AbortSignal | undefined): Promise<Arrived | undefined> {
+  async next(signal: AbortSignal | undefined): Promise<ReceivedBatch | undefined> {
     for (;;) {
       if (signal?.aborted) return undefined;
-      if (this.readAt < this.arrived.length) {
-        const next = this.arrived[this.readAt++]!;
-        if (this.readAt === this.arrived.length) {
-          this.arrived = [];
+      if (this.readAt < this.buffered.length) {
+        const next = this.buffered[this.readAt++]!;
+        if (this.readAt === this.buffered.length) {
+          this.buffered = [];
           this.readAt = 0;
         }
         return next;
       }
-      if (this.ending) return undefined;
+      if (this.hasEnded) return undefined;
       await new Promise<void>((resolve) => {
         this.waiter = resolve;
       });

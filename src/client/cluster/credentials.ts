@@ -35,49 +35,49 @@ export interface LoginOptions {
 }
 
 /** A token is renewed after this fraction of its lifetime. */
-const RENEWAL_SHARE = 2 / 3;
+const RENEWAL_FRACTION = 2 / 3;
 /** The minimum delay between two renewal attempts. */
-const LEAST_RENEWAL_MS = 1_000;
+const MIN_RENEWAL_DELAY_MS = 1_000;
 
 /** Errors after which the client must reauthenticate. */
 const AUTH_REQUIRED_CODES: ReadonlySet<string> = new Set(['UNAUTHENTICATED', 'USER_EMPTY']);
 
 export class ClientCredentials {
   /** The error with which a node rejected the credentials, if any. */
-  refused: KvError | undefined;
-  readonly #given: () => Promise<Credentials>;
+  rejection: KvError | undefined;
+  readonly #getCredentials: () => Promise<Credentials>;
   /** Whether to cache the token that a node issues and use it instead of the original credentials. */
-  readonly #keepsToken: boolean;
+  readonly #cachesToken: boolean;
   readonly #timeoutMs: number;
   readonly #clock: Clock;
   /** When each connection must reauthenticate, on the monotonic clock. */
   readonly #renewals = new WeakMap<TcpConnection, number>();
   readonly #reauthentication = new WeakMap<TcpConnection, Reauthentication>();
-  readonly #renamed: () => void;
+  readonly #onReauthenticated: () => void;
   #token: string | undefined;
 
   /**
    * Returns undefined if the options contain no credentials.
-   * @param renamed Called when a reauthentication succeeds or fails.
+   * @param onReauthenticated Called when a reauthentication succeeds or fails.
    * @throws KvError INVALID_ARGUMENT
    */
   static of(
     options: LoginOptions,
     timeoutMs: number,
     clock: Clock,
-    renamed: () => void,
+    onReauthenticated: () => void,
   ): ClientCredentials | undefined {
     const { user, password, token } = options;
     if (user === undefined && password === undefined && token === undefined) return undefined;
-    return new ClientCredentials(options, timeoutMs, clock, renamed);
+    return new ClientCredentials(options, timeoutMs, clock, onReauthenticated);
   }
 
-  private constructor(options: LoginOptions, timeoutMs: number, clock: Clock, renamed: () => void) {
-    this.#given = credentialsIn(options);
-    this.#keepsToken = typeof options.token !== 'function';
+  private constructor(options: LoginOptions, timeoutMs: number, clock: Clock, onReauthenticated: () => void) {
+    this.#getCredentials = credentialsProvider(options);
+    this.#cachesToken = typeof options.token !== 'function';
     this.#timeoutMs = timeoutMs;
     this.#clock = clock;
-    this.#renamed = renamed;
+    this.#onReauthenticated = onReauthenticated;
   }
 
   /** Reauthenticates the connections whose tokens are about to expire. */
@@ -85,9 +85,9 @@ export class ClientCredentials {
     for (const connection of connections) {
       if (nowMs < (this.#renewals.get(connection) ?? Number.POSITIVE_INFINITY)) continue;
       this.#renewals.delete(connection);
-      this.name(connection).catch(() => {
+      this.authenticate(connection).catch(() => {
         // The old token is still valid, and a call that is rejected later also triggers reauthentication.
-        if (this.refused === undefined) this.#renewals.set(connection, nowMs + LEAST_RENEWAL_MS);
+        if (this.rejection === undefined) this.#renewals.set(connection, nowMs + MIN_RENEWAL_DELAY_MS);
       });
     }
   }
@@ -97,15 +97,15 @@ export class ClientCredentials {
    * the error is final.
    */
   reauthenticate(error: KvError, connection: TcpConnection): Reauthentication | undefined {
-    if (!AUTH_REQUIRED_CODES.has(error.code) || this.refused !== undefined) return undefined;
-    const begun = this.#reauthentication.get(connection);
-    if (begun !== undefined) return begun;
+    if (!AUTH_REQUIRED_CODES.has(error.code) || this.rejection !== undefined) return undefined;
+    const inFlight = this.#reauthentication.get(connection);
+    if (inFlight !== undefined) return inFlight;
     const reauthentication: Reauthentication = { connection, state: 'failed', over: Promise.resolve(false) };
     if (connection.usable) {
       reauthentication.state = 'under way';
-      reauthentication.over = this.name(connection).then(
-        () => this.#ended(reauthentication, 'named'),
-        () => this.#ended(reauthentication, 'failed'),
+      reauthentication.over = this.authenticate(connection).then(
+        () => this.#finishReauthentication(reauthentication, 'named'),
+        () => this.#finishReauthentication(reauthentication, 'failed'),
       );
       this.#reauthentication.set(connection, reauthentication);
     }
@@ -116,11 +116,11 @@ export class ClientCredentials {
    * Authenticates a connection, trying the cached token first.
    * @throws KvError AUTH_FAILED, or any error that interrupts the request
    */
-  async name(connection: TcpConnection): Promise<void> {
+  async authenticate(connection: TcpConnection): Promise<void> {
     const token = this.#token;
     if (token !== undefined) {
       try {
-        await this.#say(connection, { token });
+        await this.#sendCredentials(connection, { token });
         return;
       } catch (error) {
         if (isCode(error, 'AUTH_NOT_ENABLED')) return;
@@ -128,16 +128,16 @@ export class ClientCredentials {
         if (this.#token === token) this.#token = undefined;
       }
     }
-    const given = await this.#given();
+    const credentials = await this.#getCredentials();
     try {
-      await this.#say(connection, given);
-      this.refused = undefined;
+      await this.#sendCredentials(connection, credentials);
+      this.rejection = undefined;
     } catch (error) {
       if (isCode(error, 'AUTH_NOT_ENABLED')) return;
       if (!isCode(error, 'AUTH_FAILED') && !isCode(error, 'UNAUTHENTICATED')) throw error;
       const refusal = new KvError('AUTH_FAILED', error.message);
       // Do not remember the rejection for a token function, which may return a valid token next time.
-      if (this.#keepsToken) this.refused = refusal;
+      if (this.#cachesToken) this.rejection = refusal;
       throw refusal;
     }
   }
@@ -146,21 +146,21 @@ export class ClientCredentials {
    * Stores an issued token and schedules its renewal. `expiresAtMs` is on the node's wall clock, and 0 means
    * no expiry.
    */
-  #gave(connection: TcpConnection, token: string, expiresAtMs: number): void {
-    if (this.#keepsToken && token !== '') this.#token = token;
+  #onTokenIssued(connection: TcpConnection, token: string, expiresAtMs: number): void {
+    if (this.#cachesToken && token !== '') this.#token = token;
     if (expiresAtMs === 0) return;
-    const leftMs = RENEWAL_SHARE * (expiresAtMs - this.#clock.wallMs());
-    this.#renewals.set(connection, this.#clock.monotonicMs() + Math.max(LEAST_RENEWAL_MS, leftMs));
+    const leftMs = RENEWAL_FRACTION * (expiresAtMs - this.#clock.wallMs());
+    this.#renewals.set(connection, this.#clock.monotonicMs() + Math.max(MIN_RENEWAL_DELAY_MS, leftMs));
   }
 
-  #ended(reauthentication: Reauthentication, state: 'named' | 'failed'): boolean {
+  #finishReauthentication(reauthentication: Reauthentication, state: 'named' | 'failed'): boolean {
     reauthentication.state = state;
     this.#reauthentication.delete(reauthentication.connection);
-    this.#renamed();
+    this.#onReauthenticated();
     return state === 'named';
   }
 
-  #say(connection: TcpConnection, credentials: Credentials): Promise<void> {
+  #sendCredentials(connection: TcpConnection, credentials: Credentials): Promise<void> {
     return new Promise((resolve, reject) => {
       connection.send({
         opcode: OPCODE.AUTHENTICATE,
@@ -171,7 +171,7 @@ export class ClientCredentials {
           writeCredentials(writer, credentials);
         },
         answered: (reader) => {
-          this.#gave(connection, reader.string(), reader.varint());
+          this.#onTokenIssued(connection, reader.string(), reader.varint());
           resolve();
         },
         failed: (error) => reject(error),
@@ -181,7 +181,7 @@ export class ClientCredentials {
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-function credentialsIn({ user, password, token }: LoginOptions): () => Promise<Credentials> {
+function credentialsProvider({ user, password, token }: LoginOptions): () => Promise<Credentials> {
   if (token !== undefined) {
     if (user !== undefined || password !== undefined)
       throw new KvError('INVALID_ARGUMENT', 'token stands in place of user and password');
@@ -195,10 +195,10 @@ function credentialsIn({ user, password, token }: LoginOptions): () => Promise<C
 }
 
 /** @throws KvError UNAVAILABLE, INVALID_ARGUMENT */
-async function tokenFrom(ask: () => string | Promise<string>): Promise<Credentials> {
+async function tokenFrom(getToken: () => string | Promise<string>): Promise<Credentials> {
   let token: unknown;
   try {
-    token = await ask();
+    token = await getToken();
   } catch (error) {
     throw new KvError('UNAVAILABLE', 'the function that gives tokens failed', { cause: error });
   }

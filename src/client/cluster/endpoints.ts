@@ -20,12 +20,12 @@ import type { ClientCredentials } from './credentials.ts';
 import { openConnection, type TcpConnection } from './tcp_connection.ts';
 
 const HOST_PORT = /^(\[[0-9a-fA-F:.]+\]|[^\s:[\]]+):\d{1,5}$/;
-const MAX_GIVEN = 256;
+const MAX_CONFIGURED = 256;
 const MAX_LEARNED = 16;
 const FIRST_PAUSE_MS = 50;
 const MAX_PAUSE_MS = 2_000;
 /** A node counts as gone after this many failed attempts. Until then it may still be starting. */
-const CERTAIN_FAILURES = 6;
+const FAILURES_UNTIL_GONE = 6;
 /** Connection errors that retrying cannot fix. */
 const PERMANENT: ReadonlySet<ErrorCode> = new Set([
   ...(['UNSUPPORTED_VERSION', 'CLUSTER_MISMATCH', 'AUTH_FAILED', 'UNSUPPORTED'] as const),
@@ -61,7 +61,7 @@ export interface EndpointsOptions {
   /** Called when a connection opens, closes or makes progress, or when the leader changes. */
   changed(): void;
   /** Called when the known leader or membership may be stale. */
-  uncertain(): void;
+  onStaleMembers(): void;
 }
 
 export class Endpoints {
@@ -69,22 +69,25 @@ export class Endpoints {
   private readonly addressOf: AddressOf;
   private readonly endpoints = new Map<string, Endpoint>();
   /** Connections that accept no new calls but still have responses pending. */
-  private readonly leaving = new Set<TcpConnection>();
+  private readonly draining = new Set<TcpConnection>();
   /** Connections that have completed the handshake and are authenticating. */
-  private readonly naming = new Set<TcpConnection>();
+  private readonly authenticating = new Set<TcpConnection>();
   private leaderId = 0;
   private leaderAddress: string | undefined;
   private clusterId: string | undefined;
   /** How many of `endpoints` the caller configured. */
   private given = 0;
-  private turn = 0;
+  private nextIndex = 0;
   private closed = false;
 
   constructor(options: EndpointsOptions) {
     this.options = options;
     this.addressOf = options.addressOf ?? ((member) => member.clientAddress);
-    if (options.addresses.length > MAX_GIVEN)
-      throw new KvError('INVALID_ARGUMENT', `${options.addresses.length} endpoints, allowed: ${MAX_GIVEN}`);
+    if (options.addresses.length > MAX_CONFIGURED)
+      throw new KvError(
+        'INVALID_ARGUMENT',
+        `${options.addresses.length} endpoints, allowed: ${MAX_CONFIGURED}`,
+      );
     for (const address of options.addresses) {
       if (options.addressOf === undefined && !HOST_PORT.test(address)) {
         throw new KvError('INVALID_ARGUMENT', `the endpoint ${address} is not HOST:PORT`);
@@ -133,18 +136,18 @@ export class Endpoints {
       if (leader !== undefined && leader !== avoid) return undefined;
     }
     const usable = this.usable;
-    let second: TcpConnection | undefined;
+    let fallback: TcpConnection | undefined;
     for (let i = 0; i < usable.length; i++) {
-      const connection = usable[(this.turn + i) % usable.length]!;
+      const connection = usable[(this.nextIndex + i) % usable.length]!;
       if (!connection.hasRoom) continue;
       if (connection === avoid) {
-        second = connection;
+        fallback = connection;
         continue;
       }
-      this.turn = (this.turn + i + 1) % usable.length;
+      this.nextIndex = (this.nextIndex + i + 1) % usable.length;
       return connection;
     }
-    return second;
+    return fallback;
   }
 
   /** Describes each endpoint's state for an error message. */
@@ -164,7 +167,7 @@ export class Endpoints {
 
   /** The permanent error code that all endpoints failed with, or UNAVAILABLE otherwise. */
   get failureCode(): ErrorCode {
-    if (this.isElsewhere) return 'CLUSTER_MISMATCH';
+    if (this.isDifferentCluster) return 'CLUSTER_MISMATCH';
     const codes = new Set([...this.endpoints.values()].map(({ lastError }) => lastError?.code));
     // Ignore nodes that are down, because they had no chance to return the same error.
     if (codes.has('AUTH_FAILED') || codes.has('UNSUPPORTED')) codes.delete('UNAVAILABLE');
@@ -173,16 +176,16 @@ export class Endpoints {
   }
 
   /** True if only a different cluster responds at the known addresses, as happens after a restore. */
-  private get isElsewhere(): boolean {
+  private get isDifferentCluster(): boolean {
     const known = [...this.endpoints.values()];
     return (
       known.some(({ lastError }) => lastError?.code === 'CLUSTER_MISMATCH') &&
-      known.every(({ connection, failures }) => connection === undefined && failures >= CERTAIN_FAILURES)
+      known.every(({ connection, failures }) => connection === undefined && failures >= FAILURES_UNTIL_GONE)
     );
   }
 
   /** True if no connection is usable and the failure is permanent. */
-  get allFailedForGood(): boolean {
+  get failedPermanently(): boolean {
     return this.usable.length === 0 && this.failureCode !== 'UNAVAILABLE';
   }
 
@@ -191,11 +194,11 @@ export class Endpoints {
    * too.
    */
   sweep(nowMs: number, unanswered: boolean): void {
-    for (const connection of this.leaving) {
+    for (const connection of this.draining) {
       connection.sweep(nowMs);
-      if (connection.ended) this.leaving.delete(connection);
+      if (connection.ended) this.draining.delete(connection);
     }
-    for (const connection of this.naming) connection.sweep(nowMs);
+    for (const connection of this.authenticating) connection.sweep(nowMs);
     const lost = unanswered || this.usable.length === 0;
     for (const endpoint of this.endpoints.values()) {
       const { connection, connecting, former } = endpoint;
@@ -206,9 +209,9 @@ export class Endpoints {
   }
 
   /** Applies the leader hint from a non-leader's error response. */
-  hint(details: KvError['details']): void {
+  applyLeaderHint(details: KvError['details']): void {
     const { leader, leaderAddress } = details;
-    if (typeof leader === 'number') this.leads(leader);
+    if (typeof leader === 'number') this.setLeader(leader);
     if (typeof leaderAddress !== 'string' || leaderAddress === '') return;
     this.leaderAddress = this.addressOf({ id: this.leaderId, clientAddress: leaderAddress });
     this.add(this.leaderAddress, false);
@@ -220,20 +223,20 @@ export class Endpoints {
   }
 
   /** Applies a membership response: connects to new members and disconnects from former ones. */
-  learn(response: MembersResponse): void {
+  updateMembers(response: MembersResponse): void {
     if (response.members.length === 0) return;
     const ids = new Set(response.members.map((member) => member.id));
     const current = new Set(response.members.map(this.addressOf));
     for (const endpoint of this.endpoints.values()) {
       const { address, given, connection } = endpoint;
       // A configured address may be an alias of a current member.
-      const unknown =
+      const maybeAlias =
         given && (connection === undefined ? !endpoint.former : ids.has(connection.welcome.nodeId));
-      endpoint.former = !current.has(address) && !unknown;
+      endpoint.former = !current.has(address) && !maybeAlias;
       if (endpoint.former) connection?.close();
     }
     for (const address of current) if (address !== '') this.add(address, false);
-    this.leads(response.leader);
+    this.setLeader(response.leader);
     const leader = response.members.find((member) => member.id === response.leader);
     const address = leader === undefined ? '' : this.addressOf(leader);
     if (address !== '') this.leaderAddress = address;
@@ -243,13 +246,13 @@ export class Endpoints {
   close(): void {
     this.closed = true;
     for (const { connection } of this.endpoints.values()) connection?.close();
-    for (const connection of this.leaving) connection.close();
-    for (const connection of this.naming) connection.close();
-    this.leaving.clear();
+    for (const connection of this.draining) connection.close();
+    for (const connection of this.authenticating) connection.close();
+    this.draining.clear();
     this.endpoints.clear();
   }
 
-  private leads(leader: number): void {
+  private setLeader(leader: number): void {
     if (leader === 0 || leader === this.leaderId) return;
     this.leaderId = leader;
     this.leaderAddress = undefined;
@@ -258,7 +261,7 @@ export class Endpoints {
   private add(address: string, given: boolean): void {
     if (this.closed || this.endpoints.has(address)) return;
     if (given) this.given++;
-    else if (this.endpoints.size - this.given >= MAX_LEARNED && !this.forgetFormer()) return;
+    else if (this.endpoints.size - this.given >= MAX_LEARNED && !this.evictFormerMember()) return;
     const endpoint: Endpoint = {
       address,
       given,
@@ -274,7 +277,7 @@ export class Endpoints {
   }
 
   /** Evicts the oldest discovered endpoint that is a former member. Returns false if there is none. */
-  private forgetFormer(): boolean {
+  private evictFormerMember(): boolean {
     for (const { address, given, former, connection } of this.endpoints.values()) {
       if (given || !former) continue;
       this.endpoints.delete(address);
@@ -292,31 +295,31 @@ export class Endpoints {
       timeoutMs: this.options.connectTimeoutMs,
       name: this.options.name,
       closed: (connection, error) => this.lost(endpoint, connection, error),
-      leader: (_connection, leader, unasked) => {
-        if (unasked || (leader !== 0 && leader !== this.leaderId)) this.options.uncertain();
+      leader: (_connection, leader, unsolicited) => {
+        if (unsolicited || (leader !== 0 && leader !== this.leaderId)) this.options.onStaleMembers();
       },
       progressed: () => this.options.changed(),
     }).then(
-      (connection) => this.greeted(endpoint, connection),
+      (connection) => this.onHandshake(endpoint, connection),
       (error) => this.failed(endpoint, asKvError(error)),
     );
   }
 
   /** Authenticates a connection after its handshake, before any call uses it. */
-  private greeted(endpoint: Endpoint, connection: TcpConnection): void {
+  private onHandshake(endpoint: Endpoint, connection: TcpConnection): void {
     const { credentials } = this.options;
     if (credentials === undefined || this.closed || !connection.usable) {
       this.connected(endpoint, connection);
       return;
     }
-    this.naming.add(connection);
-    credentials.name(connection).then(
+    this.authenticating.add(connection);
+    credentials.authenticate(connection).then(
       () => {
-        this.naming.delete(connection);
+        this.authenticating.delete(connection);
         this.connected(endpoint, connection);
       },
       (error) => {
-        this.naming.delete(connection);
+        this.authenticating.delete(connection);
         connection.close();
         this.failed(endpoint, asKvError(error));
       },
@@ -345,8 +348,8 @@ export class Endpoints {
     endpoint.connection = connection;
     endpoint.failures = 0;
     endpoint.lastError = undefined;
-    if (this.leaderId === 0) this.leads(leader);
-    this.options.uncertain();
+    if (this.leaderId === 0) this.setLeader(leader);
+    this.options.onStaleMembers();
     this.options.changed();
   }
 
@@ -364,8 +367,8 @@ export class Endpoints {
     if (endpoint.connection !== connection) return;
     if (this.leader === connection || connection.welcome.nodeId === this.leaderId) this.forgetLeader();
     endpoint.connection = undefined;
-    if (!connection.ended) this.leaving.add(connection);
+    if (!connection.ended) this.draining.add(connection);
     this.failed(endpoint, error);
-    if (!this.closed) this.options.uncertain();
+    if (!this.closed) this.options.onStaleMembers();
   }
 }

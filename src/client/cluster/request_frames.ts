@@ -7,7 +7,7 @@ import type { ByteWriter } from '../../wire/bytes/varint.ts';
 import { type Welcome, writeTrace } from '../../wire/client/client_codec.ts';
 import { beginFrame, endFrame, FRAME_HEADER_BYTES, OPCODE } from '../../wire/client/client_frames.ts';
 
-export interface WrittenRequest {
+export interface OutgoingRequest {
   readonly opcode: number;
   /** Set only if the request belongs to a sampled trace. */
   readonly trace?: TraceContext | undefined;
@@ -19,7 +19,7 @@ export interface WrittenRequest {
  */
 export function writeRequest(
   out: ByteWriter,
-  request: WrittenRequest,
+  request: OutgoingRequest,
   requestId: number,
   { limits, traces }: Welcome,
 ): void {

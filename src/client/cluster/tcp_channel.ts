@@ -12,9 +12,9 @@ import type { CommandResult } from '../../kv/model/command.ts';
 import { copyRecord } from '../../record.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import {
-  readGot,
+  readGetResponse,
   readPage,
-  readRanged,
+  readRangeResponse,
   wireTimeoutMs,
   writeGet,
   writeRange,
@@ -167,7 +167,7 @@ class GetCall extends ReadCall<GetRequest, GetResponse> {
   }
 
   read(reader: ByteReader): GetResponse {
-    const response = readGot(reader);
+    const response = readGetResponse(reader);
     if (response.record === undefined) return response;
     return { revision: response.revision, record: copyRecord(response.record) };
   }
@@ -186,7 +186,7 @@ class RangeCall extends ReadCall<RangeRequest, RangeResponse> {
   }
 
   read(reader: ByteReader): RangeResponse {
-    const answer = readRanged(reader);
+    const answer = readRangeResponse(reader);
     return { ...answer, records: answer.records.map(copyRecord) };
   }
 }

@@ -19,7 +19,7 @@ import { ByteReader } from '../../wire/bytes/varint.ts';
 import { PROTOCOL_VERSION, readWelcome, type Welcome, writeHello } from '../../wire/client/client_codec.ts';
 import { beginFrame, endFrame, FrameReader, OPCODE } from '../../wire/client/client_frames.ts';
 import { asKvError, decodeError } from '../../wire/error_codec.ts';
-import { type WrittenRequest, writeRequest } from './request_frames.ts';
+import { type OutgoingRequest, writeRequest } from './request_frames.ts';
 
 /** The client pings after this much silence while a response is pending. */
 const PING_AFTER_MS = 500;
@@ -28,7 +28,7 @@ const PING_STREAMS_AFTER_MS = 2_000;
 const PING_IDLE_AFTER_MS = 10_000;
 const PING_TIMEOUT_MS = 1_500;
 /** How long attempt timeouts stay suspended after a large frame last made progress. */
-const MOVING_MS = 2_000;
+const TRANSFER_GRACE_MS = 2_000;
 /** Once this many bytes are buffered, they are flushed before the end of the event loop turn. */
 const EAGER_FLUSH_BYTES = 256 * 1024;
 /** The fewest requests that justify an early flush. */
@@ -41,7 +41,7 @@ const MIN_FRAME_BYTES = 1024;
 export const CLIENT_MAX_FRAME_BYTES = 128 * 1024 * 1024;
 
 /** A request with a single response. */
-export interface ConnectionCall extends WrittenRequest {
+export interface ConnectionCall extends OutgoingRequest {
   /** True if the request modifies state, so it may take effect even without a response. */
   readonly changes: boolean;
   /** When this attempt times out, on the owner's monotonic clock. */
@@ -54,7 +54,7 @@ export interface ConnectionCall extends WrittenRequest {
 }
 
 /** A request with a stream of responses. */
-export interface ConnectionStream extends WrittenRequest {
+export interface ConnectionStream extends OutgoingRequest {
   data(reader: ByteReader, sizeBytes: number): void;
   /** Called when the stream ends. `error` is undefined for a normal end. */
   ended(error: KvError | undefined): void;
@@ -70,7 +70,7 @@ export interface ConnectionOptions {
   /** Called once when an established connection is lost or starts draining. It accepts no new calls. */
   closed(connection: TcpConnection, error: KvError): void;
   /** Reports the leader's id, or 0 if unknown. An unsolicited report means that the membership changed. */
-  leader(connection: TcpConnection, leader: number, unasked: boolean): void;
+  leader(connection: TcpConnection, leader: number, unsolicited: boolean): void;
   /** Called after responses arrive, which may free capacity for more calls. */
   progressed(connection: TcpConnection): void;
 }
@@ -98,49 +98,49 @@ export class TcpConnection {
   private readonly out = new SocketWriter();
   private flushScheduled = false;
   private greeting: Welcome | undefined;
-  private greeted: ((connection: TcpConnection) => void) | undefined;
-  private refused: ((error: KvError) => void) | undefined;
+  private onReady: ((connection: TcpConnection) => void) | undefined;
+  private onRefused: ((error: KvError) => void) | undefined;
   private lastId = 0;
   private unsentRequests = 0;
   /** The most calls in flight since the last sweep. */
   private peakCalls = 0;
-  private gone = false;
-  private leavingBecause: KvError | undefined;
+  private isClosed = false;
+  private goAwayError: KvError | undefined;
   private lastReceivedMs: number;
   private pingSentMs: number | undefined;
   /** The number of unanswered pings. */
   private pongsDue = 0;
   private lastSweepMs: number;
   /** When a large frame last made progress, either inbound or, as reported by the node, outbound. */
-  private movedMs = Number.NEGATIVE_INFINITY;
+  private lastProgressMs = Number.NEGATIVE_INFINITY;
   private lastSentMs: number;
 
   /** Use `openConnection`. */
   constructor(
     address: string,
     options: ConnectionOptions,
-    greeted: (connection: TcpConnection) => void,
-    refused: (error: KvError) => void,
+    onReady: (connection: TcpConnection) => void,
+    onRefused: (error: KvError) => void,
   ) {
     this.address = address;
     this.options = options;
-    this.greeted = greeted;
-    this.refused = refused;
+    this.onReady = onReady;
+    this.onRefused = onRefused;
     const { clock, timers } = options.ports;
     this.lastReceivedMs = this.lastSweepMs = this.lastSentMs = clock.monotonicMs();
     const socket = (options.dial ?? dialTcp)(address);
     this.socket = socket;
     const timer = timers.after(options.timeoutMs, () => {
       if (this.greeting === undefined) {
-        this.lose(new KvError('TIMEOUT', `no greeting within ${options.timeoutMs} ms`));
+        this.fail(new KvError('TIMEOUT', `no greeting within ${options.timeoutMs} ms`));
       }
     });
     socket.on('data', (chunk) => this.received(chunk));
-    socket.on('error', (cause) => this.lose(lossOf(cause)));
-    socket.on('end', () => this.lose(new KvError('UNAVAILABLE', 'the node closed the connection')));
+    socket.on('error', (cause) => this.fail(connectionError(cause)));
+    socket.on('end', () => this.fail(new KvError('UNAVAILABLE', 'the node closed the connection')));
     socket.on('close', () => {
       timer.cancel();
-      this.lose(new KvError('UNAVAILABLE', 'the connection was lost'));
+      this.fail(new KvError('UNAVAILABLE', 'the connection was lost'));
     });
     const start = beginFrame(this.out, OPCODE.HELLO, 0);
     writeHello(this.out, {
@@ -161,12 +161,12 @@ export class TcpConnection {
 
   /** True while the connection accepts new calls and streams. */
   get usable(): boolean {
-    return !this.gone && this.leavingBecause === undefined;
+    return !this.isClosed && this.goAwayError === undefined;
   }
 
   /** True once the connection is lost or closed and all calls and streams have been notified. */
   get ended(): boolean {
-    return this.gone;
+    return this.isClosed;
   }
 
   /** True if the connection is usable and below the node's limit on concurrent requests. */
@@ -201,12 +201,12 @@ export class TcpConnection {
   /** Stops tracking a call. Its response will be ignored. */
   forget(requestId: number): void {
     this.calls.delete(requestId);
-    this.leaveWhenDone();
+    this.closeIfDrained();
   }
 
   /** Grants a stream more flow-control credit. */
   grant(requestId: number, creditBytes: number): void {
-    if (this.gone || !this.streams.has(requestId)) return;
+    if (this.isClosed || !this.streams.has(requestId)) return;
     const start = beginFrame(this.out, OPCODE.CREDIT, requestId);
     this.out.varint(creditBytes);
     endFrame(this.out, start);
@@ -215,38 +215,38 @@ export class TcpConnection {
 
   /** Cancels a stream, which then receives no further callbacks. */
   cancel(requestId: number): void {
-    if (this.gone || !this.streams.delete(requestId)) return;
+    if (this.isClosed || !this.streams.delete(requestId)) return;
     this.writeEmpty(OPCODE.CANCEL, requestId);
   }
 
   /** Times out overdue calls and sends pings to detect a dead connection. */
   sweep(nowMs: number): void {
-    if (this.gone || this.greeting === undefined) return;
+    if (this.isClosed || this.greeting === undefined) return;
     // If this process was paused, responses may be waiting unread. Skip this sweep so that they are read.
-    const overslept = nowMs - this.lastSweepMs > PING_AFTER_MS;
+    const wasPaused = nowMs - this.lastSweepMs > PING_AFTER_MS;
     this.lastSweepMs = nowMs;
     this.peakCalls = this.calls.size;
-    if (overslept) {
+    if (wasPaused) {
       this.lastReceivedMs = nowMs;
       if (this.pingSentMs !== undefined) this.pingSentMs = nowMs;
       return;
     }
-    const moving = nowMs - this.movedMs < MOVING_MS;
+    const inTransit = nowMs - this.lastProgressMs < TRANSFER_GRACE_MS;
     for (const [requestId, call] of this.calls) {
       if (call.attemptDeadlineMs > nowMs) continue;
-      if (moving && call.deadlineMs !== undefined && call.deadlineMs > nowMs) continue;
+      if (inTransit && call.deadlineMs !== undefined && call.deadlineMs > nowMs) continue;
       this.calls.delete(requestId);
       const maybeApplied = call.changes;
       call.failed(new KvError('TIMEOUT', `no answer from ${this.address} in time`, { maybeApplied }), this);
     }
-    this.leaveWhenDone();
+    this.closeIfDrained();
     const idlePingMs = Math.min(PING_IDLE_AFTER_MS, this.greeting.limits.idleTimeoutMs / 3);
     // The node's PING may be queued behind a large response, so send an unsolicited PONG.
-    if (moving && nowMs - this.lastSentMs >= idlePingMs) this.writeEmpty(OPCODE.PONG, 0);
+    if (inTransit && nowMs - this.lastSentMs >= idlePingMs) this.writeEmpty(OPCODE.PONG, 0);
     const silentMs = nowMs - this.lastReceivedMs;
     if (this.pingSentMs !== undefined) {
       if (nowMs - this.pingSentMs >= PING_TIMEOUT_MS) {
-        this.lose(
+        this.fail(
           new KvError('UNAVAILABLE', `nothing was heard from the node for ${Math.round(silentMs)} ms`),
         );
       }
@@ -261,7 +261,7 @@ export class TcpConnection {
   }
 
   close(): void {
-    this.lose(new KvError('CLOSED', 'the client was closed'));
+    this.fail(new KvError('CLOSED', 'the client was closed'));
   }
 
   private nextId(): number {
@@ -271,7 +271,7 @@ export class TcpConnection {
     return this.lastId;
   }
 
-  private writeRequest(request: WrittenRequest, requestId: number): void {
+  private writeRequest(request: OutgoingRequest, requestId: number): void {
     writeRequest(this.out, request, requestId, this.welcome);
     // The node works on one half of the calls while the client works on the other. Smaller batches would
     // merge again over TLS, where Node.js completes only one write per turn.
@@ -294,32 +294,33 @@ export class TcpConnection {
   private flush(): void {
     this.flushScheduled = false;
     this.unsentRequests = 0;
-    if (this.out.sizeBytes === 0 || this.gone) return;
+    if (this.out.sizeBytes === 0 || this.isClosed) return;
     this.lastSentMs = this.options.ports.clock.monotonicMs();
     this.out.sendTo(this.socket);
   }
 
   private received(chunk: Uint8Array): void {
-    if (this.gone) return;
+    if (this.isClosed) return;
     this.lastReceivedMs = this.options.ports.clock.monotonicMs();
     this.pingSentMs = undefined;
     this.frames.push(chunk);
     try {
-      while (!this.gone && this.frames.next()) this.handleFrame(this.frames.opcode, this.frames.requestId);
+      while (!this.isClosed && this.frames.next())
+        this.handleFrame(this.frames.opcode, this.frames.requestId);
     } catch (error) {
       const cause = asKvError(error);
-      this.lose(new KvError('UNAVAILABLE', `the node sent what cannot be read: ${cause.message}`, { cause }));
+      this.fail(new KvError('UNAVAILABLE', `the node sent what cannot be read: ${cause.message}`, { cause }));
     }
-    if (this.gone) return;
-    if (this.frames.unreadBytes >= LARGE_FRAME_BYTES) this.movedMs = this.lastReceivedMs;
+    if (this.isClosed) return;
+    if (this.frames.unreadBytes >= LARGE_FRAME_BYTES) this.lastProgressMs = this.lastReceivedMs;
     if (this.greeting !== undefined) this.options.progressed(this);
-    this.leaveWhenDone();
+    this.closeIfDrained();
   }
 
   private handleFrame(opcode: number, requestId: number): void {
     const reader = this.frames.payload(this.reader);
     if (this.greeting === undefined) {
-      this.readGreeting(opcode, reader);
+      this.handleWelcome(opcode, reader);
       return;
     }
     switch (opcode) {
@@ -346,7 +347,7 @@ export class TcpConnection {
       }
       case OPCODE.PING:
         // The node also sends PING to report progress while it receives a large request.
-        this.movedMs = this.lastReceivedMs;
+        this.lastProgressMs = this.lastReceivedMs;
         this.writeEmpty(OPCODE.PONG, requestId);
         return;
       case OPCODE.PONG:
@@ -354,23 +355,23 @@ export class TcpConnection {
         this.pongsDue = Math.max(0, this.pongsDue - 1);
         return;
       case OPCODE.GOAWAY:
-        this.leavingBecause = decodeError(reader);
-        this.options.closed(this, this.leavingBecause);
+        this.goAwayError = decodeError(reader);
+        this.options.closed(this, this.goAwayError);
         return;
       default:
         throw new KvError('PROTOCOL', `unknown frame 0x${opcode.toString(16)}`);
     }
   }
 
-  private readGreeting(opcode: number, reader: ByteReader): void {
+  private handleWelcome(opcode: number, reader: ByteReader): void {
     if (opcode === OPCODE.ERROR) {
-      this.lose(decodeError(reader));
+      this.fail(decodeError(reader));
       return;
     }
     if (opcode !== OPCODE.WELCOME) throw new KvError('PROTOCOL', 'the node did not greet');
     const welcome = readWelcome(reader);
     if (welcome.version !== PROTOCOL_VERSION) {
-      this.lose(new KvError('UNSUPPORTED_VERSION', `the node speaks version ${welcome.version}`));
+      this.fail(new KvError('UNSUPPORTED_VERSION', `the node speaks version ${welcome.version}`));
       return;
     }
     const { maxFrameBytes, maxRequests } = welcome.limits;
@@ -383,9 +384,9 @@ export class TcpConnection {
     }
     this.greeting = welcome;
     this.lastSweepMs = this.lastReceivedMs;
-    const greeted = this.greeted;
-    this.greeted = this.refused = undefined;
-    greeted?.(this);
+    const onReady = this.onReady;
+    this.onReady = this.onRefused = undefined;
+    onReady?.(this);
   }
 
   private readError(requestId: number, error: KvError): void {
@@ -400,32 +401,32 @@ export class TcpConnection {
       this.streams.delete(requestId);
       stream.ended(error);
     } else if (requestId === 0) {
-      this.lose(
+      this.fail(
         new KvError('UNAVAILABLE', `the node closes the connection: ${error.message}`, { cause: error }),
       );
     }
   }
 
   /** After GOAWAY, closes the connection once the node has answered all calls in flight. */
-  private leaveWhenDone(): void {
-    if (this.leavingBecause !== undefined && !this.gone && this.calls.size === 0)
-      this.lose(this.leavingBecause);
+  private closeIfDrained(): void {
+    if (this.goAwayError !== undefined && !this.isClosed && this.calls.size === 0)
+      this.fail(this.goAwayError);
   }
 
-  private lose(error: KvError): void {
-    if (this.gone) return;
-    this.gone = true;
+  private fail(error: KvError): void {
+    if (this.isClosed) return;
+    this.isClosed = true;
     this.socket.destroy();
-    const { refused } = this;
-    this.greeted = this.refused = undefined;
-    refused?.(error);
-    if (this.greeting !== undefined && this.leavingBecause === undefined) this.options.closed(this, error);
+    const { onRefused } = this;
+    this.onReady = this.onRefused = undefined;
+    onRefused?.(error);
+    if (this.greeting !== undefined && this.goAwayError === undefined) this.options.closed(this, error);
     const calls = [...this.calls.values()];
     const streams = [...this.streams.values()];
     this.calls.clear();
     this.streams.clear();
-    const unknown = new KvError(error.code, error.message, { maybeApplied: true, cause: error });
-    for (const call of calls) call.failed(call.changes ? unknown : error, this);
+    const ambiguous = new KvError(error.code, error.message, { maybeApplied: true, cause: error });
+    for (const call of calls) call.failed(call.changes ? ambiguous : error, this);
     for (const stream of streams) stream.ended(error);
     // Let the owner retry the failed calls on another node.
     if (this.greeting !== undefined) this.options.progressed(this);
@@ -433,5 +434,5 @@ export class TcpConnection {
 }
 
 /** Passes a KvError through, because some transports report a more specific error. */
-const lossOf = (cause: Error): KvError =>
+const connectionError = (cause: Error): KvError =>
   cause instanceof KvError ? cause : new KvError('UNAVAILABLE', cause.message, { cause });

@@ -9,17 +9,17 @@
  */
 import { KvError } from '../../errors.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
-import { Contention } from '../../recipes/contention.ts';
+import { AcquireAttempt } from '../../recipes/acquire_attempt.ts';
 import {
   checkSignal,
+  dequeue,
+  entryLostError,
   type LockQueue,
-  leave,
-  lost,
   type QueueEntry,
-  waitUntilGone,
+  waitForDeletion,
 } from '../../recipes/lock_queue.ts';
 import type { RecipeStore } from '../../recipes/recipe_store.ts';
-import { RetryBackoff } from '../../recipes/retry_backoff.ts';
+import { WaitDeadline } from '../../recipes/retry_backoff.ts';
 import { checkTtl } from '../requests/operations.ts';
 import type { LeaseClient, LeaseSource } from '../store_leases.ts';
 import type { KeptLease } from '../types/lease_types.ts';
@@ -29,10 +29,10 @@ import { recipeStore } from './recipe_channel.ts';
 
 const DEFAULT_TTL_MS = 60_000;
 /** The timeout for cleaning up a failed attempt. Anything left expires with the lease. */
-const UNDO_TIMEOUT_MS = 2_000;
+const CLEANUP_TIMEOUT_MS = 2_000;
 const NO_OPTIONS: CallOptions = {};
 
-export interface ContenderParts {
+export interface ContenderDeps {
   readonly source: LeaseSource;
   readonly leases: LeaseClient;
 }
@@ -42,28 +42,28 @@ export interface ContenderParts {
  * @throws KvError LEASE_EXPIRED, TIMEOUT, CANCELLED, CLOSED, or any error from the underlying calls
  */
 export async function contend(
-  { source, leases }: ContenderParts,
-  line: LockQueue,
+  { source, leases }: ContenderDeps,
+  queue: LockQueue,
   value: Uint8Array,
   options: ContendOptions,
-): Promise<HeldPlace> {
+): Promise<HeldEntry> {
   source.checkOpen();
   if (options.timeoutMs !== Number.POSITIVE_INFINITY) checkTtl(options.timeoutMs, 'timeoutMs');
-  const backoff = new RetryBackoff(source.ports, options.timeoutMs, options.signal);
+  const backoff = new WaitDeadline(source.ports, options.timeoutMs, options.signal);
   try {
     checkSignal(backoff.signal);
     const { timeoutMs, signal: given } = options;
     const lease =
       options.lease ??
-      (await leases.grantKept({ ttlMs: options.ttlMs ?? DEFAULT_TTL_MS, timeoutMs, signal: given }));
-    const contention = new Contention(line, lease.id);
-    const undo = new Undo({ source, leases }, contention, lease, options.lease === undefined);
+      (await leases.grantAndKeepAlive({ ttlMs: options.ttlMs ?? DEFAULT_TTL_MS, timeoutMs, signal: given }));
+    const contention = new AcquireAttempt(queue, lease.id);
+    const releaser = new EntryReleaser({ source, leases }, contention, lease, options.lease === undefined);
     const signal = AbortSignal.any([backoff.signal, lease.signal]);
     try {
-      const { place, revision } = await contention.reachFront(recipeStore(source, { signal }), value, signal);
-      return new HeldPlace(source, undo, place, lease, revision);
+      const { place, revision } = await contention.acquire(recipeStore(source, { signal }), value, signal);
+      return new HeldEntry(source, releaser, place, lease, revision);
     } catch (error) {
-      await undo.afterFailure();
+      await releaser.afterFailure();
       // An aborted call hides the cause. Throw the signal's reason instead: a timeout or a lost lease.
       checkSignal(signal);
       throw error;
@@ -76,35 +76,35 @@ export async function contend(
 /**
  * Releases a queue entry by revoking its lease, or by deleting only the key if the caller supplied the lease.
  */
-class Undo {
-  readonly #parts: ContenderParts;
-  readonly #contention: Contention;
+class EntryReleaser {
+  readonly #deps: ContenderDeps;
+  readonly #contention: AcquireAttempt;
   readonly #lease: KeptLease;
-  readonly #own: boolean;
+  readonly #ownsLease: boolean;
 
-  constructor(parts: ContenderParts, contention: Contention, lease: KeptLease, own: boolean) {
-    this.#parts = parts;
+  constructor(deps: ContenderDeps, contention: AcquireAttempt, lease: KeptLease, ownsLease: boolean) {
+    this.#deps = deps;
     this.#contention = contention;
     this.#lease = lease;
-    this.#own = own;
+    this.#ownsLease = ownsLease;
   }
 
-  async run(place: QueueEntry, options: CallOptions): Promise<void> {
-    if (this.#own) await this.#revoke(options);
-    else await leave(recipeStore(this.#parts.source, options), place);
+  async run(entry: QueueEntry, options: CallOptions): Promise<void> {
+    if (this.#ownsLease) await this.#revoke(options);
+    else await dequeue(recipeStore(this.#deps.source, options), entry);
   }
 
   /** Stops renewing a lease that was granted only for the lost entry. */
   lost(): void {
-    if (this.#own) this.#lease.close();
+    if (this.#ownsLease) this.#lease.close();
   }
 
   /** Cleans up after a failed attempt. Swallows store errors so that the original error is reported. */
   async afterFailure(): Promise<void> {
-    const options = { timeoutMs: UNDO_TIMEOUT_MS };
+    const options = { timeoutMs: CLEANUP_TIMEOUT_MS };
     try {
-      if (this.#own) await this.#revoke(options);
-      else await this.#contention.leave(recipeStore(this.#parts.source, options));
+      if (this.#ownsLease) await this.#revoke(options);
+      else await this.#contention.leave(recipeStore(this.#deps.source, options));
     } catch (error) {
       // An owned lease is no longer renewed, so the entry expires with it.
       if (!(error instanceof KvError)) throw error;
@@ -114,7 +114,7 @@ class Undo {
   async #revoke(options: CallOptions): Promise<void> {
     this.#lease.close();
     try {
-      await this.#parts.leases.revoke(this.#lease.id, options);
+      await this.#deps.leases.revoke(this.#lease.id, options);
     } catch (error) {
       // The lease has already ended.
       if (!(error instanceof KvError && error.code === 'LEASE_NOT_FOUND')) throw error;
@@ -122,36 +122,42 @@ class Undo {
   }
 }
 
-export class HeldPlace implements Held {
+export class HeldEntry implements Held {
   readonly key: Uint8Array;
   readonly fence: number;
   readonly lease: bigint;
   readonly held: { readonly key: Uint8Array; readonly createRevision: number };
-  readonly place: QueueEntry;
+  readonly entry: QueueEntry;
   readonly #source: LeaseSource;
-  readonly #undo: Undo;
+  readonly #releaser: EntryReleaser;
   readonly #loss = new AbortController();
   /**
    * A signal derived from the lease's. Many locks may share a lease, and listening to it directly would
    * trigger Node's listener leak warning.
    */
-  readonly #ended: AbortSignal;
+  readonly #leaseEnded: AbortSignal;
   /** Aborts when the lock is released or lost. */
-  readonly #life = new AbortController();
-  #givenUp: Promise<void> | undefined;
+  readonly #holding = new AbortController();
+  #releasing: Promise<void> | undefined;
 
-  constructor(source: LeaseSource, undo: Undo, place: QueueEntry, lease: KeptLease, revision: number) {
+  constructor(
+    source: LeaseSource,
+    releaser: EntryReleaser,
+    entry: QueueEntry,
+    lease: KeptLease,
+    revision: number,
+  ) {
     this.#source = source;
-    this.#undo = undo;
-    this.place = place;
-    this.key = userKey(place.key);
-    this.fence = place.createRevision;
-    this.lease = place.lease;
-    this.held = { key: this.key, createRevision: place.createRevision };
-    this.#ended = AbortSignal.any([lease.signal]);
-    const hear = (): void => this.#lose(this.#ended.reason);
-    this.#ended.addEventListener('abort', hear, { signal: this.#life.signal });
-    if (this.#ended.aborted) hear();
+    this.#releaser = releaser;
+    this.entry = entry;
+    this.key = userKey(entry.key);
+    this.fence = entry.createRevision;
+    this.lease = entry.lease;
+    this.held = { key: this.key, createRevision: entry.createRevision };
+    this.#leaseEnded = AbortSignal.any([lease.signal]);
+    const onLeaseEnded = (): void => this.#markLost(this.#leaseEnded.reason);
+    this.#leaseEnded.addEventListener('abort', onLeaseEnded, { signal: this.#holding.signal });
+    if (this.#leaseEnded.aborted) onLeaseEnded();
     else void this.#watchKey(revision);
   }
 
@@ -160,18 +166,18 @@ export class HeldPlace implements Held {
   }
 
   /** @throws KvError if the release fails. The caller can retry, or let the entry expire with its lease. */
-  giveUp(options: CallOptions = NO_OPTIONS): Promise<void> {
-    this.#life.abort();
-    this.#givenUp ??= this.#undo.run(this.place, options).catch((error: unknown) => {
-      this.#givenUp = undefined;
+  releaseEntry(options: CallOptions = NO_OPTIONS): Promise<void> {
+    this.#holding.abort();
+    this.#releasing ??= this.#releaser.run(this.entry, options).catch((error: unknown) => {
+      this.#releasing = undefined;
       // Ignore the error if the lock is already lost.
       if (!(error instanceof KvError && this.signal.aborted)) throw error;
     });
-    return this.#givenUp;
+    return this.#releasing;
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    return this.giveUp();
+    return this.releaseEntry();
   }
 
   /**
@@ -179,28 +185,28 @@ export class HeldPlace implements Held {
    * renewal.
    */
   async #watchKey(revision: number): Promise<void> {
-    const { signal } = this.#life;
+    const { signal } = this.#holding;
     const store: RecipeStore = recipeStore(this.#source, NO_OPTIONS);
     while (!signal.aborted) {
       try {
-        await waitUntilGone(store, this.place, revision + 1, signal);
-        this.#lose(lost());
+        await waitForDeletion(store, this.entry, revision + 1, signal);
+        this.#markLost(entryLostError());
       } catch (error) {
         if (signal.aborted) return;
         try {
-          await store.goOn(error, signal);
-        } catch (final) {
+          await store.waitBeforeRetry(error, signal);
+        } catch (fatalError) {
           // Without the watch a loss would go unnoticed, so treat the lock as lost.
-          this.#lose(final);
+          this.#markLost(fatalError);
         }
       }
     }
   }
 
-  #lose(reason: unknown): void {
-    if (this.#life.signal.aborted) return;
-    this.#life.abort();
-    this.#undo.lost();
+  #markLost(reason: unknown): void {
+    if (this.#holding.signal.aborted) return;
+    this.#holding.abort();
+    this.#releaser.lost();
     this.#loss.abort(reason);
   }
 }

@@ -20,10 +20,10 @@ const RENEWALS_PER_TTL = 3;
  * The fraction of the TTL that is safe to rely on. The store's clock slews by at most 1% towards the leader's
  * wall clock, and the other 1% covers drift between machines.
  */
-const CERTAIN_SHARE = 0.98;
+const SAFE_TTL_FRACTION = 0.98;
 const MIN_PAUSE_MS = 20;
 const MAX_PAUSE_MS = 1_000;
-const PAUSES_PER_TTL = 20;
+const RETRIES_PER_TTL = 20;
 
 export interface LeaseKeeperOptions {
   readonly calls: Pick<LeaseCalls, 'keepAlive'>;
@@ -41,13 +41,13 @@ export class LeaseKeeper implements KeptLease {
   readonly ttlMs: number;
   readonly #options: LeaseKeeperOptions;
   readonly #controller = new AbortController();
-  readonly #storeClosed = (): void => this.#lose(new KvError('CLOSED', 'the store was closed'));
+  readonly #storeClosed = (): void => this.#markLost(new KvError('CLOSED', 'the store was closed'));
   /** A derived signal, because many listeners on the store's signal would trigger Node's leak warning. */
   readonly #closed: AbortSignal;
-  #over = false;
-  #endMs = 0;
-  #end: TimerHandle | undefined;
-  #next: TimerHandle | undefined;
+  #stopped = false;
+  #expiresMs = 0;
+  #expiryTimer: TimerHandle | undefined;
+  #renewTimer: TimerHandle | undefined;
   #lastError: unknown;
 
   constructor(options: LeaseKeeperOptions) {
@@ -57,7 +57,7 @@ export class LeaseKeeper implements KeptLease {
     this.#closed = AbortSignal.any([options.closed]);
     this.#closed.addEventListener('abort', this.#storeClosed, { once: true });
     if (this.#closed.aborted) this.#storeClosed();
-    else this.#renewed(options.sentAtMs);
+    else this.#onRenewed(options.sentAtMs);
   }
 
   get signal(): AbortSignal {
@@ -65,9 +65,9 @@ export class LeaseKeeper implements KeptLease {
   }
 
   close(): void {
-    this.#over = true;
-    this.#next?.cancel();
-    this.#end?.cancel();
+    this.#stopped = true;
+    this.#renewTimer?.cancel();
+    this.#expiryTimer?.cancel();
     this.#closed.removeEventListener('abort', this.#storeClosed);
   }
 
@@ -75,52 +75,52 @@ export class LeaseKeeper implements KeptLease {
     this.close();
   }
 
-  #renewed(sentAtMs: number): void {
+  #onRenewed(sentAtMs: number): void {
     const { clock } = this.#options.ports;
-    this.#endMs = sentAtMs + this.ttlMs * CERTAIN_SHARE;
-    this.#end?.cancel();
-    this.#endWhenLate();
-    if (!this.#over) this.#renewIn(sentAtMs + this.ttlMs / RENEWALS_PER_TTL - clock.monotonicMs());
+    this.#expiresMs = sentAtMs + this.ttlMs * SAFE_TTL_FRACTION;
+    this.#expiryTimer?.cancel();
+    this.#scheduleExpiry();
+    if (!this.#stopped) this.#renewIn(sentAtMs + this.ttlMs / RENEWALS_PER_TTL - clock.monotonicMs());
   }
 
-  #endWhenLate(): void {
+  #scheduleExpiry(): void {
     const { clock, timers } = this.#options.ports;
-    const leftMs = this.#endMs - clock.monotonicMs();
-    if (leftMs <= 0) this.#lose(this.#late());
-    else this.#end = timers.after(Math.min(leftMs, MAX_TIMER_MS), () => this.#endWhenLate());
+    const leftMs = this.#expiresMs - clock.monotonicMs();
+    if (leftMs <= 0) this.#markLost(this.#expiredError());
+    else this.#expiryTimer = timers.after(Math.min(leftMs, MAX_TIMER_MS), () => this.#scheduleExpiry());
   }
 
   #renewIn(delayMs: number): void {
     const { timers } = this.#options.ports;
-    this.#next = timers.after(Math.min(Math.max(0, delayMs), MAX_TIMER_MS), () => this.#renew());
+    this.#renewTimer = timers.after(Math.min(Math.max(0, delayMs), MAX_TIMER_MS), () => this.#renew());
   }
 
   #renew(): void {
     const { calls, ports } = this.#options;
     const sentAtMs = ports.clock.monotonicMs();
-    const timeoutMs = Math.max(1, Math.min(this.ttlMs / RENEWALS_PER_TTL, this.#endMs - sentAtMs));
+    const timeoutMs = Math.max(1, Math.min(this.ttlMs / RENEWALS_PER_TTL, this.#expiresMs - sentAtMs));
     calls.keepAlive(this.id, { timeoutMs }).then(
       ({ ttlMs }) => {
-        if (this.#over) return;
-        if (ttlMs === 0) this.#lose(new KvError('LEASE_EXPIRED', `lease ${this.id} has ended`));
-        else this.#renewed(sentAtMs);
+        if (this.#stopped) return;
+        if (ttlMs === 0) this.#markLost(new KvError('LEASE_EXPIRED', `lease ${this.id} has ended`));
+        else this.#onRenewed(sentAtMs);
       },
       (error: unknown) => {
-        if (this.#over) return;
+        if (this.#stopped) return;
         // Keep the error to report as the cause if the lease expires.
         this.#lastError = error;
-        this.#renewIn(Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, this.ttlMs / PAUSES_PER_TTL)));
+        this.#renewIn(Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, this.ttlMs / RETRIES_PER_TTL)));
       },
     );
   }
 
-  #late(): KvError {
+  #expiredError(): KvError {
     const message = `lease ${this.id} was not renewed in time and may have ended`;
     return new KvError('LEASE_EXPIRED', message, { cause: this.#lastError });
   }
 
-  #lose(error: KvError): void {
-    if (this.#over) return;
+  #markLost(error: KvError): void {
+    if (this.#stopped) return;
     this.close();
     this.#controller.abort(error);
   }

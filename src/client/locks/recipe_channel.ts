@@ -7,10 +7,10 @@
 
 import type { TxnBody, TxnResult } from '../../kv/model/command.ts';
 import type { RecipeStore } from '../../recipes/recipe_store.ts';
-import { pauseAfter } from '../../recipes/retry_backoff.ts';
+import { backoffOrThrow } from '../../recipes/retry_backoff.ts';
 import { NO_WRITE_ID } from '../../wire/commands/write_id.ts';
 import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
-import { unexpected } from '../requests/unexpected_result.ts';
+import { unexpectedResult } from '../requests/unexpected_result.ts';
 import type { LeaseSource } from '../store_leases.ts';
 import type { CallOptions } from '../types/store_types.ts';
 
@@ -20,20 +20,20 @@ export function recipeStore(source: LeaseSource, options: CallOptions): RecipeSt
     async txn(body: TxnBody): Promise<TxnResult> {
       source.checkOpen();
       const result = await source.write({ type: 'txn', id: NO_WRITE_ID, ...body }, options);
-      if (result.type !== 'txn') throw unexpected(result);
-      source.saw(result.revision);
+      if (result.type !== 'txn') throw unexpectedResult(result);
+      source.observeRevision(result.revision);
       return result;
     },
     async range(request: RangeRequest): Promise<RangeResponse> {
       source.checkOpen();
-      const answer = await source.channel.range(request, options);
-      source.saw(answer.revision);
-      return answer;
+      const response = await source.channel.range(request, options);
+      source.observeRevision(response.revision);
+      return response;
     },
     watch(request: WatchRequest, signal: AbortSignal): AsyncIterable<WatchBatch> {
       source.checkOpen();
       return source.channel.watch(request, { signal });
     },
-    goOn: (error, signal) => pauseAfter(error, signal, source.ports),
+    waitBeforeRetry: (error, signal) => backoffOrThrow(error, signal, source.ports),
   };
 }

@@ -18,13 +18,13 @@ const GRACE_MS = 150;
 
 /**
  * Runs a call under its signal and timeout.
- * @param changes Whether the call may still modify state after it is cancelled or times out.
+ * @param mutates Whether the call may still modify state after it is cancelled or times out.
  * @param timers If undefined, the callee enforces the timeout.
  * @throws KvError CANCELLED or TIMEOUT, either synchronously or as a rejection
  */
-export function withinOptions<T>(
+export function withSignalAndTimeout<T>(
   { signal, timeoutMs }: ChannelOptions,
-  changes: boolean,
+  mutates: boolean,
   timers: Timers | undefined,
   call: () => MaybePromise<T>,
 ): MaybePromise<T> {
@@ -39,12 +39,12 @@ export function withinOptions<T>(
       timer?.cancel();
       settle();
     };
-    const onAbort = (): void => finish(() => reject(cancelled(changes)));
-    const late = (): void =>
+    const onAbort = (): void => finish(() => reject(cancelled(mutates)));
+    const onTimeout = (): void =>
       finish(() =>
-        reject(new KvError('TIMEOUT', `no answer within ${limitMs} ms`, { maybeApplied: changes })),
+        reject(new KvError('TIMEOUT', `no answer within ${limitMs} ms`, { maybeApplied: mutates })),
       );
-    const timer = limitMs === undefined ? undefined : timers?.after(limitMs + GRACE_MS, late);
+    const timer = limitMs === undefined ? undefined : timers?.after(limitMs + GRACE_MS, onTimeout);
     signal?.addEventListener('abort', onAbort, { once: true });
     result.then(
       (value) => finish(() => resolve(value)),

@@ -15,7 +15,7 @@ export function waitUntil<T>(
   deadlineMs: number,
   signal: AbortSignal | undefined,
   ports: Ports,
-  late = 'the call waited too long for its turn',
+  timeoutMessage = 'the call waited too long for its turn',
 ): Promise<T> {
   return new Promise((resolve, reject) => {
     if (signal?.aborted) {
@@ -26,7 +26,7 @@ export function waitUntil<T>(
     }
     const onAbort = () => finish(() => reject(cancelled(false)));
     const timer = ports.timers.after(Math.max(0, deadlineMs - ports.clock.monotonicMs()), () =>
-      finish(() => reject(new KvError('TIMEOUT', late))),
+      finish(() => reject(new KvError('TIMEOUT', timeoutMessage))),
     );
     const finish = (settle: () => void) => {
       timer.cancel();

@@ -26,7 +26,7 @@ export interface SelectedKeys {
  */
 export function storedKeyOf(key: Key, maxKeyBytes: number): Uint8Array {
   checkKey(key, maxKeyBytes);
-  return spaced(key);
+  return withSpaceByte(key);
 }
 
 /**
@@ -34,13 +34,13 @@ export function storedKeyOf(key: Key, maxKeyBytes: number): Uint8Array {
  * @throws KvError INVALID_ARGUMENT
  */
 export function storedPrefixOf(prefix: Key): Uint8Array {
-  boundLength(prefix, Number.MAX_SAFE_INTEGER);
-  return spaced(prefix);
+  checkBound(prefix, Number.MAX_SAFE_INTEGER);
+  return withSpaceByte(prefix);
 }
 
 /** @throws KvError INVALID_ARGUMENT (empty key or wrong type), KEY_TOO_LARGE */
 export function checkKey(key: Key, maxKeyBytes: number): void {
-  const length = boundLength(key, maxKeyBytes);
+  const length = checkBound(key, maxKeyBytes);
   if (length === 0) throw new KvError('INVALID_ARGUMENT', 'the key is empty');
 }
 
@@ -48,7 +48,7 @@ export function checkKey(key: Key, maxKeyBytes: number): void {
  * Validates the type and size of a possibly empty key or bound. Returns its length in bytes, or in UTF-16
  * units for a string.
  */
-function boundLength(key: Key, maxKeyBytes: number): number {
+function checkBound(key: Key, maxKeyBytes: number): number {
   if (typeof key === 'string') {
     // A UTF-16 unit encodes to at most three bytes, so short strings need no byte count.
     if (key.length * 3 > maxKeyBytes && Buffer.byteLength(key) > maxKeyBytes) {
@@ -71,7 +71,7 @@ function keyTooLarge(sizeBytes: number, limitBytes: number): KvError {
   });
 }
 
-function spaced(key: Key): Uint8Array {
+function withSpaceByte(key: Key): Uint8Array {
   if (typeof key !== 'string') {
     const stored = new Uint8Array(key.length + 1);
     stored[0] = SPACE_USER;
@@ -88,14 +88,14 @@ function spaced(key: Key): Uint8Array {
 export const BOUNDS = ['prefix', 'start', 'end', 'gte', 'gt', 'lt', 'lte'] as const;
 
 /** Whether any bound is given. */
-export function namesRange(bounds: KeyBounds): boolean {
+export function hasBounds(bounds: KeyBounds): boolean {
   return BOUNDS.some((name) => bounds[name] !== undefined);
 }
 
-const firstAt = (bound: Key | undefined): Uint8Array | undefined =>
-  bound === undefined ? undefined : spaced(bound);
-const firstBehind = (bound: Key | undefined): Uint8Array | undefined =>
-  bound === undefined ? undefined : keyAfter(spaced(bound));
+const boundAt = (bound: Key | undefined): Uint8Array | undefined =>
+  bound === undefined ? undefined : withSpaceByte(bound);
+const boundAfter = (bound: Key | undefined): Uint8Array | undefined =>
+  bound === undefined ? undefined : keyAfter(withSpaceByte(bound));
 
 /**
  * Intersects all bounds into one range of stored keys. Returns undefined if the range is empty.
@@ -106,16 +106,16 @@ export function rangeOf(bounds: KeyBounds, maxKeyBytes: number): StoredRange | u
   let end = USER_SPACE_END;
   for (const name of BOUNDS) {
     const bound = bounds[name];
-    if (bound !== undefined) boundLength(bound, maxKeyBytes);
+    if (bound !== undefined) checkBound(bound, maxKeyBytes);
   }
   if (bounds.prefix !== undefined) {
-    start = spaced(bounds.prefix);
+    start = withSpaceByte(bounds.prefix);
     // The key-space byte is never 0xff, so an all-0xff prefix ends at the end of the user space.
     end = prefixEnd(start) ?? USER_SPACE_END;
   }
-  for (const first of [firstAt(bounds.start), firstAt(bounds.gte), firstBehind(bounds.gt)])
+  for (const first of [boundAt(bounds.start), boundAt(bounds.gte), boundAfter(bounds.gt)])
     if (first !== undefined && Buffer.compare(first, start) > 0) start = first;
-  for (const last of [firstAt(bounds.end), firstAt(bounds.lt), firstBehind(bounds.lte)])
+  for (const last of [boundAt(bounds.end), boundAt(bounds.lt), boundAfter(bounds.lte)])
     if (last !== undefined && Buffer.compare(last, end) < 0) end = last;
   return Buffer.compare(start, end) < 0 ? { start, end } : undefined;
 }
@@ -130,7 +130,7 @@ export function keysOf(selection: KeySelection, maxKeyBytes: number): SelectedKe
     const range = rangeOf(selection, maxKeyBytes);
     return range === undefined ? undefined : { key: range.start, end: range.end };
   }
-  if (namesRange(selection)) {
+  if (hasBounds(selection)) {
     throw new KvError('INVALID_ARGUMENT', 'either a key is named, or a range');
   }
   return { key: storedKeyOf(key, maxKeyBytes), end: undefined };

@@ -8,10 +8,10 @@
  * Invariant: checking a valid name costs one lookup.
  */
 import { KvError } from '../../errors.ts';
-import { nearestOf } from '../../foundation/did_you_mean.ts';
+import { findSimilarWord } from '../../foundation/did_you_mean.ts';
 
 /** Maps other stores' option names to the equivalent name here, with an optional hint. */
-const ELSEWHERE: Readonly<Record<string, readonly [name: string, hint?: string]>> = {
+const FOREIGN_NAMES: Readonly<Record<string, readonly [name: string, hint?: string]>> = {
   ttl: ['ttlMs', 'in milliseconds'],
   ex: ['ttlMs', 'in milliseconds'],
   px: ['ttlMs'],
@@ -60,12 +60,12 @@ export class KnownOptions {
 
   /** @throws KvError INVALID_ARGUMENT */
   check(options: object): void {
-    if (typeof options !== 'object' || options === null) throw this.#noObject(options);
+    if (typeof options !== 'object' || options === null) throw this.#notAnObjectError(options);
     for (const name in options) if (!this.#names.has(name)) this.#checkName(name, options);
   }
 
-  #noObject(given: unknown): KvError {
-    const kind = given === null ? 'null' : `a ${typeof given}`;
+  #notAnObjectError(value: unknown): KvError {
+    const kind = value === null ? 'null' : `a ${typeof value}`;
     return new KvError(
       'INVALID_ARGUMENT',
       `${this.#call} takes an object with ${[...this.#names].join(', ')}; this is ${kind}`,
@@ -74,10 +74,10 @@ export class KnownOptions {
 
   #checkName(name: string, options: object): void {
     if (Reflect.get(options, name) === undefined) return;
-    const [elsewhere = '', hint] = Object.hasOwn(ELSEWHERE, name) ? ELSEWHERE[name]! : [];
-    const meant = this.#names.has(elsewhere) ? elsewhere : nearestOf(name, this.#names);
-    if (meant === undefined) return;
-    const more = meant === elsewhere && hint !== undefined ? `, ${hint}` : '';
-    throw new KvError('INVALID_ARGUMENT', `${this.#call} knows no ${name}: ${meant} is meant${more}`);
+    const [elsewhere = '', hint] = Object.hasOwn(FOREIGN_NAMES, name) ? FOREIGN_NAMES[name]! : [];
+    const suggestion = this.#names.has(elsewhere) ? elsewhere : findSimilarWord(name, this.#names);
+    if (suggestion === undefined) return;
+    const more = suggestion === elsewhere && hint !== undefined ? `, ${hint}` : '';
+    throw new KvError('INVALID_ARGUMENT', `${this.#call} knows no ${name}: ${suggestion} is meant${more}`);
   }
 }

@@ -22,21 +22,21 @@ export interface StoreLimits {
 }
 
 /** Converts a store's values to and from bytes, and its stored keys to the caller's key type. */
-export interface ValueForm<In, Out, K = Uint8Array> {
+export interface EntryCodec<In, Out, K = Uint8Array> {
   encode(value: In): Uint8Array | string;
   decode(bytes: Uint8Array): Out;
   key(stored: Uint8Array): K;
 }
 
 /** Passes values and keys through as raw bytes. */
-export const BYTES: ValueForm<Value, Uint8Array> = {
+export const BYTES: EntryCodec<Value, Uint8Array> = {
   encode: (value) => value,
   decode: (bytes) => bytes,
   key: userKey,
 };
 
 /** Up to this many operations, comparing keys pairwise is cheaper than building a set. */
-const FEW_OPERATIONS = 16;
+const MAX_PAIRWISE_OPERATIONS = 16;
 
 /** @throws KvError INVALID_ARGUMENT, VALUE_TOO_LARGE */
 export function checkValue(value: unknown, maxValueBytes: number): asserts value is Uint8Array | string {
@@ -86,22 +86,22 @@ export function checkRevision(revision: number | undefined, what: string): numbe
  */
 export function batchOperations<In>(
   operations: readonly BatchOperation<In>[],
-  form: ValueForm<In, unknown, unknown>,
+  form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): Operation[] {
   checkCount(operations.length, limits);
   const converted: (PutOp | DeleteOp)[] = [];
   for (let i = 0; i < operations.length; i++) converted.push(batchOperation(operations[i]!, form, limits));
-  const again = firstRepeated(converted);
-  if (again < 0) return converted;
-  const given = operations[again]!.key;
-  const key = typeof given === 'string' ? given : Buffer.from(given).toString('hex');
+  const duplicateIndex = firstDuplicateIndex(converted);
+  if (duplicateIndex < 0) return converted;
+  const input = operations[duplicateIndex]!.key;
+  const key = typeof input === 'string' ? input : Buffer.from(input).toString('hex');
   throw new KvError('DUPLICATE_KEY', `the key ${key} stands in the batch twice`, { details: { key } });
 }
 
 /** Returns the index of the first operation that repeats an earlier key, or -1 if there is none. */
-function firstRepeated(operations: readonly (PutOp | DeleteOp)[]): number {
-  if (operations.length <= FEW_OPERATIONS) {
+function firstDuplicateIndex(operations: readonly (PutOp | DeleteOp)[]): number {
+  if (operations.length <= MAX_PAIRWISE_OPERATIONS) {
     for (let i = 1; i < operations.length; i++) {
       for (let k = 0; k < i; k++) if (sameKey(operations[i]!.key, operations[k]!.key)) return i;
     }
@@ -143,7 +143,7 @@ export function checkCount(count: number, limits: StoreLimits): void {
 
 function batchOperation<In>(
   operation: BatchOperation<In>,
-  form: ValueForm<In, unknown, unknown>,
+  form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): PutOp | DeleteOp {
   OPERATIONS[operation.type]?.check(operation);
@@ -157,14 +157,14 @@ function batchOperation<In>(
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE, VALUE_TOO_LARGE */
 export function putOperation<In>(
-  given: { readonly key: Key; readonly value: In } & Pick<PutOptions, 'ttlMs' | 'lease'>,
-  form: ValueForm<In, unknown, unknown>,
+  input: { readonly key: Key; readonly value: In } & Pick<PutOptions, 'ttlMs' | 'lease'>,
+  form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): PutOp {
-  const key = storedKeyOf(given.key, limits.maxKeyBytes);
-  const value = valueBytes(given.value, form, limits);
-  const ttlMs = checkTtl(given.ttlMs);
-  const lease = checkedLease(given.lease);
+  const key = storedKeyOf(input.key, limits.maxKeyBytes);
+  const value = valueBytes(input.value, form, limits);
+  const ttlMs = checkTtl(input.ttlMs);
+  const lease = checkedLease(input.lease);
   return { type: 'put', key, value, ttlMs, lease, prevKv: false, ignoreValue: false, ignoreLease: false };
 }
 
@@ -192,7 +192,7 @@ export function unknownType(operation: { readonly type: unknown }): KvError {
 /** @throws KvError INVALID_ARGUMENT, VALUE_TOO_LARGE */
 export function valueBytes<In>(
   value: In,
-  form: ValueForm<In, unknown, unknown>,
+  form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): Uint8Array {
   const encoded = form.encode(value);
@@ -201,7 +201,7 @@ export function valueBytes<In>(
 }
 
 /** Converts a stored record to a public entry. */
-export function entryOf<Out, K>(record: StoredRecord, form: ValueForm<never, Out, K>): KeyEntry<Out, K> {
+export function entryOf<Out, K>(record: StoredRecord, form: EntryCodec<never, Out, K>): KeyEntry<Out, K> {
   return {
     key: form.key(record.key),
     value: form.decode(record.value),
@@ -214,7 +214,10 @@ export function entryOf<Out, K>(record: StoredRecord, form: ValueForm<never, Out
 }
 
 /** Like `entryOf`, but omits the value. */
-export function keyOf<K>(record: StoredRecord, form: ValueForm<never, unknown, K>): KeyEntry<undefined, K> {
+export function keyOnlyEntryOf<K>(
+  record: StoredRecord,
+  form: EntryCodec<never, unknown, K>,
+): KeyEntry<undefined, K> {
   return {
     key: form.key(record.key),
     value: undefined,

@@ -16,9 +16,9 @@ import type {
   ReadCallOptions,
 } from '../types/store_types.ts';
 import { keysOf, type SelectedKeys } from './key_range.ts';
-import { checkRevision, entryOf, keyOf, type ValueForm } from './operations.ts';
+import { checkRevision, type EntryCodec, entryOf, keyOnlyEntryOf } from './operations.ts';
 
-const TARGETS: readonly SortTarget[] = ['key', 'version', 'createRevision', 'modRevision', 'value'];
+const SORT_TARGETS: readonly SortTarget[] = ['key', 'version', 'createRevision', 'modRevision', 'value'];
 const NO_KEYS: SelectedKeys = { key: USER_SPACE_START, end: USER_SPACE_START };
 
 /** @throws KvError INVALID_ARGUMENT */
@@ -55,8 +55,8 @@ export function selectedKeys(selection: KeySelection, maxKeyBytes: number): Sele
 /** @throws KvError INVALID_ARGUMENT */
 export function selectionOf(view: RangeView): RangeSelection {
   const { sortTarget = 'key', limit } = view;
-  if (!TARGETS.includes(sortTarget))
-    throw invalidArgument(`sortTarget is ${String(sortTarget)}, allowed: ${TARGETS.join(', ')}`);
+  if (!SORT_TARGETS.includes(sortTarget))
+    throw invalidArgument(`sortTarget is ${String(sortTarget)}, allowed: ${SORT_TARGETS.join(', ')}`);
   if (limit !== undefined && (!Number.isSafeInteger(limit) || limit < 1))
     throw invalidArgument(`limit is ${limit}, allowed: whole numbers from 1`);
   return {
@@ -84,7 +84,7 @@ function sortOrderOf({ sortOrder = 'ascend' }: RangeView, target: SortTarget): S
 export function entriesOf<Out, K>(
   records: readonly StoredRecord[],
   keysOnly: boolean,
-  form: ValueForm<never, Out, K>,
+  form: EntryCodec<never, Out, K>,
 ): KeyEntry<Out | undefined, K>[] {
-  return records.map((record) => (keysOnly ? keyOf(record, form) : entryOf(record, form)));
+  return records.map((record) => (keysOnly ? keyOnlyEntryOf(record, form) : entryOf(record, form)));
 }

@@ -23,18 +23,18 @@ import type {
   TxnRequest,
   TxnResponse,
 } from '../types/store_types.ts';
-import { keysOf, namesRange, storedKeyOf } from './key_range.ts';
+import { hasBounds, keysOf, storedKeyOf } from './key_range.ts';
 import {
   checkCount,
   checkedLease,
   checkRevision,
   checkTtl,
+  type EntryCodec,
   entryOf,
   putOperation,
   type StoreLimits,
   touchOperation,
   unknownType,
-  type ValueForm,
   valueBytes,
 } from './operations.ts';
 import { COMPARE, OPERATIONS, TXN_REQUEST } from './option_names.ts';
@@ -45,7 +45,7 @@ const NO_BYTES = new Uint8Array(0);
 /** @throws KvError INVALID_ARGUMENT, TOO_MANY_OPERATIONS, TXN_TOO_DEEP, or a key or value validation error */
 export function txnBody<In>(
   request: TxnRequest<In>,
-  form: ValueForm<In, unknown, unknown>,
+  form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
   depth = 0,
 ): TxnBody {
@@ -67,7 +67,7 @@ export function txnBody<In>(
 
 function txnOperation<In>(
   operation: TxnOperation<In>,
-  form: ValueForm<In, unknown, unknown>,
+  form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
   depth: number,
 ): Operation {
@@ -81,7 +81,7 @@ function txnOperation<In>(
       return { type: 'delete', key, end: undefined, prevKv: operation.prevKv ?? false };
     }
     case 'deleteRange': {
-      if (!namesRange(operation))
+      if (!hasBounds(operation))
         throw new KvError('INVALID_ARGUMENT', "a deleteRange names its range; all keys are { prefix: '' }");
       const range = keysOf({ ...operation, key: undefined }, maxKeyBytes);
       if (range === undefined) throw new KvError('INVALID_ARGUMENT', 'the range to delete is empty');
@@ -107,7 +107,7 @@ function txnOperation<In>(
 
 function txnPut<In>(
   operation: TxnOperation<In> & { readonly type: 'put' },
-  form: ValueForm<In, unknown, unknown>,
+  form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): PutOp {
   const { key, prevKv = false, ignoreLease = false, ttlMs, lease } = operation;
@@ -133,31 +133,34 @@ function txnPut<In>(
 
 function txnCompare<In>(
   compare: TxnCompare<In>,
-  form: ValueForm<In, unknown, unknown>,
+  form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): Compare {
   COMPARE.check(compare);
-  const named = Object.entries(compare).filter(([name, given]) => COMPARED.has(name) && given !== undefined);
-  if (named.length > 1) {
-    const names = named.map(([name]) => name).join(' and ');
+  const targets = Object.entries(compare).filter(
+    ([name, given]) => COMPARE_TARGETS.has(name) && given !== undefined,
+  );
+  if (targets.length > 1) {
+    const names = targets.map(([name]) => name).join(' and ');
     throw new KvError('INVALID_ARGUMENT', `a comparison is about one thing, not ${names}: write two`);
   }
-  const where = comparedKeys(compare, limits);
-  const none = { ...where, value: NO_BYTES, lease: 0n, number: 0 };
+  const keys = comparedKeys(compare, limits);
+  const defaults = { ...keys, value: NO_BYTES, lease: 0n, number: 0 };
   if ('exists' in compare) {
     if (typeof compare.exists !== 'boolean') throw new KvError('INVALID_ARGUMENT', 'exists is true or false');
-    return { ...none, target: 'version', result: compare.exists ? '>' : '=' };
+    return { ...defaults, target: 'version', result: compare.exists ? '>' : '=' };
   }
   const name = compare.is === undefined ? 'op' : 'is';
   const result = compare[name] ?? '=';
   if (!RELATIONS.has(result))
     throw new KvError('INVALID_ARGUMENT', `${name}: ${String(result)}, allowed: ${[...RELATIONS].join(' ')}`);
   if ('value' in compare)
-    return { ...none, target: 'value', result, value: valueBytes(compare.value, form, limits) };
-  if ('lease' in compare) return { ...none, target: 'lease', result, lease: comparedLease(compare.lease) };
+    return { ...defaults, target: 'value', result, value: valueBytes(compare.value, form, limits) };
+  if ('lease' in compare)
+    return { ...defaults, target: 'lease', result, lease: comparedLease(compare.lease) };
   for (const target of ['version', 'modRevision', 'createRevision'] as const) {
-    const operand = numberIn(compare, target);
-    if (operand !== undefined) return { ...none, target, result, number: checkRevision(operand, target) };
+    const operand = numericOperand(compare, target);
+    if (operand !== undefined) return { ...defaults, target, result, number: checkRevision(operand, target) };
   }
   throw new KvError(
     'INVALID_ARGUMENT',
@@ -166,7 +169,7 @@ function txnCompare<In>(
 }
 
 /** The fields that a comparison can test. */
-const COMPARED: ReadonlySet<string> = new Set([
+const COMPARE_TARGETS: ReadonlySet<string> = new Set([
   'value',
   'exists',
   'lease',
@@ -178,7 +181,7 @@ const RELATIONS: ReadonlySet<string> = new Set(['=', '!=', '>', '<']);
 
 type NumberTarget = 'version' | 'modRevision' | 'createRevision';
 
-function numberIn(
+function numericOperand(
   compare: { readonly [target in NumberTarget]?: number | undefined },
   target: NumberTarget,
 ): number | undefined {
@@ -211,7 +214,7 @@ function comparedKeys(
 export function txnResponse<Out, K>(
   request: TxnRequest<unknown>,
   result: TxnResult,
-  form: ValueForm<never, Out, K>,
+  form: EntryCodec<never, Out, K>,
 ): TxnResponse<Out, K> {
   const { succeeded, revision } = result;
   return { succeeded, revision, results: txnResults(request, result, form) };
@@ -220,50 +223,50 @@ export function txnResponse<Out, K>(
 function txnResults<Out, K>(
   request: TxnRequest<unknown>,
   { succeeded, results }: TxnResult,
-  form: ValueForm<never, Out, K>,
+  form: EntryCodec<never, Out, K>,
 ): TxnOperationResult<Out, K>[] {
   const operations = succeeded ? request.then : (request.else ?? []);
-  if (operations.length !== results.length) throw notTheAnswer();
+  if (operations.length !== results.length) throw resultMismatchError();
   return operations.map((operation, at) => resultOf(operation, results[at] as OperationResult, form));
 }
 
 function resultOf<Out, K>(
   operation: TxnOperation<unknown>,
   result: OperationResult,
-  form: ValueForm<never, Out, K>,
+  form: EntryCodec<never, Out, K>,
 ): TxnOperationResult<Out, K> {
   switch (operation.type) {
     case 'put': {
-      if (result.type !== 'put') throw notTheAnswer();
+      if (result.type !== 'put') throw resultMismatchError();
       const { previous } = result;
       return previous === undefined ? { type: 'put' } : { type: 'put', previous: entryOf(previous, form) };
     }
     case 'delete':
     case 'deleteRange': {
-      if (result.type !== 'delete') throw notTheAnswer();
+      if (result.type !== 'delete') throw resultMismatchError();
       const { deleted } = result;
       if (!operation.prevKv) return { type: 'delete', deleted };
       return { type: 'delete', deleted, previous: result.previous.map((one) => entryOf(one, form)) };
     }
     case 'touch':
-      if (result.type !== 'touch') throw notTheAnswer();
+      if (result.type !== 'touch') throw resultMismatchError();
       return { type: 'touch', found: result.found };
     case 'get': {
-      if (result.type !== 'range') throw notTheAnswer();
+      if (result.type !== 'range') throw resultMismatchError();
       const [record] = result.records;
       return { type: 'get', entry: record === undefined ? undefined : entryOf(record, form) };
     }
     case 'range': {
-      if (result.type !== 'range') throw notTheAnswer();
+      if (result.type !== 'range') throw resultMismatchError();
       const { records, more, count } = result;
       return { type: 'range', entries: entriesOf(records, operation.keysOnly === true, form), more, count };
     }
     case 'txn':
-      if (result.type !== 'txn') throw notTheAnswer();
+      if (result.type !== 'txn') throw resultMismatchError();
       return { type: 'txn', succeeded: result.succeeded, results: txnResults(operation, result, form) };
   }
 }
 
-function notTheAnswer(): KvError {
+function resultMismatchError(): KvError {
   return new KvError('PROTOCOL', 'the answer is not one to this transaction', { maybeApplied: true });
 }

@@ -2,7 +2,7 @@
 import { KvError } from '../../errors.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 
-export function unexpected(result: CommandResult): KvError {
+export function unexpectedResult(result: CommandResult): KvError {
   if (result.type === 'failed') return new KvError(result.code, result.message);
   return new KvError('PROTOCOL', `unexpected result '${result.type}'`, { maybeApplied: true });
 }

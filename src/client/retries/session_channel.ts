@@ -10,7 +10,7 @@ import type { Ports } from '../../ports.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import { hasEmptyWriteId, withWriteId } from '../../wire/commands/write_id_stamp.ts';
 import { cancelled, waitUntil } from '../requests/deadline.ts';
-import { unexpected } from '../requests/unexpected_result.ts';
+import { unexpectedResult } from '../requests/unexpected_result.ts';
 import type { Channel, ChannelOptions } from '../types/channel.ts';
 import { WriteSession } from './write_session.ts';
 
@@ -89,7 +89,7 @@ class SessionWriter {
   async #openSession(): Promise<number> {
     const command = encodeCommand({ type: 'openSession' });
     const result = await this.#channel.write(command, { timeoutMs: this.#timeoutMs });
-    if (result.type !== 'session') throw unexpected(result);
+    if (result.type !== 'session') throw unexpectedResult(result);
     return result.session;
   }
 

@@ -18,11 +18,11 @@ export class WriteSession {
   private session = 0;
   private nextSequence = 1;
   /** All writes with a lower sequence number are complete. */
-  private answeredBelow = 1;
-  /** Sequence numbers above `answeredBelow` that completed out of order. */
-  private readonly answered = new Set<number>();
+  private completedBelow = 1;
+  /** Sequence numbers above `completedBelow` that completed out of order. */
+  private readonly completed = new Set<number>();
   private opening: Promise<void> | undefined;
-  private waiting: (() => void)[] = [];
+  private waiters: (() => void)[] = [];
 
   /**
    * @param openOnNode Opens a session and returns its id.
@@ -43,11 +43,11 @@ export class WriteSession {
    * `end` exactly once.
    */
   tryBegin(): WriteId | undefined {
-    if (this.session === 0 || this.nextSequence - this.answeredBelow >= this.window) return undefined;
+    if (this.session === 0 || this.nextSequence - this.completedBelow >= this.window) return undefined;
     return {
       session: this.session,
       sequence: this.nextSequence++,
-      acknowledgedBelow: this.answeredBelow,
+      acknowledgedBelow: this.completedBelow,
     };
   }
 
@@ -60,7 +60,7 @@ export class WriteSession {
       this.opening ??= this.open();
       return this.opening;
     }
-    return new Promise((resolve) => this.waiting.push(resolve));
+    return new Promise((resolve) => this.waiters.push(resolve));
   }
 
   /**
@@ -69,9 +69,9 @@ export class WriteSession {
    */
   end(id: WriteId): void {
     if (id.session !== this.session) return;
-    if (id.sequence === this.answeredBelow) this.answeredBelow++;
-    else this.answered.add(id.sequence);
-    while (this.answered.size > 0 && this.answered.delete(this.answeredBelow)) this.answeredBelow++;
+    if (id.sequence === this.completedBelow) this.completedBelow++;
+    else this.completed.add(id.sequence);
+    while (this.completed.size > 0 && this.completed.delete(this.completedBelow)) this.completedBelow++;
     this.wake();
   }
 
@@ -88,8 +88,8 @@ export class WriteSession {
       if (session === 0) throw new KvError('PROTOCOL', 'the node gave session 0');
       this.session = session;
       this.nextSequence = 1;
-      this.answeredBelow = 1;
-      this.answered.clear();
+      this.completedBelow = 1;
+      this.completed.clear();
     } finally {
       this.opening = undefined;
       this.wake();
@@ -97,9 +97,9 @@ export class WriteSession {
   }
 
   private wake(): void {
-    if (this.waiting.length === 0) return;
-    const woken = this.waiting;
-    this.waiting = [];
+    if (this.waiters.length === 0) return;
+    const woken = this.waiters;
+    this.waiters = [];
     for (const wake of woken) wake();
   }
 }

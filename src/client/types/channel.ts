@@ -40,7 +40,7 @@ export interface ChannelOptions {
   readonly trace?: TraceContext | undefined;
 }
 
-export const NOT_AT_ONCE: unique symbol = Symbol('not at once');
+export const NEEDS_ASYNC_READ: unique symbol = Symbol('not at once');
 
 /** User and role requests, served by an in-process service or a cluster. */
 export interface AuthCalls {
@@ -103,10 +103,10 @@ export interface Channel {
   ): MaybePromise<CommandResult> | undefined;
   /**
    * The fast path for a linearizable read from an in-process store. Returns a value that the caller owns,
-   * undefined for a missing key, or `NOT_AT_ONCE` if the caller must fall back to `get`.
+   * undefined for a missing key, or `NEEDS_ASYNC_READ` if the caller must fall back to `get`.
    * @throws KvError
    */
-  valueAtOnce?(storedKey: Uint8Array): Uint8Array | undefined | typeof NOT_AT_ONCE;
+  valueAtOnce?(storedKey: Uint8Array): Uint8Array | undefined | typeof NEEDS_ASYNC_READ;
   /** The caller owns the returned records. */
   get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse>;
   scan(request: ScanPageRequest, options: ChannelOptions): MaybePromise<ScanPageResponse>;

@@ -20,7 +20,7 @@ export interface ClockSetting {
   readonly rate: number;
 }
 
-interface Stretch {
+interface ClockInterval {
   readonly fromMs: number;
   readonly toMs: number;
   readonly offsetMs: number;
@@ -28,7 +28,7 @@ interface Stretch {
 }
 
 export class ClockBounds {
-  private readonly stretches: Stretch[] = [];
+  private readonly intervals: ClockInterval[] = [];
 
   /**
    * @param nodes All nodes of the cluster.
@@ -36,34 +36,36 @@ export class ClockBounds {
    */
   constructor(nodes: readonly (string | number)[], settings: readonly ClockSetting[]) {
     for (const node of nodes) {
-      const own = settings.filter((setting) => setting.node === node).sort((a, b) => a.fromMs - b.fromMs);
+      const nodeSettings = settings
+        .filter((setting) => setting.node === node)
+        .sort((a, b) => a.fromMs - b.fromMs);
       let current = { fromMs: Number.NEGATIVE_INFINITY, offsetMs: 0, rate: 1 };
-      for (const setting of own) {
-        if (setting.fromMs > current.fromMs) this.stretches.push({ ...current, toMs: setting.fromMs });
+      for (const setting of nodeSettings) {
+        if (setting.fromMs > current.fromMs) this.intervals.push({ ...current, toMs: setting.fromMs });
         current = setting;
       }
-      this.stretches.push({ ...current, toMs: Number.POSITIVE_INFINITY });
+      this.intervals.push({ ...current, toMs: Number.POSITIVE_INFINITY });
     }
   }
 
   /** True if no clock ever had an offset or drift. */
-  get right(): boolean {
-    return this.stretches.every(({ offsetMs, rate }) => offsetMs === 0 && rate === 1);
+  get alwaysAccurate(): boolean {
+    return this.intervals.every(({ offsetMs, rate }) => offsetMs === 0 && rate === 1);
   }
 
   /** The lowest and highest rate of any clock during the run. */
   get rates(): { readonly slowest: number; readonly fastest: number } {
-    const rates = this.stretches.map(({ rate }) => rate);
+    const rates = this.intervals.map(({ rate }) => rate);
     return { slowest: Math.min(1, ...rates), fastest: Math.max(1, ...rates) };
   }
 
   /** Returns the lowest reading of any node's clock within [fromMs, toMs]. */
   lowest(fromMs: number, toMs: number): number {
     let lowest = Number.POSITIVE_INFINITY;
-    for (const stretch of this.stretches) {
-      const from = Math.max(fromMs, stretch.fromMs);
-      const to = Math.min(toMs, stretch.toMs);
-      if (from <= to) lowest = Math.min(lowest, shown(stretch, from), shown(stretch, to));
+    for (const interval of this.intervals) {
+      const from = Math.max(fromMs, interval.fromMs);
+      const to = Math.min(toMs, interval.toMs);
+      if (from <= to) lowest = Math.min(lowest, readingAt(interval, from), readingAt(interval, to));
     }
     return lowest;
   }
@@ -71,17 +73,17 @@ export class ClockBounds {
   /** Returns the highest reading of any node's clock up to `toMs`, which is an upper bound on store time. */
   highest(toMs: number): number {
     let highest = Number.NEGATIVE_INFINITY;
-    for (const stretch of this.stretches) {
-      if (stretch.fromMs > toMs) continue;
-      highest = Math.max(highest, shown(stretch, Math.min(toMs, stretch.toMs)));
-      if (stretch.fromMs > Number.NEGATIVE_INFINITY)
-        highest = Math.max(highest, shown(stretch, stretch.fromMs));
+    for (const interval of this.intervals) {
+      if (interval.fromMs > toMs) continue;
+      highest = Math.max(highest, readingAt(interval, Math.min(toMs, interval.toMs)));
+      if (interval.fromMs > Number.NEGATIVE_INFINITY)
+        highest = Math.max(highest, readingAt(interval, interval.fromMs));
     }
     return highest;
   }
 }
 
-function shown(stretch: Stretch, atMs: number): number {
-  if (stretch.rate === 1) return atMs + stretch.offsetMs;
-  return stretch.fromMs + stretch.offsetMs + (atMs - stretch.fromMs) * stretch.rate;
+function readingAt(interval: ClockInterval, atMs: number): number {
+  if (interval.rate === 1) return atMs + interval.offsetMs;
+  return interval.fromMs + interval.offsetMs + (atMs - interval.fromMs) * interval.rate;
 }

@@ -52,20 +52,20 @@ export class EventHistory {
   /** Maps each revision to the acknowledged write that created it. */
   readonly writers = new Map<number, OperationRecord>();
   /** Maps each value to the operation that tried to put it, whatever the outcome. */
-  readonly putters = new Map<string, OperationRecord>();
+  readonly operationByValue = new Map<string, OperationRecord>();
   /** The fully known revision ranges, disjoint and in ascending order. */
   readonly coverage: { from: number; to: number }[] = [];
   readonly violations: readonly Violation[];
   /** The largest revision that any source mentions. */
   lastRevision = 0;
-  private readonly byPlace = new Map<string, KeyVersion>();
+  private readonly byRevisionAndKey = new Map<string, KeyVersion>();
   private readonly maybeDeletedKeys = new Set<string>();
   private readonly maybeExpiringKeys = new Set<string>();
   private readonly leases = new Map<string, string>();
   private readonly leasedKeys = new Set<string>();
   private readonly maybeTouchedKeys = new Set<string>();
   private readonly maybeDeletedRanges: { start: string; end: string }[] = [];
-  private readonly found = new Violations('history');
+  private readonly collector = new Violations('history');
 
   constructor(sources: HistorySources) {
     for (const operation of sources.operations) this.addOperation(operation);
@@ -79,7 +79,7 @@ export class EventHistory {
     for (const versions of this.byKey.values()) {
       versions.sort((a, b) => a.revision - b.revision);
     }
-    this.violations = this.found.list;
+    this.violations = this.collector.list;
   }
 
   /** Returns the key's latest known version at or before `revision`, or undefined if there is none. */
@@ -126,7 +126,7 @@ export class EventHistory {
 
   private addOperation(operation: OperationRecord): void {
     if (operation.revision > this.lastRevision) this.lastRevision = operation.revision;
-    if (isWrite(operation)) this.addAsked(operation);
+    if (isWrite(operation)) this.addRequestedSteps(operation);
     if (operation.outcome !== 'ok') return;
     const { revision } = operation;
     const source = `operation ${operation.id} of ${operation.client}`;
@@ -156,7 +156,7 @@ export class EventHistory {
     const other = this.writers.get(revision);
     if (other === undefined) this.writers.set(revision, operation);
     else {
-      this.found.add(`two writes were acknowledged with revision ${revision}`, {
+      this.collector.add(`two writes were acknowledged with revision ${revision}`, {
         revision,
         first: other.id,
         second: operation.id,
@@ -164,12 +164,12 @@ export class EventHistory {
     }
   }
 
-  private addAsked(operation: OperationRecord): void {
+  private addRequestedSteps(operation: OperationRecord): void {
     const unknown = operation.outcome === 'info';
     for (const steps of [operation.steps, operation.elseSteps]) {
       for (const step of steps) {
         if (step.type === 'put') {
-          this.putters.set(step.value, operation);
+          this.operationByValue.set(step.value, operation);
           if (step.lease !== undefined) {
             this.leases.set(step.value, step.lease);
             this.leasedKeys.add(step.key);
@@ -214,17 +214,17 @@ export class EventHistory {
 
   private mergeCoverage(): void {
     const parts = this.coverage.sort((a, b) => a.from - b.from);
-    let kept = 0;
+    let lastMerged = 0;
     for (let at = 1; at < parts.length; at++) {
       const part = parts[at]!;
-      const before = parts[kept]!;
+      const before = parts[lastMerged]!;
       if (part.from <= before.to + 1) before.to = Math.max(before.to, part.to);
-      else parts[++kept] = part;
+      else parts[++lastMerged] = part;
     }
-    if (parts.length > 0) parts.length = kept + 1;
+    if (parts.length > 0) parts.length = lastMerged + 1;
   }
 
-  private note(told: {
+  private note(observed: {
     revision: number;
     key: string;
     type: 'put' | 'delete';
@@ -234,46 +234,46 @@ export class EventHistory {
     expiresAtMs: number | undefined;
     source: string;
   }): void {
-    const { revision, key } = told;
+    const { revision, key } = observed;
     let atRevision = this.byRevision.get(revision);
     if (atRevision === undefined) {
       atRevision = [];
       this.byRevision.set(revision, atRevision);
       if (revision > this.lastRevision) this.lastRevision = revision;
     }
-    const place = `${revision} ${key}`;
-    const known = this.byPlace.get(place);
+    const id = `${revision} ${key}`;
+    const known = this.byRevisionAndKey.get(id);
     if (known !== undefined) {
-      this.agree(known, told);
+      this.mergeObservation(known, observed);
       return;
     }
-    const version: KeyVersion = { createRevision: 0, version: 0, ...told };
+    const version: KeyVersion = { createRevision: 0, version: 0, ...observed };
     atRevision.push(version);
-    this.byPlace.set(place, version);
+    this.byRevisionAndKey.set(id, version);
     const versions = this.byKey.get(key);
     if (versions === undefined) this.byKey.set(key, [version]);
     else versions.push(version);
   }
 
-  private agree(known: KeyVersion, told: Parameters<EventHistory['note']>[0]): void {
-    const { createRevision = 0, version = 0 } = told;
+  private mergeObservation(known: KeyVersion, observed: Parameters<EventHistory['note']>[0]): void {
+    const { createRevision = 0, version = 0 } = observed;
     const differs =
-      known.type !== told.type ||
-      (known.value !== undefined && told.value !== undefined && known.value !== told.value) ||
+      known.type !== observed.type ||
+      (known.value !== undefined && observed.value !== undefined && known.value !== observed.value) ||
       (known.createRevision !== 0 && createRevision !== 0 && known.createRevision !== createRevision) ||
       (known.version !== 0 && version !== 0 && known.version !== version);
     if (differs) {
-      this.found.add(`two accounts of key ${known.key} at revision ${known.revision} differ`, {
+      this.collector.add(`two accounts of key ${known.key} at revision ${known.revision} differ`, {
         revision: known.revision,
         key: known.key,
         [known.source]: describe(known),
-        [told.source]: describe(told),
+        [observed.source]: describe(observed),
       });
     }
-    known.value ??= told.value;
+    known.value ??= observed.value;
     if (known.createRevision === 0) known.createRevision = createRevision;
     if (known.version === 0) known.version = version;
-    known.expiresAtMs ??= told.expiresAtMs;
+    known.expiresAtMs ??= observed.expiresAtMs;
   }
 }
 
@@ -298,8 +298,8 @@ export function lastCovered(watcher: WatcherRecord): number {
   const last = batches.length - 1;
   if (last < 0) return 0;
   const { size, events } = batches[last]!;
-  const cut = ended?.how === 'cancelled' && (size === undefined || events.length < size);
-  if (!cut) return batches[last]!.revision;
+  const isPartial = ended?.how === 'cancelled' && (size === undefined || events.length < size);
+  if (!isPartial) return batches[last]!.revision;
   return last === 0 ? 0 : batches[last - 1]!.revision;
 }
 

@@ -10,13 +10,13 @@
  * - An `ok` operation carries its response's revision and one result for each step of the executed branch.
  * - `fail` means that the operation definitely did not happen. `info` means that the outcome is unknown.
  */
-import type { TxnAnswer, TxnAsked } from './reference_txn.ts';
+import type { ModelTxn, ModelTxnResult } from './reference_txn.ts';
 
 /**
  * The key prefix for lock and election queues. The recipes write these keys, and contention_check.ts checks
  * them.
  */
-export const LINES = 'c/';
+export const LOCK_QUEUE_PREFIX = 'c/';
 
 /**
  * `ok`: the operation took effect. `fail`: it definitely did not. `info`: unknown, and it may still take
@@ -118,8 +118,8 @@ const READS: ReadonlySet<CallKind> = new Set(['get', 'scan', 'range', 'leaseKeep
  * A nested transaction, or a range read with options, which is recorded as the only operation in `success`.
  */
 export interface NestedCall {
-  readonly asked: TxnAsked;
-  answer: TxnAnswer | undefined;
+  readonly asked: ModelTxn;
+  answer: ModelTxnResult | undefined;
 }
 
 export interface OperationRecord {

@@ -15,7 +15,7 @@
  * - A put must not overlap another write that could execute together with it.
  */
 
-export interface RangeAsked {
+export interface ModelRange {
   readonly type: 'range';
   readonly key: string;
   /** The exclusive end of the range, or undefined for a single key. */
@@ -35,7 +35,7 @@ export interface RangeAsked {
   readonly minCreateRevision: number;
   readonly maxCreateRevision: number;
 }
-export type TxnStepAsked =
+export type ModelTxnStep =
   | {
       readonly type: 'put';
       readonly key: string;
@@ -50,9 +50,9 @@ export type TxnStepAsked =
       readonly end: string | undefined;
       readonly prevKv: boolean;
     }
-  | RangeAsked
-  | ({ readonly type: 'txn' } & TxnAsked);
-export interface CompareAsked {
+  | ModelRange
+  | ({ readonly type: 'txn' } & ModelTxn);
+export interface ModelCompare {
   readonly target: 'value' | 'version' | 'createRevision' | 'modRevision' | 'lease';
   readonly relation: '=' | '!=' | '>' | '<';
   readonly key: string;
@@ -60,10 +60,10 @@ export interface CompareAsked {
   /** A value token, a number or a lease id, depending on `target`. */
   readonly operand: string | number;
 }
-export interface TxnAsked {
-  readonly compares: readonly CompareAsked[];
-  readonly success: readonly TxnStepAsked[];
-  readonly failure: readonly TxnStepAsked[];
+export interface ModelTxn {
+  readonly compares: readonly ModelCompare[];
+  readonly success: readonly ModelTxnStep[];
+  readonly failure: readonly ModelTxnStep[];
 }
 
 export interface Entry {
@@ -75,7 +75,7 @@ export interface Entry {
   readonly version: number;
   readonly lease: string;
 }
-export type TxnStepAnswer =
+export type ModelStepResult =
   | { readonly type: 'put'; readonly previous: Entry | undefined }
   | { readonly type: 'delete'; readonly deleted: number; readonly previous: readonly Entry[] }
   | {
@@ -84,10 +84,10 @@ export type TxnStepAnswer =
       readonly more: boolean;
       readonly count: number;
     }
-  | ({ readonly type: 'txn' } & TxnAnswer);
-export interface TxnAnswer {
+  | ({ readonly type: 'txn' } & ModelTxnResult);
+export interface ModelTxnResult {
   readonly succeeded: boolean;
-  readonly results: readonly TxnStepAnswer[];
+  readonly results: readonly ModelStepResult[];
 }
 
 /**
@@ -102,32 +102,32 @@ export interface Write {
   readonly value: string;
   readonly lease: string;
 }
-export interface Carried {
-  readonly answer: TxnAnswer;
+export interface ExecutedTxn {
+  readonly answer: ModelTxnResult;
   /** The last write to each key. */
   readonly writes: readonly Write[];
 }
 
 /** Thrown when the transaction reads state that the history does not cover. */
-class Unknown extends Error {}
+class UnknownStateError extends Error {}
 
 /**
  * Executes a transaction on the state at revision `before`. Its writes get revision `before` + 1. Returns
  * undefined if the required state is unknown.
- * REQUIRES: `meets` returns false, and no range reads a revision above `before`.
+ * REQUIRES: `hasWriteConflict` returns false, and no range reads a revision above `before`.
  */
-export function carryOut(txn: TxnAsked, before: number, stateAt: StateAt): Carried | undefined {
+export function executeTxn(txn: ModelTxn, before: number, stateAt: StateAt): ExecutedTxn | undefined {
   try {
-    const run = new Run(before, stateAt);
+    const run = new TxnExecution(before, stateAt);
     const answer = run.txn(txn);
     return { answer, writes: [...run.writes.values()] };
   } catch (error) {
-    if (error instanceof Unknown) return undefined;
+    if (error instanceof UnknownStateError) return undefined;
     throw error;
   }
 }
 
-class Run {
+class TxnExecution {
   readonly writes = new Map<string, Write>();
   readonly #before: number;
   readonly #stateAt: StateAt;
@@ -137,19 +137,21 @@ class Run {
     this.#stateAt = stateAt;
   }
 
-  txn({ compares, success, failure }: TxnAsked): TxnAnswer {
+  txn({ compares, success, failure }: ModelTxn): ModelTxnResult {
     const succeeded = compares.every((compare) => this.#holds(compare));
     return { succeeded, results: (succeeded ? success : failure).map((step) => this.#step(step)) };
   }
 
-  #step(step: TxnStepAsked): TxnStepAnswer {
+  #step(step: ModelTxnStep): ModelStepResult {
     if (step.type === 'txn') return { type: 'txn', ...this.txn(step) };
     if (step.type === 'range') {
       const entries =
-        step.revision === 0 ? this.#now(step.key, step.end) : this.#at(step.revision, step.key, step.end);
-      return { type: 'range', ...selected(step, entries) };
+        step.revision === 0
+          ? this.#currentEntries(step.key, step.end)
+          : this.#entriesAt(step.revision, step.key, step.end);
+      return { type: 'range', ...applyRangeOptions(step, entries) };
     }
-    const found = this.#now(step.key, step.type === 'put' ? undefined : step.end);
+    const found = this.#currentEntries(step.key, step.type === 'put' ? undefined : step.end);
     const previous = step.prevKv ? found : [];
     if (step.type === 'put') {
       const { key, value, lease } = step;
@@ -160,29 +162,29 @@ class Run {
     return { type: 'delete', deleted: found.length, previous };
   }
 
-  #holds({ target, relation, key, end, operand }: CompareAsked): boolean {
-    const entries = this.#at(this.#before, key, end);
+  #holds({ target, relation, key, end, operand }: ModelCompare): boolean {
+    const entries = this.#entriesAt(this.#before, key, end);
     if (entries.length === 0) {
       if (target === 'value') return false;
       // Lease ids also compare numerically.
-      return related(relation, Number(BigInt(0) - BigInt(operand)));
+      return relationHolds(relation, Number(BigInt(0) - BigInt(operand)));
     }
     return entries.every((entry) => {
       if (target === 'value')
-        return related(relation, order(sortable(entry.value), sortable(String(operand))));
-      return related(relation, Number(BigInt(entry[target]) - BigInt(operand)));
+        return relationHolds(relation, compareStrings(sortable(entry.value), sortable(String(operand))));
+      return relationHolds(relation, Number(BigInt(entry[target]) - BigInt(operand)));
     });
   }
 
-  #at(revision: number, start: string, end: string | undefined): Entry[] {
+  #entriesAt(revision: number, start: string, end: string | undefined): Entry[] {
     const entries = this.#stateAt(revision, start, end);
-    if (entries === undefined) throw new Unknown();
+    if (entries === undefined) throw new UnknownStateError();
     return entries;
   }
 
   /** Returns a range's entries, including this transaction's writes so far. */
-  #now(start: string, end: string | undefined): Entry[] {
-    const known = new Map(this.#at(this.#before, start, end).map((entry) => [entry.key, entry]));
+  #currentEntries(start: string, end: string | undefined): Entry[] {
+    const known = new Map(this.#entriesAt(this.#before, start, end).map((entry) => [entry.key, entry]));
     const modRevision = this.#before + 1;
     for (const { type, key, value, lease } of this.writes.values()) {
       if (end === undefined ? key !== start : key < start || key >= end) continue;
@@ -193,56 +195,56 @@ class Run {
         old === undefined ? [modRevision, 1] : [old.createRevision, old.version + 1];
       known.set(key, { key, value, lease, createRevision, modRevision, version });
     }
-    return [...known.values()].sort((a, b) => order(a.key, b.key));
+    return [...known.values()].sort((a, b) => compareStrings(a.key, b.key));
   }
 }
 
 /** Applies a range request's filters, sort order and limit to the entries. */
-export function selected(
-  asked: RangeAsked,
+export function applyRangeOptions(
+  request: ModelRange,
   entries: readonly Entry[],
 ): { entries: readonly Entry[]; more: boolean; count: number } {
-  const { limit, sortTarget, sortOrder, keysOnly, countOnly, counted } = asked;
+  const { limit, sortTarget, sortOrder, keysOnly, countOnly, counted } = request;
   if (countOnly) return { entries: [], more: false, count: entries.length };
   const filters = [
-    asked.minModRevision,
-    asked.maxModRevision,
-    asked.minCreateRevision,
-    asked.maxCreateRevision,
+    request.minModRevision,
+    request.maxModRevision,
+    request.minCreateRevision,
+    request.maxCreateRevision,
   ];
-  let shown = [...entries];
+  let result = [...entries];
   // Without a sort order or filter, the limit applies first. One extra entry is kept to compute `more`.
   if (limit > 0 && sortOrder === 'none' && filters.every((bound) => bound === 0))
-    shown = shown.slice(0, limit + 1);
-  shown = shown.filter(
+    result = result.slice(0, limit + 1);
+  result = result.filter(
     ({ modRevision, createRevision }) =>
-      modRevision >= asked.minModRevision &&
-      (asked.maxModRevision === 0 || modRevision <= asked.maxModRevision) &&
-      createRevision >= asked.minCreateRevision &&
-      (asked.maxCreateRevision === 0 || createRevision <= asked.maxCreateRevision),
+      modRevision >= request.minModRevision &&
+      (request.maxModRevision === 0 || modRevision <= request.maxModRevision) &&
+      createRevision >= request.minCreateRevision &&
+      (request.maxCreateRevision === 0 || createRevision <= request.maxCreateRevision),
   );
   const sign = sortOrder === 'descend' ? -1 : 1;
-  shown.sort((a, b) => {
+  result.sort((a, b) => {
     const by =
       sortTarget === 'key'
-        ? order(a.key, b.key)
+        ? compareStrings(a.key, b.key)
         : sortTarget === 'value'
-          ? order(sortable(a.value), sortable(b.value))
+          ? compareStrings(sortable(a.value), sortable(b.value))
           : a[sortTarget] - b[sortTarget];
-    return by === 0 ? order(a.key, b.key) : sign * by;
+    return by === 0 ? compareStrings(a.key, b.key) : sign * by;
   });
-  const more = limit > 0 && shown.length > limit;
-  if (more) shown = shown.slice(0, limit);
-  if (keysOnly) shown = shown.map((entry) => ({ ...entry, value: '' }));
-  return { entries: shown, more, count: counted ? entries.length : shown.length };
+  const more = limit > 0 && result.length > limit;
+  if (more) result = result.slice(0, limit);
+  if (keysOnly) result = result.map((entry) => ({ ...entry, value: '' }));
+  return { entries: result, more, count: counted ? entries.length : result.length };
 }
 
 /**
  * Returns whether a put overlaps another write that could execute together with it. The store must reject
  * such a transaction.
  */
-export function meets({ success, failure }: TxnAsked): boolean {
-  return listMeets(success) || listMeets(failure);
+export function hasWriteConflict({ success, failure }: ModelTxn): boolean {
+  return stepsConflict(success) || stepsConflict(failure);
 }
 
 interface Span {
@@ -251,22 +253,22 @@ interface Span {
   readonly isPut: boolean;
 }
 
-function listMeets(steps: readonly TxnStepAsked[]): boolean {
-  if (steps.some((step) => step.type === 'txn' && meets(step))) return true;
+function stepsConflict(steps: readonly ModelTxnStep[]): boolean {
+  if (steps.some((step) => step.type === 'txn' && hasWriteConflict(step))) return true;
   const spans = steps.map(spansOf);
   return spans.some((own, at) =>
-    spans.slice(at + 1).some((others) => own.some((a) => others.some((b) => together(a, b)))),
+    spans.slice(at + 1).some((others) => own.some((a) => others.some((b) => spansConflict(a, b)))),
   );
 }
 
-function spansOf(step: TxnStepAsked): Span[] {
+function spansOf(step: ModelTxnStep): Span[] {
   if (step.type === 'range') return [];
   if (step.type === 'txn') return [...step.success, ...step.failure].flatMap(spansOf);
   const end = (step.type === 'delete' ? step.end : undefined) ?? `${step.key}\0`;
   return [{ start: step.key, end, isPut: step.type === 'put' }];
 }
 
-function together(a: Span, b: Span): boolean {
+function spansConflict(a: Span, b: Span): boolean {
   return (a.isPut || b.isPut) && a.start < b.end && b.start < a.end;
 }
 
@@ -275,11 +277,11 @@ function sortable(token: string): string {
   return `${token}:`;
 }
 
-function order(a: string, b: string): number {
+function compareStrings(a: string, b: string): number {
   return a < b ? -1 : a > b ? 1 : 0;
 }
 
-function related(relation: CompareAsked['relation'], difference: number): boolean {
+function relationHolds(relation: ModelCompare['relation'], difference: number): boolean {
   if (relation === '=') return difference === 0;
   if (relation === '!=') return difference !== 0;
   return relation === '>' ? difference > 0 : difference < 0;

@@ -10,7 +10,7 @@ import type { EventHistory } from '../events/event_history.ts';
 import { type OperationRecord, type Violation, Violations } from '../events/observations.ts';
 
 /** Errors that can interrupt any read, regardless of compaction. */
-const CUT_SHORT: ReadonlySet<string> = new Set([
+const INTERRUPTION_CODES: ReadonlySet<string> = new Set([
   'TIMEOUT',
   'UNAVAILABLE',
   'NO_LEADER',
@@ -25,38 +25,46 @@ const CUT_SHORT: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * @param kept The minimum number of revisions that nodes retain, or undefined if automatic compaction is off.
+ * @param retainedRevisions The minimum number of revisions that nodes retain, or undefined if automatic
+ * compaction is off.
  */
 export function checkCompactions(
   operations: readonly OperationRecord[],
   history: EventHistory,
-  kept: number | undefined,
+  retainedRevisions: number | undefined,
 ): readonly Violation[] {
-  const found = new Violations('compaction');
-  const asked: OperationRecord[] = operations.filter(({ kind }) => kind === 'compact');
-  const dropped = kept === undefined ? 0 : history.lastRevision - kept;
+  const violations = new Violations('compaction');
+  const compactions: OperationRecord[] = operations.filter(({ kind }) => kind === 'compact');
+  const autoCompacted = retainedRevisions === undefined ? 0 : history.lastRevision - retainedRevisions;
   for (const read of operations) {
     const { id, atRevision, level, outcome, errorCode, invokedMs, settledMs } = read;
     if (atRevision === 0 || level !== 'linearizable') continue;
     const details = { operation: id, atRevision };
-    const done = asked.find(
+    const completed = compactions.find(
       (one) => hasCompacted(one) && one.settledMs < invokedMs && revisionOf(one) > atRevision,
     );
-    if (done !== undefined && outcome === 'ok') {
-      found.add(
-        `read ${id} was answered at revision ${atRevision}, below the compaction to ${revisionOf(done)}`,
+    if (completed !== undefined && outcome === 'ok') {
+      violations.add(
+        `read ${id} was answered at revision ${atRevision}, below the compaction to ${revisionOf(completed)}`,
         details,
       );
-    } else if (done !== undefined && errorCode !== 'COMPACTED' && !CUT_SHORT.has(errorCode ?? '')) {
+    } else if (
+      completed !== undefined &&
+      errorCode !== 'COMPACTED' &&
+      !INTERRUPTION_CODES.has(errorCode ?? '')
+    ) {
       // A read that never settled has no error code.
       if (errorCode !== undefined)
-        found.add(`read ${id} below a compaction was refused with ${errorCode}`, details);
-    } else if (errorCode === 'COMPACTED' && atRevision >= dropped) {
-      const may = asked.some((one) => one.invokedMs < settledMs && revisionOf(one) > atRevision);
-      if (!may) found.add(`read ${id} was refused with COMPACTED, which nobody asked for`, details);
+        violations.add(`read ${id} below a compaction was refused with ${errorCode}`, details);
+    } else if (errorCode === 'COMPACTED' && atRevision >= autoCompacted) {
+      const mayBeCompacted = compactions.some(
+        (one) => one.invokedMs < settledMs && revisionOf(one) > atRevision,
+      );
+      if (!mayBeCompacted)
+        violations.add(`read ${id} was refused with COMPACTED, which nobody asked for`, details);
     }
   }
-  return found.list;
+  return violations.list;
 }
 
 /** Returns whether the response proves that the revision is compacted, by this request or an earlier one. */

@@ -15,17 +15,17 @@
  *
  * nested_check.ts verifies that writes with a stale token fail their comparison on the queue key.
  *
- * Invariant: the checker uses only the time bounds that `KnownTimes` guarantees, and reports nothing where
- * the history is incomplete.
+ * Invariant: the checker uses only the time bounds that `RevisionTimeBounds` guarantees, and reports nothing
+ * where the history is incomplete.
  */
 import type { EventHistory } from '../events/event_history.ts';
-import { KnownTimes } from '../events/known_times.ts';
 import {
   type OperationRecord,
   type Violation,
   Violations,
   type WatcherRecord,
 } from '../events/observations.ts';
+import { RevisionTimeBounds } from '../events/revision_time_bounds.ts';
 
 /**
  * One period of holding a lock or leadership, as its holder observed it. Times are on the recorder's clock.
@@ -52,7 +52,7 @@ export interface LeaderSeen {
 }
 
 /** One query for the current leader, with its result. */
-export interface LeaderLook {
+export interface LeaderQuery {
   readonly line: string;
   readonly askedMs: number;
   readonly toldMs: number;
@@ -68,7 +68,7 @@ export interface LeadersSeen {
 
 export interface ContentionRecord {
   readonly holds: readonly HoldSeen[];
-  readonly looks: readonly LeaderLook[];
+  readonly looks: readonly LeaderQuery[];
   readonly observers: readonly LeadersSeen[];
   /** Maps each value to the fencing token that guarded its write. */
   readonly fences: ReadonlyMap<string, number>;
@@ -81,7 +81,7 @@ export interface ContentionFindings {
 }
 
 /** A contender's key in a lock queue. */
-interface Place {
+interface QueueEntry {
   readonly key: string;
   readonly fence: number;
   /** The revision that deleted the key, or the first revision at which its state is unknown. */
@@ -92,88 +92,90 @@ interface Place {
 
 const TOLERANCE_MS = 1;
 
-/** @param right True if all node clocks were always correct. */
+/** @param clocksCorrect True if all node clocks were always correct. */
 export function checkContention(
   operations: readonly OperationRecord[],
   watchers: readonly WatcherRecord[],
   history: EventHistory,
   record: ContentionRecord,
-  right: boolean,
+  clocksCorrect: boolean,
 ): ContentionFindings {
-  return new ContentionCheck(new KnownTimes(operations, watchers), history, record).run(right);
+  return new ContentionCheck(new RevisionTimeBounds(operations, watchers), history, record).run(
+    clocksCorrect,
+  );
 }
 
 class ContentionCheck {
-  readonly #known: KnownTimes;
+  readonly #timeBounds: RevisionTimeBounds;
   readonly #history: EventHistory;
   readonly #record: ContentionRecord;
-  readonly #found = new Violations('contention');
-  readonly #places = new Map<string, readonly Place[]>();
-  #judged = 0;
+  readonly #violations = new Violations('contention');
+  readonly #entriesByQueue = new Map<string, readonly QueueEntry[]>();
+  #checked = 0;
 
-  constructor(known: KnownTimes, history: EventHistory, record: ContentionRecord) {
-    this.#known = known;
+  constructor(timeBounds: RevisionTimeBounds, history: EventHistory, record: ContentionRecord) {
+    this.#timeBounds = timeBounds;
     this.#history = history;
     this.#record = record;
   }
 
-  run(right: boolean): ContentionFindings {
+  run(clocksCorrect: boolean): ContentionFindings {
     const { holds, looks, observers } = this.#record;
     for (const hold of holds) {
-      this.#checkTurn(hold.line, hold, `${hold.client} was given ${hold.line}`);
+      this.#checkFirstInQueue(hold.line, hold, `${hold.client} was given ${hold.line}`);
       this.#checkLoss(hold);
     }
-    for (const line of new Set(holds.map((hold) => hold.line))) {
-      const own = holds.filter((hold) => hold.line === line);
+    for (const queue of new Set(holds.map((hold) => hold.line))) {
+      const own = holds.filter((hold) => hold.line === queue);
       this.#checkTokens(own);
-      if (right) this.#checkAlone(own);
+      if (clocksCorrect) this.#checkMutualExclusion(own);
     }
-    for (const look of looks) this.#checkLook(look);
+    for (const query of looks) this.#checkLeaderQuery(query);
     for (const observer of observers) this.#checkObserver(observer);
     this.#checkWrites();
-    return { violations: this.#found.list, judged: this.#judged };
+    return { violations: this.#violations.list, judged: this.#checked };
   }
 
   /** Checks that no predecessor was still queued when the acquisition was reported. */
-  #checkTurn(
-    line: string,
+  #checkFirstInQueue(
+    queue: string,
     { key, fence, toldMs }: Pick<LeaderSeen, 'key' | 'fence' | 'toldMs'>,
     what: string,
   ): void {
-    const details = { line, key, fence, toldMs };
-    const places = this.#placesOf(line);
-    const own = places.find((place) => place.key === key && place.fence === fence);
+    const details = { line: queue, key, fence, toldMs };
+    const entries = this.#entriesOf(queue);
+    const own = entries.find((entry) => entry.key === key && entry.fence === fence);
     if (own === undefined) {
       if (this.#history.covers(fence, fence))
-        this.#found.add(`${what} by ${key} of revision ${fence}, which nobody put`, details);
+        this.#violations.add(`${what} by ${key} of revision ${fence}, which nobody put`, details);
       return;
     }
-    this.#judged++;
-    const front = places.find(
-      (place) => place.fence < fence && place.end > fence && this.#stands(place, toldMs),
+    this.#checked++;
+    const predecessor = entries.find(
+      (entry) => entry.fence < fence && entry.end > fence && this.#stillQueuedAt(entry, toldMs),
     );
-    if (front !== undefined)
-      this.#found.add(
-        `${what} with token ${fence} while ${front.key} of token ${front.fence} stood in front`,
+    if (predecessor !== undefined)
+      this.#violations.add(
+        `${what} with token ${fence} while ${predecessor.key} of token ${predecessor.fence} stood in front`,
         {
           ...details,
-          front: front.fence,
-          frontEnd: front.end,
+          front: predecessor.fence,
+          frontEnd: predecessor.end,
         },
       );
   }
 
   #checkLoss({ line, client, key, fence, ttlMs, toldMs, endMs }: HoldSeen): void {
-    const place = this.#placesOf(line).find((one) => one.key === key && one.fence === fence);
-    if (place === undefined || !place.gone) return;
-    const lastMs = Math.max(toldMs, this.#known.by(place.end)) + ttlMs + TOLERANCE_MS;
+    const entry = this.#entriesOf(line).find((one) => one.key === key && one.fence === fence);
+    if (entry === undefined || !entry.gone) return;
+    const lastMs = Math.max(toldMs, this.#timeBounds.notAfter(entry.end)) + ttlMs + TOLERANCE_MS;
     if (endMs <= lastMs) return;
-    this.#found.add(
+    this.#violations.add(
       `${client} was not told for ${Math.round(endMs - lastMs + ttlMs)} ms that it had lost ${line}`,
       {
         line,
         fence,
-        goneAt: place.end,
+        goneAt: entry.end,
       },
     );
   }
@@ -184,7 +186,7 @@ class ContentionCheck {
         if (first === second) continue;
         const after = first.toldMs < second.askedMs;
         if (first.fence !== second.fence && !(after && first.fence > second.fence)) continue;
-        this.#found.add(
+        this.#violations.add(
           `${second.client} has token ${second.fence} of ${second.line}, ${first.client} had ${first.fence} before`,
           { line: first.line, first: first.fence, second: second.fence },
         );
@@ -193,11 +195,11 @@ class ContentionCheck {
   }
 
   /** Checks mutual exclusion: each hold ended before the next holder was notified. */
-  #checkAlone(holds: readonly HoldSeen[]): void {
+  #checkMutualExclusion(holds: readonly HoldSeen[]): void {
     let last: HoldSeen | undefined;
     for (const hold of [...holds].sort((a, b) => a.toldMs - b.toldMs)) {
       if (last !== undefined && hold.toldMs + TOLERANCE_MS < last.endMs)
-        this.#found.add(
+        this.#violations.add(
           `${hold.client} was given ${hold.line} with token ${hold.fence}, and ${last.client} still had it with token ${last.fence}`,
           { line: hold.line, toldMs: hold.toldMs, untilMs: last.endMs },
         );
@@ -205,15 +207,15 @@ class ContentionCheck {
     }
   }
 
-  #checkLook({ line, leader, askedMs, toldMs }: LeaderLook): void {
-    const places = this.#placesOf(line);
+  #checkLeaderQuery({ line, leader, askedMs, toldMs }: LeaderQuery): void {
+    const entries = this.#entriesOf(line);
     if (leader === undefined) {
-      const there = places.find(
-        (place) => this.#known.by(place.fence) < askedMs && this.#stands(place, toldMs),
+      const queued = entries.find(
+        (entry) => this.#timeBounds.notAfter(entry.fence) < askedMs && this.#stillQueuedAt(entry, toldMs),
       );
-      if (there !== undefined)
-        this.#found.add(
-          `nobody was said to lead ${line}, and ${there.key} of token ${there.fence} was there`,
+      if (queued !== undefined)
+        this.#violations.add(
+          `nobody was said to lead ${line}, and ${queued.key} of token ${queued.fence} was there`,
           {
             line,
             askedMs,
@@ -223,9 +225,9 @@ class ContentionCheck {
       return;
     }
     this.#checkLeader(line, leader, `somebody was told who leads ${line}`);
-    const place = places.find(({ key, fence }) => key === leader.key && fence === leader.fence);
-    if (place?.gone === true && this.#known.by(place.end) < askedMs)
-      this.#found.add(`${leader.key} was said to lead ${line}, and had gone before that was asked`, {
+    const entry = entries.find(({ key, fence }) => key === leader.key && fence === leader.fence);
+    if (entry?.gone === true && this.#timeBounds.notAfter(entry.end) < askedMs)
+      this.#violations.add(`${leader.key} was said to lead ${line}, and had gone before that was asked`, {
         line,
         fence: leader.fence,
         askedMs,
@@ -241,7 +243,7 @@ class ContentionCheck {
         leader.fence > before.fence ||
         (leader.fence === before.fence && leader.revision > before.revision);
       if (!inOrder)
-        this.#found.add(
+        this.#violations.add(
           `${client} was shown the leader of ${line} of token ${leader.fence} at revision ${leader.revision} after that of token ${before?.fence} at ${before?.revision}`,
           { line, client },
         );
@@ -250,18 +252,18 @@ class ContentionCheck {
   }
 
   /** Checks that an observed leader was first in the queue and had published the reported value. */
-  #checkLeader(line: string, leader: LeaderSeen, what: string): void {
-    this.#checkTurn(line, leader, what);
+  #checkLeader(queue: string, leader: LeaderSeen, what: string): void {
+    this.#checkFirstInQueue(queue, leader, what);
     const { key, value, revision, fence } = leader;
-    const said = this.#history.byKey.get(key)?.find((version) => version.revision === revision);
+    const published = this.#history.byKey.get(key)?.find((version) => version.revision === revision);
     if (
-      said === undefined
+      published === undefined
         ? !this.#history.covers(revision, revision)
-        : said.type === 'put' && said.value === value
+        : published.type === 'put' && published.value === value
     )
       return;
-    this.#found.add(`${what}: "${value}" at revision ${revision}, which it had not said`, {
-      line,
+    this.#violations.add(`${what}: "${value}" at revision ${revision}, which it had not said`, {
+      line: queue,
       key,
       fence,
     });
@@ -276,7 +278,7 @@ class ContentionCheck {
         const fence = value === undefined ? undefined : fences.get(value);
         if (fence === undefined) continue;
         if (fence < greatest)
-          this.#found.add(
+          this.#violations.add(
             `${key} was written at revision ${revision} under token ${fence}, after ${greatest}`,
             {
               key,
@@ -292,31 +294,31 @@ class ContentionCheck {
    * Returns whether a queue entry definitely still existed at `atMs`.
    * REQUIRES: the entry was created before `atMs`.
    */
-  #stands({ end }: Place, atMs: number): boolean {
-    return this.#known.notBefore(end) > atMs;
+  #stillQueuedAt({ end }: QueueEntry, atMs: number): boolean {
+    return this.#timeBounds.notBefore(end) > atMs;
   }
 
-  #placesOf(line: string): readonly Place[] {
-    let places = this.#places.get(line);
-    if (places === undefined) {
-      places = this.#gather(`${line}/`);
-      this.#places.set(line, places);
+  #entriesOf(queue: string): readonly QueueEntry[] {
+    let entries = this.#entriesByQueue.get(queue);
+    if (entries === undefined) {
+      entries = this.#collectEntries(`${queue}/`);
+      this.#entriesByQueue.set(queue, entries);
     }
-    return places;
+    return entries;
   }
 
-  #gather(prefix: string): Place[] {
-    const places: Place[] = [];
+  #collectEntries(prefix: string): QueueEntry[] {
+    const entries: QueueEntry[] = [];
     for (const [key, versions] of this.#history.byKey) {
       if (!key.startsWith(prefix)) continue;
       for (const { type, revision, createRevision } of versions) {
         if (type !== 'put' || createRevision !== revision) continue;
         const end = versions.find((later) => later.type === 'delete' && later.revision > revision)?.revision;
         const gone = end !== undefined && this.#history.covers(revision, end);
-        places.push({ key, fence: revision, end: gone ? end : this.#knownUntil(revision) + 1, gone });
+        entries.push({ key, fence: revision, end: gone ? end : this.#knownUntil(revision) + 1, gone });
       }
     }
-    return places;
+    return entries;
   }
 
   /** Returns the end of the fully known range of revisions that starts at `revision`. */

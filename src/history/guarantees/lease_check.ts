@@ -14,13 +14,12 @@
  * - Late: a linearizable read saw it alive after it was overdue for `graceMs` without faults. With wrong
  *   clocks, the whole period must be free of faults.
  *
- * `ttlLives` extracts the keys' periods from a history. `checkStoreTime` needs no clocks: it derives store
- * time from expiry times and checks that it is monotonic.
+ * `keyTtlPeriods` extracts the keys' periods from a history. `checkStoreTime` needs no clocks: it derives
+ * store time from expiry times and checks that it is monotonic.
  */
 import { SLEW, WINDOW_MS } from '../../node/replication/store_clock.ts';
 import type { ClockBounds } from '../events/clock_bounds.ts';
 import type { EventHistory, KeyVersion } from '../events/event_history.ts';
-import { KnownTimes } from '../events/known_times.ts';
 import {
   type OperationRecord,
   takenSteps,
@@ -28,8 +27,9 @@ import {
   Violations,
   type WatcherRecord,
 } from '../events/observations.ts';
+import { RevisionTimeBounds } from '../events/revision_time_bounds.ts';
 
-export interface Life {
+export interface TtlPeriod {
   /** Identifies the key version or lease in messages. */
   readonly name: string;
   readonly ttlMs: number;
@@ -51,7 +51,7 @@ export interface Life {
 }
 
 /** A node that is able to lead has learned the store time within this delay after starting. */
-const UNTOLD_MS = 1_000;
+const CLOCK_SYNC_DELAY_MS = 1_000;
 
 export interface Disturbance {
   readonly fromMs: number;
@@ -71,63 +71,66 @@ export interface LeaseCheckOptions {
 }
 
 /** Returns the early and late expiries, up to `MAX_VIOLATIONS`. */
-export function checkLives(lives: readonly Life[], options: LeaseCheckOptions): readonly Violation[] {
-  const found = new Violations('lease');
-  const early = options.clocks.right ? earlyByClocks : earlyByRates;
-  const late = options.clocks.right ? lateByClocks : lateByRates;
-  for (const life of lives) {
-    const { name, ttlMs, beganFromMs, beganToMs, seenExpiredMs, seenAliveMs } = life;
-    const earlyMs = seenExpiredMs === undefined ? 0 : early(life, seenExpiredMs, options);
+export function checkTtlPeriods(
+  periods: readonly TtlPeriod[],
+  options: LeaseCheckOptions,
+): readonly Violation[] {
+  const violations = new Violations('lease');
+  const early = options.clocks.alwaysAccurate ? earlyByClocks : earlyByRates;
+  const late = options.clocks.alwaysAccurate ? lateByClocks : lateByRates;
+  for (const period of periods) {
+    const { name, ttlMs, beganFromMs, beganToMs, seenExpiredMs, seenAliveMs } = period;
+    const earlyMs = seenExpiredMs === undefined ? 0 : early(period, seenExpiredMs, options);
     if (earlyMs > 0) {
       const details = { ttlMs, beganFromMs, seenExpiredMs: seenExpiredMs ?? 0 };
-      found.add(`${name} expired ${Math.ceil(earlyMs)} ms before its time`, details);
+      violations.add(`${name} expired ${Math.ceil(earlyMs)} ms before its time`, details);
     }
-    if (seenAliveMs !== undefined && late(life, seenAliveMs, options)) {
+    if (seenAliveMs !== undefined && late(period, seenAliveMs, options)) {
       const details = { ttlMs, beganToMs, seenAliveMs };
-      found.add(`${name} outlived its time by more than ${options.graceMs} ms`, details);
+      violations.add(`${name} outlived its time by more than ${options.graceMs} ms`, details);
     }
   }
-  return found.list;
+  return violations.list;
 }
 
 /** Returns how many milliseconds early the expiry was, or 0 if it was not early. */
-function earlyByClocks(life: Life, seenExpiredMs: number, options: LeaseCheckOptions): number {
+function earlyByClocks(period: TtlPeriod, seenExpiredMs: number, options: LeaseCheckOptions): number {
   const { clocks, toleranceMs = 1 } = options;
-  const { ttlMs, beganFromMs, beganToMs } = life;
+  const { ttlMs, beganFromMs, beganToMs } = period;
   // Store time lags after leaders were stopped, and may catch up during the TTL period.
   const caughtUpMs = (seenExpiredMs - beganFromMs) * SLEW;
   const dueMs =
-    life.expiresAtMs ?? clocks.lowest(beganFromMs, Math.min(beganToMs, seenExpiredMs)) + ttlMs - caughtUpMs;
+    period.expiresAtMs ?? clocks.lowest(beganFromMs, Math.min(beganToMs, seenExpiredMs)) + ttlMs - caughtUpMs;
   const storeMs = clocks.highest(seenExpiredMs);
   return storeMs + toleranceMs < dueMs ? dueMs - storeMs : 0;
 }
 
-function earlyByRates(life: Life, seenExpiredMs: number, options: LeaseCheckOptions): number {
+function earlyByRates(period: TtlPeriod, seenExpiredMs: number, options: LeaseCheckOptions): number {
   const { clocks, graceMs, starts = [], toleranceMs = 1 } = options;
-  const { ttlMs, beganFromMs } = life;
-  if (starts.some((atMs) => atMs >= beganFromMs - UNTOLD_MS && atMs <= seenExpiredMs)) return 0;
+  const { ttlMs, beganFromMs } = period;
+  if (starts.some((atMs) => atMs >= beganFromMs - CLOCK_SYNC_DELAY_MS && atMs <= seenExpiredMs)) return 0;
   const { fastest, slowest } = clocks.rates;
   // A new leader extrapolates from the last store time it heard, so it can be ahead of the slow leader that
   // granted the TTL.
   const aheadMs = (1 - slowest / fastest) * (2 * WINDOW_MS + graceMs);
-  const mostMs = (seenExpiredMs - beganFromMs) * fastest * (1 + SLEW) + aheadMs;
-  return mostMs + toleranceMs < ttlMs ? ttlMs - mostMs : 0;
+  const maxElapsedMs = (seenExpiredMs - beganFromMs) * fastest * (1 + SLEW) + aheadMs;
+  return maxElapsedMs + toleranceMs < ttlMs ? ttlMs - maxElapsedMs : 0;
 }
 
 /** Returns whether the key or lease was seen alive after it should have expired. */
-function lateByClocks(life: Life, seenAliveMs: number, options: LeaseCheckOptions): boolean {
+function lateByClocks(period: TtlPeriod, seenAliveMs: number, options: LeaseCheckOptions): boolean {
   const { clocks, graceMs, toleranceMs = 1 } = options;
-  const dueMs = life.expiresAtMs ?? clocks.highest(life.beganToMs) + life.ttlMs;
+  const dueMs = period.expiresAtMs ?? clocks.highest(period.beganToMs) + period.ttlMs;
   const quietFromMs = seenAliveMs - graceMs;
-  if (quietFromMs < life.beganToMs || clocks.lowest(quietFromMs, seenAliveMs) <= dueMs + toleranceMs)
+  if (quietFromMs < period.beganToMs || clocks.lowest(quietFromMs, seenAliveMs) <= dueMs + toleranceMs)
     return false;
   return undisturbed(quietFromMs, seenAliveMs, options);
 }
 
-function lateByRates(life: Life, seenAliveMs: number, options: LeaseCheckOptions): boolean {
+function lateByRates(period: TtlPeriod, seenAliveMs: number, options: LeaseCheckOptions): boolean {
   const { clocks, graceMs, toleranceMs = 1 } = options;
-  const longestMs = life.ttlMs / (clocks.rates.slowest * (1 - SLEW)) + graceMs + toleranceMs;
-  return seenAliveMs - life.beganToMs > longestMs && undisturbed(life.beganToMs, seenAliveMs, options);
+  const longestMs = period.ttlMs / (clocks.rates.slowest * (1 - SLEW)) + graceMs + toleranceMs;
+  return seenAliveMs - period.beganToMs > longestMs && undisturbed(period.beganToMs, seenAliveMs, options);
 }
 
 function undisturbed(fromMs: number, toMs: number, { disturbances }: LeaseCheckOptions): boolean {
@@ -135,14 +138,14 @@ function undisturbed(fromMs: number, toMs: number, { disturbances }: LeaseCheckO
 }
 
 /** Extracts the observed TTL periods of keys from a history. */
-export function ttlLives(
+export function keyTtlPeriods(
   operations: readonly OperationRecord[],
   watchers: readonly WatcherRecord[],
   history: EventHistory,
-): readonly Life[] {
-  const known = new KnownTimes(operations, watchers);
+): readonly TtlPeriod[] {
+  const timeBounds = new RevisionTimeBounds(operations, watchers);
   const alive = lastSeenAlive(operations);
-  const lives: Life[] = [];
+  const periods: TtlPeriod[] = [];
   for (const [key, versions] of history.byKey) {
     for (let at = 0; at < versions.length; at++) {
       const version = versions[at]!;
@@ -150,18 +153,18 @@ export function ttlLives(
       if (grant === undefined) continue;
       const next = versions[at + 1];
       const expired = next?.type === 'delete' && mustBeExpiry(next, version, history);
-      lives.push({
+      periods.push({
         name: `${key} at revision ${version.revision}`,
         ttlMs: grant.ttlMs,
         beganFromMs: grant.invokedMs,
-        beganToMs: Math.min(grant.settledMs, known.by(version.revision)),
+        beganToMs: Math.min(grant.settledMs, timeBounds.notAfter(version.revision)),
         expiresAtMs: version.expiresAtMs,
-        seenExpiredMs: expired ? known.by(next.revision) : undefined,
+        seenExpiredMs: expired ? timeBounds.notAfter(next.revision) : undefined,
         seenAliveMs: alive.get(`${version.revision} ${key}`),
       });
     }
   }
-  return lives;
+  return periods;
 }
 
 /**
@@ -169,7 +172,7 @@ export function ttlLives(
  * early. This check is exact and needs no grace period.
  */
 export function checkStoreTime(history: EventHistory): readonly Violation[] {
-  const found = new Violations('lease');
+  const violations = new Violations('lease');
   const marks: { revision: number; storeMs: number; key: string }[] = [];
   const ends: { revision: number; dueMs: number; key: string }[] = [];
   for (const [key, versions] of history.byKey) {
@@ -190,7 +193,7 @@ export function checkStoreTime(history: EventHistory): readonly Violation[] {
     const before = marks[at - 1]!;
     const mark = marks[at]!;
     if (mark.revision > before.revision && mark.storeMs < before.storeMs) {
-      found.add(`the store's time went back from ${before.storeMs} to ${mark.storeMs}`, {
+      violations.add(`the store's time went back from ${before.storeMs} to ${mark.storeMs}`, {
         fromRevision: before.revision,
         toRevision: mark.revision,
       });
@@ -201,7 +204,7 @@ export function checkStoreTime(history: EventHistory): readonly Violation[] {
     while (next < marks.length && marks[next]!.revision <= revision) next++;
     const mark = marks[next];
     if (mark !== undefined && mark.storeMs < dueMs) {
-      found.add(`${key} expired at revision ${revision}, before the store's time reached its end`, {
+      violations.add(`${key} expired at revision ${revision}, before the store's time reached its end`, {
         key,
         revision,
         dueMs,
@@ -210,7 +213,7 @@ export function checkStoreTime(history: EventHistory): readonly Violation[] {
       });
     }
   }
-  return found.list;
+  return violations.list;
 }
 
 function mustBeExpiry(end: KeyVersion, version: KeyVersion, history: EventHistory): boolean {
@@ -232,10 +235,10 @@ function grantOf(
   // The writer's outcome is unknown. A touch rewrites the same value, so only the first version with this
   // value can be attributed to the put.
   if (version.value === undefined || history.maybeTouched(version.key)) return undefined;
-  const putter = history.putters.get(version.value);
-  if (putter === undefined || putter.outcome === 'ok') return undefined;
+  const putOperation = history.operationByValue.get(version.value);
+  if (putOperation === undefined || putOperation.outcome === 'ok') return undefined;
   const first = history.byKey.get(version.key)?.find(({ value }) => value === version.value);
-  return first === version ? grantIn(putter, version) : undefined;
+  return first === version ? grantIn(putOperation, version) : undefined;
 }
 
 function grantIn(
@@ -266,8 +269,8 @@ function lastSeenAlive(operations: readonly OperationRecord[]): Map<string, numb
       const entries = result.type === 'get' ? [result.entry] : result.type === 'scan' ? result.entries : [];
       for (const entry of entries) {
         if (entry === undefined) continue;
-        const place = `${entry.modRevision} ${entry.key}`;
-        alive.set(place, Math.max(alive.get(place) ?? 0, invokedMs));
+        const versionId = `${entry.modRevision} ${entry.key}`;
+        alive.set(versionId, Math.max(alive.get(versionId) ?? 0, invokedMs));
       }
     }
   }

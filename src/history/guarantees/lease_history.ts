@@ -11,7 +11,6 @@
  * explain, including deletes with an unknown outcome.
  */
 import type { EventHistory, KeyVersion } from '../events/event_history.ts';
-import { KnownTimes } from '../events/known_times.ts';
 import {
   inRange,
   type OperationRecord,
@@ -21,12 +20,13 @@ import {
   Violations,
   type WatcherRecord,
 } from '../events/observations.ts';
-import type { Life } from './lease_check.ts';
+import { RevisionTimeBounds } from '../events/revision_time_bounds.ts';
+import type { TtlPeriod } from './lease_check.ts';
 
 /** The allowed error in a node's estimate of store time, because clock updates may be delayed in transit. */
-const LOOK_TOLERANCE_MS = 500;
+const TTL_QUERY_TOLERANCE_MS = 500;
 
-interface Attached {
+interface AttachedKey {
   readonly key: string;
   readonly version: KeyVersion;
   readonly next: KeyVersion | undefined;
@@ -39,7 +39,7 @@ interface Lease {
   /** Keep-alives that took effect or may have. */
   readonly renewals: OperationRecord[];
   readonly revokes: OperationRecord[];
-  readonly attached: Attached[];
+  readonly attached: AttachedKey[];
   /** Acknowledged puts of keys with this lease. */
   readonly puts: OperationRecord[];
   /** Successful queries for the remaining TTL. */
@@ -53,7 +53,7 @@ interface Lease {
 export class LeaseHistory {
   readonly #leases = new Map<string, Lease>();
   readonly #history: EventHistory;
-  readonly #known: KnownTimes;
+  readonly #timeBounds: RevisionTimeBounds;
   /** Delete steps of operations with an unknown outcome. */
   readonly #deletes: Step[] = [];
 
@@ -63,7 +63,7 @@ export class LeaseHistory {
     history: EventHistory,
   ) {
     this.#history = history;
-    this.#known = new KnownTimes(operations, watchers);
+    this.#timeBounds = new RevisionTimeBounds(operations, watchers);
     for (const operation of operations) this.#addGrant(operation);
     for (const operation of operations) {
       this.#addUse(operation);
@@ -87,26 +87,26 @@ export class LeaseHistory {
 
   /**
    * Checks each lease against its keys and responses.
-   * @param right True if all node clocks were always correct.
+   * @param clocksCorrect True if all node clocks were always correct.
    */
-  violations(right: boolean): readonly Violation[] {
+  violations(clocksCorrect: boolean): readonly Violation[] {
     const found = new Violations('lease');
     for (const lease of this.#leases.values()) {
       this.#checkEnd(lease, found);
-      if (right) for (const look of lease.looks) checkLook(lease, look, found);
+      if (clocksCorrect) for (const query of lease.looks) checkRemainingTtl(lease, query, found);
     }
     return found.list;
   }
 
   /** Returns the leases' TTL periods for lease_check.ts. */
-  lives(): readonly Life[] {
-    const lives: Life[] = [];
+  ttlPeriods(): readonly TtlPeriod[] {
+    const ttlPeriods: TtlPeriod[] = [];
     for (const lease of this.#leases.values()) {
       const end = this.#expiredMs(lease);
-      if (end !== undefined) lives.push(lifeThatEnded(lease, end));
-      lives.push(...livesSeen(lease));
+      if (end !== undefined) ttlPeriods.push(finalTtlPeriod(lease, end));
+      ttlPeriods.push(...observedTtlPeriods(lease));
     }
-    return lives;
+    return ttlPeriods;
   }
 
   #addGrant(operation: OperationRecord): void {
@@ -150,10 +150,12 @@ export class LeaseHistory {
         if (taken.type === 'put' && taken.lease !== undefined)
           this.#leases.get(taken.lease)?.puts.push(operation);
     } else if (errorCode === 'LEASE_NOT_FOUND') {
-      const named = new Set(operation.steps.flatMap((one) => (one.type === 'put' ? [one.lease ?? ''] : [])));
+      const leaseIds = new Set(
+        operation.steps.flatMap((one) => (one.type === 'put' ? [one.lease ?? ''] : [])),
+      );
       // If the operation names several leases, it is unknown which one was missing.
-      named.delete('');
-      if (named.size === 1) this.#leases.get([...named][0]!)?.missed.push(operation);
+      leaseIds.delete('');
+      if (leaseIds.size === 1) this.#leases.get([...leaseIds][0]!)?.missed.push(operation);
     }
   }
 
@@ -190,7 +192,7 @@ export class LeaseHistory {
   #expiredMs(lease: Lease): number | undefined {
     const revision = this.#endRevision(lease);
     const times = lease.missed.map(({ settledMs }) => settledMs);
-    if (revision !== undefined) times.push(this.#known.by(revision));
+    if (revision !== undefined) times.push(this.#timeBounds.notAfter(revision));
     const endMs = Math.min(...times);
     if (endMs === Number.POSITIVE_INFINITY) return undefined;
     return lease.revokes.some(({ invokedMs }) => invokedMs <= endMs) ? undefined : endMs;
@@ -231,9 +233,12 @@ export class LeaseHistory {
 
   /** Returns the time by which a lease had certainly ended, or Infinity if no end is known. */
   #endedMs(lease: Lease, revision: number | undefined): number {
-    const told = [...lease.missed, ...lease.revokes.filter(({ outcome }) => outcome === 'ok')];
-    const times = told.map(({ settledMs }) => settledMs);
-    return Math.min(...times, revision === undefined ? Number.POSITIVE_INFINITY : this.#known.by(revision));
+    const endReports = [...lease.missed, ...lease.revokes.filter(({ outcome }) => outcome === 'ok')];
+    const times = endReports.map(({ settledMs }) => settledMs);
+    return Math.min(
+      ...times,
+      revision === undefined ? Number.POSITIVE_INFINITY : this.#timeBounds.notAfter(revision),
+    );
   }
 }
 
@@ -241,11 +246,15 @@ export class LeaseHistory {
  * Checks a reported remaining TTL, given that the TTL restarted between the last acknowledged keep-alive's
  * invocation and its response. This catches a reset or shortened TTL immediately, rather than at expiry.
  */
-function checkLook({ id, ttlMs, grant, renewals }: Lease, look: OperationRecord, found: Violations): void {
-  const [result] = look.results;
+function checkRemainingTtl(
+  { id, ttlMs, grant, renewals }: Lease,
+  query: OperationRecord,
+  found: Violations,
+): void {
+  const [result] = query.results;
   if (result?.type !== 'look') return;
   const { remainingMs } = result;
-  const { invokedMs, settledMs } = look;
+  const { invokedMs, settledMs } = query;
   let beganFromMs = grant.invokedMs;
   let beganToMs = grant.settledMs;
   for (const renewal of renewals) {
@@ -254,13 +263,13 @@ function checkLook({ id, ttlMs, grant, renewals }: Lease, look: OperationRecord,
     if (renewal.outcome === 'ok' && renewal.settledMs <= invokedMs)
       beganFromMs = Math.max(beganFromMs, renewal.invokedMs);
   }
-  const leastMs = ttlMs - (settledMs - beganFromMs) - LOOK_TOLERANCE_MS;
+  const minMs = ttlMs - (settledMs - beganFromMs) - TTL_QUERY_TOLERANCE_MS;
   // An overdue lease reports 0 until it is removed.
-  const mostMs = Math.max(0, ttlMs - Math.max(0, invokedMs - beganToMs) + LOOK_TOLERANCE_MS);
-  if (remainingMs >= leastMs && remainingMs <= mostMs) return;
+  const maxMs = Math.max(0, ttlMs - Math.max(0, invokedMs - beganToMs) + TTL_QUERY_TOLERANCE_MS);
+  if (remainingMs >= minMs && remainingMs <= maxMs) return;
   found.add(
-    `lease ${id} is said to have ${Math.round(remainingMs)} ms left of ${ttlMs} ms, and must have ${Math.round(leastMs)} to ${Math.round(mostMs)}`,
-    { lease: id, operation: look.id, invokedMs, settledMs },
+    `lease ${id} is said to have ${Math.round(remainingMs)} ms left of ${ttlMs} ms, and must have ${Math.round(minMs)} to ${Math.round(maxMs)}`,
+    { lease: id, operation: query.id, invokedMs, settledMs },
   );
 }
 
@@ -268,7 +277,7 @@ function checkLook({ id, ttlMs, grant, renewals }: Lease, look: OperationRecord,
  * Returns an expired lease's final TTL period, which starts no earlier than the invocation of any
  * acknowledged keep-alive.
  */
-function lifeThatEnded({ id, ttlMs, grant, renewals }: Lease, seenExpiredMs: number): Life {
+function finalTtlPeriod({ id, ttlMs, grant, renewals }: Lease, seenExpiredMs: number): TtlPeriod {
   let beganFromMs = grant.invokedMs;
   let beganToMs = grant.settledMs;
   for (const { outcome, invokedMs, settledMs } of renewals) {
@@ -293,7 +302,7 @@ function lifeThatEnded({ id, ttlMs, grant, renewals }: Lease, seenExpiredMs: num
  * Returns a TTL period for each time the lease was seen alive. Each starts no later than the response to the
  * preceding keep-alive.
  */
-function livesSeen({ id, ttlMs, grant, renewals, puts, seenMs }: Lease): Life[] {
+function observedTtlPeriods({ id, ttlMs, grant, renewals, puts, seenMs }: Lease): TtlPeriod[] {
   const alive = [...seenMs];
   for (const operation of [...puts, ...renewals])
     if (operation.outcome === 'ok') alive.push(operation.invokedMs);

@@ -16,7 +16,7 @@ import {
 } from '../events/observations.ts';
 import type { Disturbance } from './lease_check.ts';
 
-const EXPIRED_AFTER_MS = 2_000;
+const EXPIRY_RESUME_MS = 2_000;
 
 export interface MaintenanceChange extends Change {
   /** The target of the change: an alarm type or a quota prefix. */
@@ -33,33 +33,36 @@ export function checkMaintenance(
   operations: readonly OperationRecord[],
   { changes }: MaintenanceRecord,
 ): readonly Violation[] {
-  const found = new Violations('upkeep');
-  const alarms = { nospace: alarmTimes(changes, 'nospace'), corrupt: alarmTimes(changes, 'corrupt') };
+  const violations = new Violations('upkeep');
+  const alarms = { nospace: alarmIntervals(changes, 'nospace'), corrupt: alarmIntervals(changes, 'corrupt') };
   for (const operation of operations) {
     const { id, kind, outcome, errorCode, invokedMs, settledMs } = operation;
     const details = { operation: id, kind, invokedMs, settledMs };
     const steps = [...operation.steps, ...operation.elseSteps];
     if (outcome === 'ok') {
       for (const [type, times] of Object.entries(alarms)) {
-        const grows = steps.some(makesLarger);
+        const grows = steps.some(growsStore);
         if (!grows) continue;
         const alarm = times.find(
           ({ surelyFromMs, surelyToMs }) => surelyFromMs < invokedMs && settledMs < surelyToMs,
         );
         if (alarm !== undefined)
-          found.add(`${kind} ${id} was carried out while the alarm ${type} was raised`, details);
+          violations.add(`${kind} ${id} was carried out while the alarm ${type} was raised`, details);
       }
     } else if (errorCode === 'ALARM_NO_SPACE' || errorCode === 'ALARM_CORRUPT') {
       const times = errorCode === 'ALARM_CORRUPT' ? alarms.corrupt : alarms.nospace;
       if (!times.some(({ mayFromMs, mayToMs }) => mayFromMs <= settledMs && mayToMs >= invokedMs))
-        found.add(`${kind} ${id} was refused with ${errorCode}, and there was no such alarm`, details);
+        violations.add(`${kind} ${id} was refused with ${errorCode}, and there was no such alarm`, details);
     } else if (
       errorCode === 'QUOTA_EXCEEDED' &&
       !steps.some((step) => mayBeLimited(step, settledMs, changes))
     )
-      found.add(`${kind} ${id} was refused with QUOTA_EXCEEDED, and no quota is on what it puts`, details);
+      violations.add(
+        `${kind} ${id} was refused with QUOTA_EXCEEDED, and no quota is on what it puts`,
+        details,
+      );
   }
-  return found.list;
+  return violations.list;
 }
 
 /**
@@ -67,39 +70,43 @@ export function checkMaintenance(
  * after.
  */
 export function timesWithoutExpiry({ changes }: MaintenanceRecord): Disturbance[] {
-  return alarmTimes(changes, 'corrupt').map(({ mayFromMs, mayToMs }) => ({
+  return alarmIntervals(changes, 'corrupt').map(({ mayFromMs, mayToMs }) => ({
     fromMs: mayFromMs,
-    toMs: mayToMs + EXPIRED_AFTER_MS,
+    toMs: mayToMs + EXPIRY_RESUME_MS,
   }));
 }
 
-interface AlarmTime {
+interface AlarmInterval {
   readonly mayFromMs: number;
   readonly mayToMs: number;
   readonly surelyFromMs: number;
   readonly surelyToMs: number;
 }
 
-function alarmTimes(changes: readonly MaintenanceChange[], type: 'nospace' | 'corrupt'): AlarmTime[] {
-  const own = changes.filter(({ about }) => 'alarm' in about && about.alarm === type);
-  return own.flatMap(({ to, outcome, invokedMs, settledMs }, at): AlarmTime[] => {
+function alarmIntervals(changes: readonly MaintenanceChange[], type: 'nospace' | 'corrupt'): AlarmInterval[] {
+  const alarmChanges = changes.filter(({ about }) => 'alarm' in about && about.alarm === type);
+  return alarmChanges.flatMap(({ to, outcome, invokedMs, settledMs }, at): AlarmInterval[] => {
     if (to === 'off' || outcome === 'fail') return [];
-    const later = own.slice(at + 1).filter((change) => change.to === 'off' && change.outcome !== 'fail');
+    const later = alarmChanges
+      .slice(at + 1)
+      .filter((change) => change.to === 'off' && change.outcome !== 'fail');
     // An earlier clear with an unknown outcome may still take effect.
-    const unsure = own.slice(0, at).some((change) => change.to === 'off' && change.outcome === 'info');
+    const hasPendingClear = alarmChanges
+      .slice(0, at)
+      .some((change) => change.to === 'off' && change.outcome === 'info');
     const cleared = later.find((change) => change.outcome === 'ok' && outcome === 'ok');
     return [
       {
         mayFromMs: invokedMs,
         mayToMs: cleared?.settledMs ?? Number.POSITIVE_INFINITY,
-        surelyFromMs: outcome === 'ok' && !unsure ? settledMs : Number.POSITIVE_INFINITY,
+        surelyFromMs: outcome === 'ok' && !hasPendingClear ? settledMs : Number.POSITIVE_INFINITY,
         surelyToMs: later[0]?.invokedMs ?? Number.POSITIVE_INFINITY,
       },
     ];
   });
 }
 
-function makesLarger({ type }: Step): boolean {
+function growsStore({ type }: Step): boolean {
   return type === 'put' || type === 'touch' || type === 'grant';
 }
 

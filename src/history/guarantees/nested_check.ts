@@ -10,12 +10,12 @@
 import type { EventHistory, KeyVersion } from '../events/event_history.ts';
 import { isWrite, type OperationRecord, type Violation, Violations, wrote } from '../events/observations.ts';
 import {
-  carryOut,
   type Entry,
-  meets,
+  executeTxn,
+  hasWriteConflict,
+  type ModelStepResult,
+  type ModelTxnResult,
   type StateAt,
-  type TxnAnswer,
-  type TxnStepAnswer,
   type Write,
 } from '../events/reference_txn.ts';
 
@@ -34,10 +34,10 @@ export function checkNested(operations: readonly OperationRecord[], history: Eve
 class NestedCheck {
   readonly #operations: readonly OperationRecord[];
   readonly #history: EventHistory;
-  readonly #found = new Violations('nested transaction');
+  readonly #violations = new Violations('nested transaction');
   readonly #keys: readonly string[];
   readonly #stateAt: StateAt;
-  #judged = 0;
+  #checked = 0;
   #undecided = 0;
 
   constructor(operations: readonly OperationRecord[], history: EventHistory) {
@@ -51,46 +51,46 @@ class NestedCheck {
     for (const operation of this.#operations) {
       const { nested, outcome, id, errorCode } = operation;
       if (nested === undefined) continue;
-      const refused = meets(nested.asked);
-      if (outcome === 'ok' && refused)
-        this.#found.add(`transaction ${id} writes a key twice and was carried out`, { operation: id });
-      else if (outcome === 'ok') this.#checkAnswer(operation, nested.answer);
-      else if (errorCode === 'DUPLICATE_KEY' && !refused)
-        this.#found.add(`transaction ${id} was refused for writing a key twice, which it does not`, {
+      const mustReject = hasWriteConflict(nested.asked);
+      if (outcome === 'ok' && mustReject)
+        this.#violations.add(`transaction ${id} writes a key twice and was carried out`, { operation: id });
+      else if (outcome === 'ok') this.#checkResponse(operation, nested.answer);
+      else if (errorCode === 'DUPLICATE_KEY' && !mustReject)
+        this.#violations.add(`transaction ${id} was refused for writing a key twice, which it does not`, {
           operation: id,
         });
-      else if (outcome === 'info') this.#checkUnknown(operation);
+      else if (outcome === 'info') this.#checkUnknownOutcome(operation);
     }
-    return { violations: this.#found.list, judged: this.#judged, undecided: this.#undecided };
+    return { violations: this.#violations.list, judged: this.#checked, undecided: this.#undecided };
   }
 
-  #checkAnswer(operation: OperationRecord, answer: TxnAnswer | undefined): void {
+  #checkResponse(operation: OperationRecord, answer: ModelTxnResult | undefined): void {
     const { id, client, revision, nested } = operation;
     const before = isWrite(operation) && wrote(operation) ? revision - 1 : revision;
-    const expected = carryOut(nested!.asked, before, this.#stateAt);
+    const expected = executeTxn(nested!.asked, before, this.#stateAt);
     if (expected === undefined) {
       this.#undecided++;
       return;
     }
-    this.#judged++;
+    this.#checked++;
     const difference =
       answer === undefined ? 'there is no answer' : differenceOf(expected.answer, answer, '');
     if (difference !== undefined)
-      this.#found.add(`transaction ${id} at revision ${before}: ${difference}`, {
+      this.#violations.add(`transaction ${id} at revision ${before}: ${difference}`, {
         operation: id,
         client,
         revision,
       });
     if (expected.writes.length > 0) this.#checkWrites(operation, revision, expected.writes);
     else if (before !== revision)
-      this.#found.add(`transaction ${id} took revision ${revision} and had nothing to write`, {
+      this.#violations.add(`transaction ${id} took revision ${revision} and had nothing to write`, {
         operation: id,
         revision,
       });
   }
 
   /** Checks the observed writes of a transaction with an unknown outcome. */
-  #checkUnknown(operation: OperationRecord): void {
+  #checkUnknownOutcome(operation: OperationRecord): void {
     const values = new Set(operation.steps.flatMap((step) => (step.type === 'put' ? [step.value] : [])));
     for (const step of operation.steps) {
       if (step.type !== 'put') continue;
@@ -98,10 +98,10 @@ class NestedCheck {
         .get(step.key)
         ?.find(({ value }) => value !== undefined && values.has(value));
       if (seen === undefined) continue;
-      const expected = carryOut(operation.nested!.asked, seen.revision - 1, this.#stateAt);
+      const expected = executeTxn(operation.nested!.asked, seen.revision - 1, this.#stateAt);
       if (expected === undefined) this.#undecided++;
       else {
-        this.#judged++;
+        this.#checked++;
         this.#checkWrites(operation, seen.revision, expected.writes);
       }
       return;
@@ -115,19 +115,22 @@ class NestedCheck {
     for (const { type, key, value } of expected) {
       const version = versions.find((one) => one.key === key);
       if (version === undefined)
-        this.#found.add(
+        this.#violations.add(
           `transaction ${id} had to ${type} ${key} at revision ${revision}, and did not`,
           details,
         );
       else if (version.type !== type || (type === 'put' && version.value !== value))
-        this.#found.add(
+        this.#violations.add(
           `transaction ${id} had to ${type} ${key} ("${value}") at revision ${revision}: it is ${version.type} "${version.value}"`,
           details,
         );
     }
     for (const { key, type } of versions) {
       if (expected.some((write) => write.key === key)) continue;
-      this.#found.add(`transaction ${id} did ${type} ${key} at revision ${revision}, and must not`, details);
+      this.#violations.add(
+        `transaction ${id} did ${type} ${key} at revision ${revision}, and must not`,
+        details,
+      );
     }
   }
 
@@ -157,26 +160,30 @@ class NestedCheck {
 }
 
 /** Describes the first difference between two responses, or returns undefined if they match. */
-function differenceOf(expected: TxnAnswer, answer: TxnAnswer, place: string): string | undefined {
+function differenceOf(expected: ModelTxnResult, answer: ModelTxnResult, path: string): string | undefined {
   if (expected.succeeded !== answer.succeeded)
-    return `${place}took its ${answer.succeeded ? 'then' : 'else'} branch, and must take the other`;
+    return `${path}took its ${answer.succeeded ? 'then' : 'else'} branch, and must take the other`;
   if (expected.results.length !== answer.results.length)
-    return `${place}has ${answer.results.length} results, and must have ${expected.results.length}`;
+    return `${path}has ${answer.results.length} results, and must have ${expected.results.length}`;
   for (let at = 0; at < expected.results.length; at++) {
-    const difference = stepDifference(expected.results[at]!, answer.results[at]!, `${place}${at}: `);
+    const difference = stepDifference(expected.results[at]!, answer.results[at]!, `${path}${at}: `);
     if (difference !== undefined) return difference;
   }
   return undefined;
 }
 
-function stepDifference(expected: TxnStepAnswer, answer: TxnStepAnswer, place: string): string | undefined {
-  if (expected.type === 'txn' && answer.type === 'txn') return differenceOf(expected, answer, place);
-  const wanted = told(expected);
-  const given = told(answer);
-  return wanted === given ? undefined : `${place}says ${given}, and must say ${wanted}`;
+function stepDifference(
+  expected: ModelStepResult,
+  answer: ModelStepResult,
+  path: string,
+): string | undefined {
+  if (expected.type === 'txn' && answer.type === 'txn') return differenceOf(expected, answer, path);
+  const expectedText = describeResult(expected);
+  const actualText = describeResult(answer);
+  return expectedText === actualText ? undefined : `${path}says ${actualText}, and must say ${expectedText}`;
 }
 
-function told(answer: TxnStepAnswer): string {
+function describeResult(answer: ModelStepResult): string {
   switch (answer.type) {
     case 'put':
       return `put, before ${entryText(answer.previous)}`;

@@ -25,7 +25,7 @@ import {
   type WatcherRecord,
   wrote,
 } from '../events/observations.ts';
-import { checkVersionNumbers, StateJudge } from './state_check.ts';
+import { checkVersionNumbers, StateChecker } from './state_check.ts';
 
 /** Returns the violations found, up to `MAX_VIOLATIONS`. */
 export function checkRevisions(
@@ -33,18 +33,18 @@ export function checkRevisions(
   watchers: readonly WatcherRecord[],
   history: EventHistory,
 ): readonly Violation[] {
-  const found = new Violations('revision');
-  checkRealTime(operations, watchers, found);
-  const judge = new StateJudge(history);
+  const violations = new Violations('revision');
+  checkRealTime(operations, watchers, violations);
+  const judge = new StateChecker(history);
   for (const operation of operations) {
-    if (operation.outcome === 'ok') checkAnswer(operation, judge, found);
+    if (operation.outcome === 'ok') checkResponse(operation, judge, violations);
   }
-  checkVersionNumbers(history, found);
-  return found.list;
+  checkVersionNumbers(history, violations);
+  return violations.list;
 }
 
 /** A revision that an operation or watcher observed, and when. */
-interface Sighting {
+interface RevisionObservation {
   readonly atMs: number;
   readonly revision: number;
   readonly by: string;
@@ -53,39 +53,39 @@ interface Sighting {
 function checkRealTime(
   operations: readonly OperationRecord[],
   watchers: readonly WatcherRecord[],
-  found: Violations,
+  violations: Violations,
 ): void {
-  const sightings: Sighting[] = [];
+  const observations: RevisionObservation[] = [];
   for (const { id, outcome, settledMs: atMs, revision } of operations) {
-    if (outcome === 'ok') sightings.push({ atMs, revision, by: `operation ${id}` });
+    if (outcome === 'ok') observations.push({ atMs, revision, by: `operation ${id}` });
   }
   for (const { name, batches } of watchers) {
-    for (const { atMs, revision } of batches) sightings.push({ atMs, revision, by: `watcher ${name}` });
+    for (const { atMs, revision } of batches) observations.push({ atMs, revision, by: `watcher ${name}` });
   }
-  sightings.sort((a, b) => a.atMs - b.atMs);
+  observations.sort((a, b) => a.atMs - b.atMs);
   const inOrder = operations.filter(({ outcome }) => outcome === 'ok');
   inOrder.sort((a, b) => a.invokedMs - b.invokedMs);
   let next = 0;
-  let newest: Sighting = { atMs: 0, revision: 0, by: 'nobody' };
+  let newest: RevisionObservation = { atMs: 0, revision: 0, by: 'nobody' };
   for (const operation of inOrder) {
-    for (; next < sightings.length && sightings[next]!.atMs < operation.invokedMs; next++) {
-      if (sightings[next]!.revision > newest.revision) newest = sightings[next]!;
+    for (; next < observations.length && observations[next]!.atMs < operation.invokedMs; next++) {
+      if (observations[next]!.revision > newest.revision) newest = observations[next]!;
     }
     const { id, revision, invokedMs } = operation;
     const details = { operation: id, revision, invokedMs, newest: newest.revision, newestBy: newest.by };
     if (!isWrite(operation)) {
       if (operation.level !== 'linearizable' || operation.atRevision !== 0) continue;
       if (revision < newest.revision) {
-        found.add(`read ${id} shows revision ${revision}, ${newest.revision} was known before`, details);
+        violations.add(`read ${id} shows revision ${revision}, ${newest.revision} was known before`, details);
       }
     } else if (wrote(operation) ? revision <= newest.revision : revision < newest.revision) {
-      found.add(`write ${id} got revision ${revision}, ${newest.revision} was known before`, details);
+      violations.add(`write ${id} got revision ${revision}, ${newest.revision} was known before`, details);
     }
   }
 }
 
 /** Checks an operation's response against the state at its revision. */
-function checkAnswer(operation: OperationRecord, judge: StateJudge, found: Violations): void {
+function checkResponse(operation: OperationRecord, judge: StateChecker, violations: Violations): void {
   const { id, client, kind, revision, atRevision } = operation;
   const writes = wrote(operation);
   const at = isWrite(operation)
@@ -98,55 +98,58 @@ function checkAnswer(operation: OperationRecord, judge: StateJudge, found: Viola
   const details = { operation: id, client, kind, revision, level: operation.level };
   if (operation.nested !== undefined) {
     // nested_check.ts checks the response.
-    if (writes) checkAll(operation, judge.history, found);
+    if (writes) checkNoExtraWrites(operation, judge.history, violations);
     return;
   }
-  if (kind === 'txn') checkBranch(operation, at, judge, found, details);
+  if (kind === 'txn') checkBranch(operation, at, judge, violations, details);
   const steps = takenSteps(operation);
   if (operation.results.length !== steps.length) {
-    found.add(`operation ${id} has ${steps.length} steps and ${operation.results.length} results`, details);
+    violations.add(
+      `operation ${id} has ${steps.length} steps and ${operation.results.length} results`,
+      details,
+    );
     return;
   }
-  const own = new Map<string, string | undefined>();
+  const ownWrites = new Map<string, string | undefined>();
   for (let index = 0; index < steps.length; index++) {
     const step = steps[index]!;
     const result = operation.results[index]!;
-    if (step.type === 'put') own.set(step.key, step.value);
+    if (step.type === 'put') ownWrites.set(step.key, step.value);
     else if (step.type === 'get' && result.type === 'get') {
-      if (own.has(step.key)) {
-        if (result.entry?.value !== own.get(step.key))
-          found.add(`operation ${id} did not see its own write of ${step.key}`, details);
-      } else judge.checkEntry(step.key, result.entry, at, found, details);
+      if (ownWrites.has(step.key)) {
+        if (result.entry?.value !== ownWrites.get(step.key))
+          violations.add(`operation ${id} did not see its own write of ${step.key}`, details);
+      } else judge.checkEntry(step.key, result.entry, at, violations, details);
     } else if (step.type === 'scan' && result.type === 'scan') {
-      judge.checkScan(step, result.entries, at, found, details);
+      judge.checkScan(step, result.entries, at, violations, details);
     } else if (step.type === 'delete' && result.type === 'delete') {
-      own.set(step.key, undefined);
+      ownWrites.set(step.key, undefined);
       const live = judge.isLive(step.key, at);
       if (live !== undefined && result.deleted !== (live ? 1 : 0))
-        found.add(`delete ${id} of ${step.key} says it removed ${result.deleted}`, details);
+        violations.add(`delete ${id} of ${step.key} says it removed ${result.deleted}`, details);
     } else if (step.type === 'deleteRange' && result.type === 'delete') {
-      const live = judge.liveIn(step.start, step.end, at);
+      const live = judge.countLiveKeys(step.start, step.end, at);
       if (live !== undefined && result.deleted !== live)
-        found.add(`delete ${id} of a range of ${live} keys says it removed ${result.deleted}`, details);
+        violations.add(`delete ${id} of a range of ${live} keys says it removed ${result.deleted}`, details);
     } else if (step.type === 'touch' && result.type === 'touch') {
       const live = judge.isLive(step.key, at);
       if (live !== undefined && result.found !== live)
-        found.add(`touch ${id} of ${step.key} says ${result.found ? 'found' : 'not found'}`, details);
+        violations.add(`touch ${id} of ${step.key} says ${result.found ? 'found' : 'not found'}`, details);
     }
   }
-  if (writes) checkAll(operation, judge.history, found);
+  if (writes) checkNoExtraWrites(operation, judge.history, violations);
 }
 
 function checkBranch(
   operation: OperationRecord,
   at: number,
-  judge: StateJudge,
-  found: Violations,
+  judge: StateChecker,
+  violations: Violations,
   details: Violation['details'],
 ): void {
   let holds: boolean | undefined = true;
   for (const compare of operation.compares) {
-    const one = judge.holds(compare, at);
+    const one = judge.evaluateCompare(compare, at);
     if (one === false) {
       holds = false;
       break;
@@ -155,7 +158,7 @@ function checkBranch(
   }
   if (holds !== undefined && holds !== operation.succeeded) {
     const branch = operation.succeeded ? 'then' : 'else';
-    found.add(`transaction ${operation.id} took its ${branch} branch wrongly`, details);
+    violations.add(`transaction ${operation.id} took its ${branch} branch wrongly`, details);
   }
 }
 
@@ -163,13 +166,13 @@ function checkBranch(
  * Checks that an acknowledged write's revision contains no other writes. watch_check.ts detects partially
  * delivered revisions.
  */
-function checkAll(operation: OperationRecord, history: EventHistory, found: Violations): void {
+function checkNoExtraWrites(operation: OperationRecord, history: EventHistory, violations: Violations): void {
   const { id, revision } = operation;
   const versions = history.byRevision.get(revision) ?? [];
   const steps = takenSteps(operation);
   for (const version of versions) {
     if (steps.some((step) => writesTo(step, version))) continue;
-    found.add(`revision ${revision} of operation ${id} also wrote ${version.key}`, {
+    violations.add(`revision ${revision} of operation ${id} also wrote ${version.key}`, {
       operation: id,
       revision,
       key: version.key,

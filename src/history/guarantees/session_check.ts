@@ -15,7 +15,7 @@ import type { EventHistory, KeyVersion } from '../events/event_history.ts';
 import {
   inRange,
   isWrite,
-  LINES,
+  LOCK_QUEUE_PREFIX,
   type OperationRecord,
   type Step,
   takenSteps,
@@ -31,9 +31,11 @@ export function checkSessions(
   const found = new Violations('session');
   checkIds(operations, found);
   const unknown = new UnknownWrites(operations);
-  const places = new Map<OperationRecord, number[]>();
-  for (const [key, versions] of history.byKey) checkKey(key, versions, history, unknown, places, found);
-  for (const [operation, revisions] of places) checkPlaces(operation, revisions, history, found);
+  const appliedRevisions = new Map<OperationRecord, number[]>();
+  for (const [key, versions] of history.byKey)
+    checkKey(key, versions, history, unknown, appliedRevisions, found);
+  for (const [operation, revisions] of appliedRevisions)
+    checkAppliedOnce(operation, revisions, history, found);
   return found.list;
 }
 
@@ -74,7 +76,7 @@ class UnknownWrites {
   }
 
   /** Returns the maximum number of unacknowledged deletes that may have removed `key`. */
-  mostDeletes(key: string): number {
+  maxDeletes(key: string): number {
     let count = this.deletesOf(key);
     for (const { start, end } of this.ranges) if (inRange(key, start, end)) count++;
     return count;
@@ -94,7 +96,7 @@ function checkKey(
   versions: readonly KeyVersion[],
   history: EventHistory,
   unknown: UnknownWrites,
-  places: Map<OperationRecord, number[]>,
+  appliedRevisions: Map<OperationRecord, number[]>,
   found: Violations,
 ): void {
   let unexplainedDeletes = 0;
@@ -106,7 +108,7 @@ function checkKey(
     const { revision } = version;
     const writer = history.writers.get(revision);
     if (writer !== undefined) {
-      if (!accountsFor(writer, version)) {
+      if (!wroteVersion(writer, version)) {
         found.add(`${version.type} of ${key} at revision ${revision}, which another write has`, {
           key,
           revision,
@@ -129,16 +131,16 @@ function checkKey(
       continue;
     }
     if (version.type === 'put' && version.value !== undefined) {
-      notePlace(version, version.value, history, places, found);
+      recordAppliedRevision(version, version.value, history, appliedRevisions, found);
     }
     previous = version;
     value = version.value ?? value;
   }
-  if (unexplainedDeletes > unknown.mostDeletes(key)) {
+  if (unexplainedDeletes > unknown.maxDeletes(key)) {
     found.add(`${key} was deleted more often than anybody asked for`, {
       key,
       unexplained: unexplainedDeletes,
-      ofUnknownOutcome: unknown.mostDeletes(key),
+      ofUnknownOutcome: unknown.maxDeletes(key),
     });
   }
   if (unexplainedTouches > unknown.touchesOf(key)) {
@@ -151,7 +153,7 @@ function checkKey(
 }
 
 /** Whether an acknowledged operation wrote this version. */
-function accountsFor(writer: OperationRecord, version: KeyVersion): boolean {
+function wroteVersion(writer: OperationRecord, version: KeyVersion): boolean {
   return takenSteps(writer).some((step) => {
     switch (step.type) {
       case 'put':
@@ -169,18 +171,18 @@ function accountsFor(writer: OperationRecord, version: KeyVersion): boolean {
 }
 
 /** Records the revision at which the operation that put `value` took effect. */
-function notePlace(
+function recordAppliedRevision(
   version: KeyVersion,
   value: string,
   history: EventHistory,
-  places: Map<OperationRecord, number[]>,
+  appliedRevisions: Map<OperationRecord, number[]>,
   found: Violations,
 ): void {
   const { revision, key } = version;
   // Skip if a touch of unknown outcome may have written this version and the previous one was not observed.
   if (history.maybeTouched(key) && !history.covers(Math.max(2, revision - 1), revision)) return;
-  if (key.startsWith(LINES)) return;
-  const putter = history.putters.get(value);
+  if (key.startsWith(LOCK_QUEUE_PREFIX)) return;
+  const putter = history.operationByValue.get(value);
   if (putter === undefined) {
     found.add(`${key} has a value that nobody wrote`, { key, revision, value });
     return;
@@ -198,12 +200,12 @@ function notePlace(
     });
     return;
   }
-  const revisions = places.get(putter);
-  if (revisions === undefined) places.set(putter, [revision]);
+  const revisions = appliedRevisions.get(putter);
+  if (revisions === undefined) appliedRevisions.set(putter, [revision]);
   else if (!revisions.includes(revision)) revisions.push(revision);
 }
 
-function checkPlaces(
+function checkAppliedOnce(
   operation: OperationRecord,
   revisions: readonly number[],
   history: EventHistory,
@@ -223,12 +225,12 @@ function checkPlaces(
   } else if (outcome === 'ok' && revisions[0] !== operation.revision) {
     found.add(`operation ${id} took effect at another revision than ${operation.revision}`, details);
   } else if (outcome === 'info') {
-    checkWhole(operation, revisions[0]!, history, found);
+    checkAtomic(operation, revisions[0]!, history, found);
   }
 }
 
 /** Checks that an operation of unknown outcome that took effect did so atomically. */
-function checkWhole(
+function checkAtomic(
   operation: OperationRecord,
   revision: number,
   history: EventHistory,

@@ -16,7 +16,7 @@ import {
 } from '../events/observations.ts';
 
 /** Checks reads against a history. Build one per history; lookups take logarithmic time. */
-export class StateJudge {
+export class StateChecker {
   readonly history: EventHistory;
   private readonly sortedKeys: string[];
 
@@ -36,7 +36,10 @@ export class StateJudge {
     const version = this.history.versionAt(key, revision);
     if (entry === undefined) {
       if (version === undefined || version.type === 'delete' || this.mayBeGone(version, revision)) return;
-      found.add(`${key} is missing at revision ${revision}: ${tell(version)} has gone unseen`, details);
+      found.add(
+        `${key} is missing at revision ${revision}: ${describeVersion(version)} has gone unseen`,
+        details,
+      );
       return;
     }
     if (entry.key !== key) {
@@ -54,7 +57,7 @@ export class StateJudge {
     if (version === undefined) return;
     if (version.revision > entry.modRevision) {
       found.add(
-        `${key} at revision ${revision} shows revision ${entry.modRevision} ("${entry.value}"): ${tell(version)} has gone unseen`,
+        `${key} at revision ${revision} shows revision ${entry.modRevision} ("${entry.value}"): ${describeVersion(version)} has gone unseen`,
         details,
       );
     } else if (version.type === 'delete') {
@@ -90,10 +93,10 @@ export class StateJudge {
     if (step.limit > 0 && entries.length > step.limit) {
       found.add(`a scan with limit ${step.limit} shows ${entries.length} keys`, details);
     }
-    const cut = step.limit > 0 && entries.length === step.limit ? before : undefined;
+    const cutoffKey = step.limit > 0 && entries.length === step.limit ? before : undefined;
     for (const key of this.keysIn(step.start, step.end)) {
       if (shown.has(key)) continue;
-      if (cut !== undefined && (step.reverse ? key < cut : key > cut)) continue;
+      if (cutoffKey !== undefined && (step.reverse ? key < cutoffKey : key > cutoffKey)) continue;
       this.checkEntry(key, undefined, revision, found, details);
     }
   }
@@ -107,7 +110,7 @@ export class StateJudge {
   }
 
   /** Counts the keys in a range at a revision. Returns undefined if the history has gaps. */
-  liveIn(start: string, end: string, revision: number): number | undefined {
+  countLiveKeys(start: string, end: string, revision: number): number | undefined {
     if (!this.history.covers(2, revision)) return undefined;
     let count = 0;
     for (const key of this.keysIn(start, end)) if (this.isLive(key, revision) === true) count++;
@@ -115,7 +118,7 @@ export class StateJudge {
   }
 
   /** Evaluates a compare at a revision. Returns undefined if the history cannot determine the result. */
-  holds(compare: CompareStep, revision: number): boolean | undefined {
+  evaluateCompare(compare: CompareStep, revision: number): boolean | undefined {
     const live = this.isLive(compare.key, revision);
     if (live === undefined) return undefined;
     if ('exists' in compare) return live === compare.exists;
@@ -160,10 +163,10 @@ export function checkVersionNumbers(history: EventHistory, found: Violations): v
       if (version.type === 'delete' || version.version === 0) continue;
       const previous = versions[at - 1];
       if (!history.covers(previous === undefined ? 2 : previous.revision, version.revision)) continue;
-      const anew = previous === undefined || previous.type === 'delete';
-      if (!anew && previous.version === 0) continue;
-      const number = anew ? 1 : previous.version + 1;
-      const created = anew ? version.revision : previous.createRevision;
+      const isCreate = previous === undefined || previous.type === 'delete';
+      if (!isCreate && previous.version === 0) continue;
+      const number = isCreate ? 1 : previous.version + 1;
+      const created = isCreate ? version.revision : previous.createRevision;
       if (version.version !== number || version.createRevision !== created) {
         found.add(`${key} at revision ${version.revision} counts wrongly`, {
           key,
@@ -178,6 +181,6 @@ export function checkVersionNumbers(history: EventHistory, found: Violations): v
   }
 }
 
-function tell(version: KeyVersion): string {
+function describeVersion(version: KeyVersion): string {
   return `the ${version.type} of revision ${version.revision} (told by ${version.source})`;
 }

@@ -15,15 +15,15 @@
  */
 
 import { type EventHistory, firstCovered, type KeyVersion, lastCovered } from '../events/event_history.ts';
-import { firstAtOrAbove } from '../events/known_times.ts';
 import {
   type BatchSeen,
   inRange,
-  LINES,
+  LOCK_QUEUE_PREFIX,
   type Violation,
   Violations,
   type WatcherRecord,
 } from '../events/observations.ts';
+import { firstAtOrAbove } from '../events/revision_time_bounds.ts';
 
 export interface WatchCheckOptions {
   /** Watches that are still open must have received all events up to this revision. 0 disables the check. */
@@ -37,7 +37,12 @@ export interface WatchCheckOptions {
 }
 
 /** Errors of a watch that reached no node before its timeout. An established watch must survive them. */
-const NOT_OPENED: ReadonlySet<string> = new Set(['TIMEOUT', 'UNAVAILABLE', 'NO_LEADER', 'OVERLOADED']);
+const OPEN_FAILURE_CODES: ReadonlySet<string> = new Set([
+  'TIMEOUT',
+  'UNAVAILABLE',
+  'NO_LEADER',
+  'OVERLOADED',
+]);
 
 /** Returns the violations found, up to `MAX_VIOLATIONS`. */
 export function checkWatches(
@@ -50,8 +55,8 @@ export function checkWatches(
   for (const watcher of watchers) {
     checkOrder(watcher, history, found);
     checkGaps(watcher, history, revisions, options.mustReach ?? 0, found);
-    const refused = options.maybeRefused?.(watcher.name) === true ? ['PERMISSION_DENIED'] : [];
-    checkEnd(watcher, [...refused, ...(options.allowedErrors ?? [])], found);
+    const deniedCodes = options.maybeRefused?.(watcher.name) === true ? ['PERMISSION_DENIED'] : [];
+    checkEnd(watcher, [...deniedCodes, ...(options.allowedErrors ?? [])], found);
   }
   return found.list;
 }
@@ -82,17 +87,17 @@ function checkOrder(watcher: WatcherRecord, history: EventHistory, found: Violat
       if (revision < fromRevision)
         found.add(`watcher ${name}: revision ${revision}, asked from ${fromRevision} on`, details);
       if (!inRange(key, start, end)) found.add(`watcher ${name}: ${key} is not in its range`, details);
-      if (isUnwanted(watcher, event.type))
+      if (isFilteredOut(watcher, event.type))
         found.add(`watcher ${name}: a ${event.type} of ${key}, which it did not want`, details);
       checkPrevious(event, name, history, found);
-      checkTold(event, batch, name, history, found);
+      checkEventOrigin(event, batch, name, history, found);
     }
     before = Math.max(before, batch.revision);
   }
 }
 
 /** Checks that an event comes from a write that a client invoked before the event arrived. */
-function checkTold(
+function checkEventOrigin(
   event: BatchSeen['events'][number],
   batch: BatchSeen,
   name: string,
@@ -100,8 +105,8 @@ function checkTold(
   found: Violations,
 ): void {
   const { revision, key } = event;
-  if (event.type === 'put' && !key.startsWith(LINES)) {
-    const putter = history.putters.get(event.value);
+  if (event.type === 'put' && !key.startsWith(LOCK_QUEUE_PREFIX)) {
+    const putter = history.operationByValue.get(event.value);
     const details = { watcher: name, revision, key, value: event.value };
     if (putter === undefined) found.add(`watcher ${name}: a value that nobody wrote`, details);
     else if (putter.invokedMs > batch.atMs)
@@ -113,7 +118,7 @@ function checkTold(
   }
 }
 
-function isUnwanted({ filters }: WatcherRecord, type: 'put' | 'delete'): boolean {
+function isFilteredOut({ filters }: WatcherRecord, type: 'put' | 'delete'): boolean {
   return filters !== undefined && (type === 'put' ? filters.noPut : filters.noDelete);
 }
 
@@ -127,11 +132,11 @@ function checkPrevious(
   if (previousRevision === undefined) return;
   const before = history.versionAt(key, revision - 1);
   if (before === undefined) return;
-  const right =
+  const isCorrect =
     before.revision === previousRevision
       ? before.type === 'put'
       : before.revision < previousRevision && !history.covers(before.revision, revision);
-  if (right) return;
+  if (isCorrect) return;
   found.add(
     `watcher ${name}: the event of ${key} at revision ${revision} shows revision ${previousRevision} as what it replaced`,
     { watcher: name, revision, key, before: before.revision },
@@ -159,7 +164,7 @@ function checkGaps(
     for (const version of history.byRevision.get(revision) as readonly KeyVersion[]) {
       const { key } = version;
       if (!inRange(key, start, end) || seen.has(`${revision} ${key}`)) continue;
-      if (isUnwanted(watcher, version.type)) continue;
+      if (isFilteredOut(watcher, version.type)) continue;
       const why = revision > covered ? 'has not arrived' : 'is missing';
       found.add(`watcher ${name}: the ${version.type} of ${key} at revision ${revision} ${why}`, {
         watcher: name,
@@ -192,6 +197,6 @@ function checkEnd(watcher: WatcherRecord, allowed: readonly string[], found: Vio
     }
     return;
   }
-  if (watcher.batches.length === 0 && NOT_OPENED.has(ended.code)) return;
+  if (watcher.batches.length === 0 && OPEN_FAILURE_CODES.has(ended.code)) return;
   if (!allowed.includes(ended.code)) found.add(`watcher ${name} ended with ${ended.code}`, details);
 }

@@ -11,14 +11,14 @@ export interface Limits {
   readonly endMs?: number | undefined;
 }
 
-const STEPS_BETWEEN_LOOKS = 4096;
+const CHECK_INTERVAL_STEPS = 4096;
 
 export class Budget {
   steps = 0;
   /** The limit that ended the search, or undefined while the search may continue. */
   exhausted: 'steps' | 'time' | 'configurations' | undefined;
   readonly #limits: Limits;
-  #nextLook = STEPS_BETWEEN_LOOKS;
+  #nextCheckStep = CHECK_INTERVAL_STEPS;
 
   constructor(limits: Limits) {
     this.#limits = limits;
@@ -27,8 +27,8 @@ export class Budget {
   /** Consumes `count` steps. Returns false once the budget is exhausted. */
   take(count = 1): boolean {
     this.steps += count;
-    if (this.steps < this.#nextLook) return this.exhausted === undefined;
-    this.#nextLook = this.steps + STEPS_BETWEEN_LOOKS;
+    if (this.steps < this.#nextCheckStep) return this.exhausted === undefined;
+    this.#nextCheckStep = this.steps + CHECK_INTERVAL_STEPS;
     const { maxSteps, now, endMs } = this.#limits;
     if (this.steps > maxSteps) this.exhausted ??= 'steps';
     if (now !== undefined && endMs !== undefined && now() >= endMs) this.exhausted ??= 'time';
@@ -36,7 +36,7 @@ export class Budget {
   }
 
   /** Returns false if `configurations` exceeds the limit or the budget is already exhausted. */
-  holds(configurations: number): boolean {
+  canHold(configurations: number): boolean {
     if (configurations > this.#limits.maxConfigurations) this.exhausted ??= 'configurations';
     return this.exhausted === undefined;
   }

@@ -47,7 +47,7 @@ export interface Compiled {
   valueOf(id: number): JsonValue;
 }
 
-class Interned {
+class InternTable {
   readonly values: JsonValue[] = [];
   readonly #ids = new Map<string, number>();
 
@@ -70,7 +70,7 @@ export function isUnknown(operation: Operation): boolean {
 }
 
 /** Whether an operation cannot affect the verdict: it failed, or it is a read with an unknown result. */
-export function isIdle(model: Model, operation: Operation): boolean {
+export function isIrrelevant(model: Model, operation: Operation): boolean {
   if (operation.outcome === 'fail') return true;
   return isUnknown(operation) && model.isRead?.(operation) === true;
 }
@@ -81,14 +81,14 @@ export function compile(
   operations: readonly Operation[],
   initial: JsonValue = model.init,
 ): Compiled {
-  const kept = operations.filter((operation) => !isIdle(model, operation));
+  const relevant = operations.filter((operation) => !isIrrelevant(model, operation));
   return model.register === undefined
-    ? compileSteps(model, kept, initial)
-    : compileRegister(model, kept, initial);
+    ? compileSteps(model, relevant, initial)
+    : compileRegister(model, relevant, initial);
 }
 
 function compileRegister(model: Model, all: readonly Operation[], initial: JsonValue): Compiled {
-  const interned = new Interned();
+  const interned = new InternTable();
   interned.id(initial);
   const operations: Operation[] = [];
   const kinds: number[] = [];
@@ -131,7 +131,7 @@ function compileRegister(model: Model, all: readonly Operation[], initial: JsonV
     a: Int32Array.from(as),
     b: Int32Array.from(bs),
     classOf,
-    ...ordered(operations),
+    ...sortEvents(operations),
     values,
     step: undefined,
     valueOf: (id) => interned.values[id]!,
@@ -139,9 +139,9 @@ function compileRegister(model: Model, all: readonly Operation[], initial: JsonV
 }
 
 function compileSteps(model: Model, operations: readonly Operation[], initial: JsonValue): Compiled {
-  const states = new Interned();
+  const states = new InternTable();
   states.id(initial);
-  const classes = new Interned();
+  const classes = new InternTable();
   const classOf = Int32Array.from(
     operations,
     ({ process: who, f, key, input, output, outcome, succeeded, revision }) =>
@@ -176,14 +176,14 @@ function compileSteps(model: Model, operations: readonly Operation[], initial: J
     a: new Int32Array(operations.length),
     b: new Int32Array(operations.length),
     classOf,
-    ...ordered(operations),
+    ...sortEvents(operations),
     values: 0,
     step,
     valueOf: (id) => states.values[id]!,
   };
 }
 
-function ordered(operations: readonly Operation[]): Pick<Compiled, 'events' | 'invokedAt' | 'returnedAt'> {
+function sortEvents(operations: readonly Operation[]): Pick<Compiled, 'events' | 'invokedAt' | 'returnedAt'> {
   const events: number[] = [];
   operations.forEach((operation, op) => {
     events.push(op * 2);

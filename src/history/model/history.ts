@@ -116,16 +116,16 @@ function isJson(value: unknown): value is JsonValue {
 function eventOf(fields: Readonly<Record<string, unknown>>, line: number | undefined): HistoryEvent {
   const { process: who, type, value } = fields;
   if (typeof who !== 'string' && typeof who !== 'number')
-    throw historyError(line, `\`process\` must be a number or a string, and is ${shownField(who)}`);
+    throw historyError(line, `\`process\` must be a number or a string, and is ${formatField(who)}`);
   if (!isEventType(type))
-    throw historyError(line, `\`type\` must be invoke, ok, fail or info, and is ${shownField(type)}`);
+    throw historyError(line, `\`type\` must be invoke, ok, fail or info, and is ${formatField(type)}`);
   const f = fields['f'] ?? undefined;
   if (f !== undefined && typeof f !== 'string')
-    throw historyError(line, `\`f\` must be a string, and is ${shownField(f)}`);
+    throw historyError(line, `\`f\` must be a string, and is ${formatField(f)}`);
   if (f === undefined && type === 'invoke') throw historyError(line, 'an invoke needs `f`: what is done');
   const key = fields['key'] ?? undefined;
   if (key !== undefined && typeof key !== 'string' && typeof key !== 'number')
-    throw historyError(line, `\`key\` must be a string or a number, and is ${shownField(key)}`);
+    throw historyError(line, `\`key\` must be a string or a number, and is ${formatField(key)}`);
   for (const exact of [who, key]) {
     const problem = valueProblem(exact ?? null);
     if (problem !== undefined) throw historyError(line, problem);
@@ -134,23 +134,23 @@ function eventOf(fields: Readonly<Record<string, unknown>>, line: number | undef
     throw historyError(line, `\`value\` has ${valueProblem(value) ?? 'a problem'}`);
   const time = fields['time'] ?? undefined;
   if (time !== undefined && (typeof time !== 'number' || !Number.isFinite(time)))
-    throw historyError(line, `\`time\` must be a number, and is ${shownField(time)}`);
+    throw historyError(line, `\`time\` must be a number, and is ${formatField(time)}`);
   const revision = fields['revision'] ?? undefined;
   if (revision !== undefined && (typeof revision !== 'number' || !Number.isSafeInteger(revision)))
-    throw historyError(line, `\`revision\` must be a whole number, and is ${shownField(revision)}`);
+    throw historyError(line, `\`revision\` must be a whole number, and is ${formatField(revision)}`);
   const succeeded = fields['succeeded'] ?? undefined;
   if (succeeded !== undefined && typeof succeeded !== 'boolean')
-    throw historyError(line, `\`succeeded\` must be true or false, and is ${shownField(succeeded)}`);
+    throw historyError(line, `\`succeeded\` must be true or false, and is ${formatField(succeeded)}`);
   return { process: who, type, f, key, value, time, revision, succeeded };
 }
 
-function shownField(value: unknown): string {
+function formatField(value: unknown): string {
   if (value === undefined) return 'not there';
   const text = JSON.stringify(value) ?? typeof value;
   return text.length > 40 ? `${text.slice(0, 37)}...` : text;
 }
 
-type Open = { -readonly [Name in keyof Operation]: Operation[Name] };
+type MutableOperation = { -readonly [Name in keyof Operation]: Operation[Name] };
 
 /**
  * Pairs events into operations, in invocation order. Skips events of the process `nemesis`, which describe
@@ -159,8 +159,8 @@ type Open = { -readonly [Name in keyof Operation]: Operation[Name] };
  * @throws KvError INVALID_ARGUMENT with details {line, problem}
  */
 export function operationsOf(events: readonly HistoryEvent[], lines?: readonly number[]): Operation[] {
-  const operations: Open[] = [];
-  const open = new Map<number | string, Open>();
+  const operations: MutableOperation[] = [];
+  const open = new Map<number | string, MutableOperation>();
   let lastTime = Number.NEGATIVE_INFINITY;
   let lastTimeLine = 0;
   events.forEach((event, at) => {
@@ -185,8 +185,8 @@ function begin(
   event: HistoryEvent,
   at: number,
   line: number,
-  operations: Open[],
-  open: Map<number | string, Open>,
+  operations: MutableOperation[],
+  open: Map<number | string, MutableOperation>,
 ): void {
   const before = open.get(event.process);
   if (before !== undefined)
@@ -195,7 +195,7 @@ function begin(
       `process ${JSON.stringify(event.process)} begins \`${event.f}\` while its \`${before.f}\` of line ${before.invokeLine} has not ended: a process does one thing at a time`,
     );
   if (event.f === undefined) throw historyError(line, 'an invoke needs `f`: what is done');
-  const operation: Open = {
+  const operation: MutableOperation = {
     process: event.process,
     f: event.f,
     key: event.key,
@@ -215,7 +215,12 @@ function begin(
   open.set(event.process, operation);
 }
 
-function end(event: HistoryEvent, at: number, line: number, open: Map<number | string, Open>): void {
+function end(
+  event: HistoryEvent,
+  at: number,
+  line: number,
+  open: Map<number | string, MutableOperation>,
+): void {
   const operation = open.get(event.process);
   const who = `process ${JSON.stringify(event.process)}`;
   if (operation === undefined)

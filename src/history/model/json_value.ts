@@ -52,7 +52,7 @@ export function isObject(value: JsonValue): value is { readonly [name: string]: 
 }
 
 /** Formats a value for display: its canonical text, truncated to `maxLength`. */
-export function shownValue(value: JsonValue, maxLength = 40): string {
+export function formatValue(value: JsonValue, maxLength = 40): string {
   const text = canonical(value);
   return text.length <= maxLength ? text : `${text.slice(0, maxLength - 3)}...`;
 }

@@ -13,7 +13,7 @@
  */
 import { KvError } from '../../errors.ts';
 import { casInputOf, historyError, inputOf, type Operation } from './history.ts';
-import { canonical, type JsonValue, shownValue } from './json_value.ts';
+import { canonical, formatValue, type JsonValue } from './json_value.ts';
 
 /** An operation on a single-value register, which is initially null. */
 export type RegisterAction =
@@ -49,7 +49,7 @@ export interface Model {
 const READS = new Set(['read', 'get']);
 const WRITES = new Set(['write', 'put']);
 
-function wrongKind(operation: Operation, model: string, allowed: readonly string[]): KvError {
+function unsupportedOperationError(operation: Operation, model: string, allowed: readonly string[]): KvError {
   return historyError(
     operation.invokeLine,
     `\`${operation.f}\` is no operation of the model ${model}, which has ${allowed.join(', ')}`,
@@ -101,12 +101,12 @@ function describeRegister(operation: Operation): string {
   const { f, outcome } = operation;
   const key = operation.key === undefined ? '' : `${operation.key} `;
   if (READS.has(f))
-    return `${f} ${key}-> ${operation.output === undefined ? '?' : shownValue(operation.output)}`;
+    return `${f} ${key}-> ${operation.output === undefined ? '?' : formatValue(operation.output)}`;
   if (f === 'delete') return `${f} ${key}`.trimEnd();
-  if (f !== 'cas') return `${f} ${key}${shownValue(operation.input ?? null)}`;
+  if (f !== 'cas') return `${f} ${key}${formatValue(operation.input ?? null)}`;
   const [from, to] = casInputOf(operation);
   const end = operation.succeeded === false && outcome === 'ok' ? ': not so' : '';
-  return `cas ${key}${shownValue(from)} to ${shownValue(to)}${end}`;
+  return `cas ${key}${formatValue(from)} to ${formatValue(to)}${end}`;
 }
 
 function registerModel(name: string, allowed: readonly string[], needsKey: boolean): Model {
@@ -119,7 +119,7 @@ function registerModel(name: string, allowed: readonly string[], needsKey: boole
     register: registerAction,
     describe: describeRegister,
     check(operation) {
-      if (!allowed.includes(operation.f)) throw wrongKind(operation, name, allowed);
+      if (!allowed.includes(operation.f)) throw unsupportedOperationError(operation, name, allowed);
       if (needsKey && operation.key === undefined)
         throw historyError(operation.invokeLine, `\`${operation.f}\` needs a \`key\` in the model ${name}`);
       if (operation.outcome === 'ok') registerAction(operation);

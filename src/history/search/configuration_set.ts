@@ -6,16 +6,16 @@
  * - `clear()` keeps the allocated memory. Its cost does not depend on the capacity.
  */
 const EMPTY = -1;
-const FIRST_TABLE = 64;
+const INITIAL_TABLE_SIZE = 64;
 
 export class ConfigurationSet {
   readonly width: number;
   count = 0;
   /** Record `i` starts at `i * width`. Reallocated when the set grows. */
   data: Int32Array;
-  #table = new Int32Array(FIRST_TABLE).fill(EMPTY);
+  #table = new Int32Array(INITIAL_TABLE_SIZE).fill(EMPTY);
   /** The size of the active part of the table, minus one. */
-  #mask = FIRST_TABLE - 1;
+  #mask = INITIAL_TABLE_SIZE - 1;
 
   constructor(width: number) {
     this.width = width;
@@ -23,8 +23,8 @@ export class ConfigurationSet {
   }
 
   clear(): void {
-    this.#mask = FIRST_TABLE - 1;
-    this.#table.fill(EMPTY, 0, FIRST_TABLE);
+    this.#mask = INITIAL_TABLE_SIZE - 1;
+    this.#table.fill(EMPTY, 0, INITIAL_TABLE_SIZE);
     this.count = 0;
   }
 

@@ -19,9 +19,9 @@ import { canonical } from '../model/json_value.ts';
 import type { RegisterAction } from '../model/models.ts';
 
 /** Maximum size of a dependent set. Larger sets are slow to compute and rarely removable. */
-const MAX_TOGETHER = 200;
+const MAX_SET_SIZE = 200;
 
-interface Known {
+interface RegisterAccess {
   readonly operation: Operation;
   /**
    * Canonical text of the value that the operation writes (`sets`), requires (`needs`) or must not see
@@ -40,41 +40,43 @@ export function dependents(
   operations: readonly Operation[],
   register: (operation: Operation) => RegisterAction,
 ): Operation[][] {
-  const all = operations.map((operation) => knownOf(operation, register(operation)));
-  const certain = all
+  const all = operations.map((operation) => accessOf(operation, register(operation)));
+  const definiteWrites = all
     .filter(({ sets, operation }) => sets !== undefined && !isUnknown(operation))
     .sort((x, y) => x.operation.invokedAt - y.operation.invokedAt);
   /** `earliestEnd[i]` is the earliest return among the definite writes from index `i` on. */
   const earliestEnd: number[] = [];
-  for (let i = certain.length - 1; i >= 0; i--)
+  for (let i = definiteWrites.length - 1; i >= 0; i--)
     earliestEnd[i] = Math.min(
-      certain[i]!.operation.returnedAt,
+      definiteWrites[i]!.operation.returnedAt,
       earliestEnd[i + 1] ?? Number.POSITIVE_INFINITY,
     );
   const observers = all.filter(({ needs, shuns }) => needs !== undefined || shuns !== undefined);
-  const seenBy = (write: Known): Known[] => {
+  const observersOf = (write: RegisterAccess): RegisterAccess[] => {
     const { operation, sets } = write;
-    const next = certain.findIndex((other) => other.operation.invokedAt > endOf(operation));
-    const hidden = next < 0 ? Number.POSITIVE_INFINITY : earliestEnd[next]!;
+    const next = definiteWrites.findIndex((other) => other.operation.invokedAt > endOf(operation));
+    const overwrittenAt = next < 0 ? Number.POSITIVE_INFINITY : earliestEnd[next]!;
     return observers.filter(
       (other) =>
         other !== write &&
         endOf(other.operation) > operation.invokedAt &&
-        other.operation.invokedAt < hidden &&
+        other.operation.invokedAt < overwrittenAt &&
         (other.needs === sets || (other.shuns !== undefined && other.shuns !== sets)),
     );
   };
-  const known = new Map<Known, readonly Known[]>();
-  const remembered = (write: Known): readonly Known[] => {
-    const seen = known.get(write) ?? seenBy(write);
+  const known = new Map<RegisterAccess, readonly RegisterAccess[]>();
+  const cachedObserversOf = (write: RegisterAccess): readonly RegisterAccess[] => {
+    const seen = known.get(write) ?? observersOf(write);
     known.set(write, seen);
     return seen;
   };
-  const sets = all.filter(({ sets }) => sets !== undefined).map((write) => withAll(write, remembered));
+  const sets = all
+    .filter(({ sets }) => sets !== undefined)
+    .map((write) => dependentClosure(write, cachedObserversOf));
   return sets.filter((set) => set !== undefined);
 }
 
-function knownOf(operation: Operation, action: RegisterAction): Known {
+function accessOf(operation: Operation, action: RegisterAction): RegisterAccess {
   const known = { operation, sets: undefined, needs: undefined, shuns: undefined };
   switch (action.kind) {
     case 'read':
@@ -93,13 +95,16 @@ function endOf(operation: Operation): number {
 }
 
 /** Returns a write and its transitive dependents, or undefined if there are too many. */
-function withAll(write: Known, seenBy: (write: Known) => readonly Known[]): Operation[] | undefined {
-  const gone = new Set([write]);
-  for (const one of gone) {
-    if (gone.size > MAX_TOGETHER) return undefined;
+function dependentClosure(
+  write: RegisterAccess,
+  observersOf: (write: RegisterAccess) => readonly RegisterAccess[],
+): Operation[] | undefined {
+  const closure = new Set([write]);
+  for (const one of closure) {
+    if (closure.size > MAX_SET_SIZE) return undefined;
     if (one.sets === undefined) continue;
     // The outer loop also visits the elements added here.
-    for (const other of seenBy(one)) gone.add(other);
+    for (const other of observersOf(one)) closure.add(other);
   }
-  return [...gone].map(({ operation }) => operation);
+  return [...closure].map(({ operation }) => operation);
 }

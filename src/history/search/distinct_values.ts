@@ -18,7 +18,7 @@ import { CAS, type Compiled, DIFFERS, READ, WRITE } from '../model/compiled.ts';
 
 const NONE = -1;
 /** Marks a value with more than one writer. */
-const MANY = -2;
+const MULTIPLE_WRITERS = -2;
 
 interface Links {
   /** Maps each value to the operation that wrote it, or to `INITIAL` for the initial value. */
@@ -39,7 +39,7 @@ export function checkDistinct(compiled: Compiled): DistinctVerdict {
   if (typeof links === 'string') return links;
   const blocks = blocksOf(compiled, links);
   if (blocks === undefined) return 'not linearizable';
-  return conflict(blocks) ? 'not linearizable' : 'linearizable';
+  return hasBlockCycle(blocks) ? 'not linearizable' : 'linearizable';
 }
 
 function linksOf(compiled: Compiled): Links | DistinctVerdict {
@@ -48,7 +48,7 @@ function linksOf(compiled: Compiled): Links | DistinctVerdict {
   const writer = new Int32Array(values).fill(NONE);
   writer[0] = INITIAL;
   for (let op = 0; op < count; op++)
-    if (kind[op] !== READ) writer[b[op]!] = writer[b[op]!] === NONE ? op : MANY;
+    if (kind[op] !== READ) writer[b[op]!] = writer[b[op]!] === NONE ? op : MULTIPLE_WRITERS;
   const happened = new Uint8Array(count);
   const readsOf = new Map<number, number[]>();
   const replacedBy = new Int32Array(values).fill(NONE);
@@ -58,21 +58,21 @@ function linksOf(compiled: Compiled): Links | DistinctVerdict {
       happened[op] = 1;
       queue.push(op);
     }
-  let twice = false;
-  let many = false;
+  let replacedTwice = false;
+  let hasMultipleWriters = false;
   for (let op = queue.pop(); op !== undefined; op = queue.pop()) {
     if (kind[op] === WRITE) continue;
     const value = a[op]!;
     const from = writer[value]!;
     if (from === NONE) return 'not linearizable';
-    if (from === MANY) many = true;
+    if (from === MULTIPLE_WRITERS) hasMultipleWriters = true;
     if (from >= 0 && happened[from] === 0) {
       happened[from] = 1;
       queue.push(from);
     }
     if (kind[op] === CAS) {
       // A value that was written once cannot be replaced twice.
-      if (replacedBy[value] !== NONE) twice = true;
+      if (replacedBy[value] !== NONE) replacedTwice = true;
       replacedBy[value] = op;
     } else {
       const reads = readsOf.get(value);
@@ -80,8 +80,8 @@ function linksOf(compiled: Compiled): Links | DistinctVerdict {
       else reads.push(op);
     }
   }
-  if (many) return 'does not apply';
-  return twice ? 'not linearizable' : { writer, replacedBy, readsOf, happened };
+  if (hasMultipleWriters) return 'does not apply';
+  return replacedTwice ? 'not linearizable' : { writer, replacedBy, readsOf, happened };
 }
 
 interface Blocks {
@@ -142,7 +142,7 @@ function addBlock(compiled: Compiled, links: Links, root: number, rootValue: num
 }
 
 /** Whether two blocks must each precede the other. */
-function conflict({ first, last }: Blocks): boolean {
+function hasBlockCycle({ first, last }: Blocks): boolean {
   // A forward block's value must be in the register throughout [first, last], so forward intervals must not
   // overlap.
   const forward = first.map((_, i) => i).filter((i) => first[i]! < last[i]!);

@@ -28,7 +28,7 @@ const MAX_COMPARED = 256;
  * Copies the non-dominated configurations of `from` into `to`.
  * @returns false if nothing was pruned, in which case `to` must be ignored
  */
-export function dominated(
+export function pruneDominated(
   from: ConfigurationSet,
   to: ConfigurationSet,
   masks: SlotMasks,
@@ -47,11 +47,11 @@ export function dominated(
     }
     const last = Math.max(0, others.length - MAX_COMPARED);
     if (!budget.take((others.length - last) >> 3)) return false;
-    let kept = true;
+    let survives = true;
     for (let n = others.length - 1; n >= last; n--) {
       const other = others[n]!;
       if (dominates(data, other * width, i * width, masks)) {
-        kept = false;
+        survives = false;
         break;
       }
       if (!dominates(data, i * width, other * width, masks)) continue;
@@ -60,7 +60,7 @@ export function dominated(
       others[n] = others[others.length - 1]!;
       others.pop();
     }
-    if (kept) others.push(i);
+    if (survives) others.push(i);
     else {
       dropped[i] = 1;
       drops++;

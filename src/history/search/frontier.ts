@@ -28,7 +28,7 @@
 import type { Budget } from '../model/budget.ts';
 import { CAS, type Compiled, DIFFERS, MODEL_READ, MODEL_STEP, READ, WRITE } from '../model/compiled.ts';
 import { ConfigurationSet } from './configuration_set.ts';
-import { dominated, type SlotMasks } from './dominance.ts';
+import { pruneDominated, type SlotMasks } from './dominance.ts';
 import { lastObserved } from './observed.ts';
 
 /** Represents any state that no later operation observes. */
@@ -55,7 +55,7 @@ export function searchFrontier(compiled: Compiled, budget: Budget): FrontierResu
 }
 
 class Search {
-  readonly #c: Compiled;
+  readonly #compiled: Compiled;
   readonly #budget: Budget;
   readonly #words: number;
   readonly #width: number;
@@ -73,49 +73,49 @@ class Search {
   #next: ConfigurationSet;
   readonly #visited: ConfigurationSet;
   readonly #scratch: Int32Array;
-  readonly #arriving: Int32Array;
+  readonly #nextRecord: Int32Array;
   /** Bits that a configuration keeps when it enters the next frontier. */
-  readonly #keep: Int32Array;
-  #most = 1;
+  readonly #keepMask: Int32Array;
+  #peakFrontierSize = 1;
 
   constructor(compiled: Compiled, budget: Budget) {
-    this.#c = compiled;
+    this.#compiled = compiled;
     this.#budget = budget;
     this.#lastObserved = lastObserved(compiled);
     this.#retirements = this.#plannedRetirements();
-    const slots = Math.max(1, this.#mostUnderWay());
+    const slots = Math.max(1, this.#maxPending());
     this.#words = Math.ceil(slots / 32);
     this.#width = 1 + 2 * this.#words;
     for (let slot = slots - 1; slot >= 0; slot--) this.#freeSlots.push(slot);
     this.#slotOf = new Int32Array(compiled.kind.length).fill(-1);
     const masks = () => new Int32Array(this.#words);
     this.#masks = { reads: masks(), exact: masks(), optional: masks(), writes: masks(), words: this.#words };
-    this.#keep = masks();
+    this.#keepMask = masks();
     this.#scratch = new Int32Array(this.#width);
-    this.#arriving = new Int32Array(this.#width);
+    this.#nextRecord = new Int32Array(this.#width);
     this.#frontier = new ConfigurationSet(this.#width);
     this.#next = new ConfigurationSet(this.#width);
     this.#visited = new ConfigurationSet(this.#width);
   }
 
   run(): FrontierResult {
-    const { events } = this.#c;
+    const { events } = this.#compiled;
     this.#frontier.add(this.#scratch, 0);
     for (let at = 0; at < events.length; at++) {
       const op = events[at]! >> 1;
-      if ((events[at]! & 1) === 0) this.#begin(op, at);
-      else if (!this.#end(op, at)) {
-        const mostConfigurations = this.#most;
+      if ((events[at]! & 1) === 0) this.#onInvoke(op, at);
+      else if (!this.#onReturn(op, at)) {
+        const mostConfigurations = this.#peakFrontierSize;
         if (this.#budget.exhausted !== undefined)
           return { verdict: 'undecided', reachedAt: at, mostConfigurations };
         return { verdict: 'not linearizable', stuckAt: at, states: this.#states(), mostConfigurations };
       }
     }
-    return { verdict: 'linearizable', mostConfigurations: this.#most };
+    return { verdict: 'linearizable', mostConfigurations: this.#peakFrontierSize };
   }
 
   #isOptional(op: number): boolean {
-    return this.#c.returnedAt[op]! >= this.#c.events.length;
+    return this.#compiled.returnedAt[op]! >= this.#compiled.events.length;
   }
 
   /**
@@ -123,34 +123,34 @@ class Search {
    * means that it is never relevant.
    */
   #uselessAfter(op: number): number {
-    if (this.#lastObserved === undefined || !this.#isOptional(op)) return this.#c.events.length;
-    return this.#lastObserved[this.#c.b[op]!]!;
+    if (this.#lastObserved === undefined || !this.#isOptional(op)) return this.#compiled.events.length;
+    return this.#lastObserved[this.#compiled.b[op]!]!;
   }
 
   #plannedRetirements(): { at: number; op: number }[] {
     const planned: { at: number; op: number }[] = [];
-    for (let op = 0; op < this.#c.kind.length; op++) {
+    for (let op = 0; op < this.#compiled.kind.length; op++) {
       const at = this.#uselessAfter(op);
-      if (at < this.#c.events.length && at > this.#c.invokedAt[op]!) planned.push({ at, op });
+      if (at < this.#compiled.events.length && at > this.#compiled.invokedAt[op]!) planned.push({ at, op });
     }
     // Sort in descending order, so that pop() returns the earliest.
     return planned.sort((x, y) => y.at - x.at);
   }
 
-  #mostUnderWay(): number {
-    const { events, invokedAt } = this.#c;
+  #maxPending(): number {
+    const { events, invokedAt } = this.#compiled;
     const leaving = this.#retirements.map(({ at }) => at);
     let open = 0;
-    let most = 0;
+    let peak = 0;
     for (let at = 0; at < events.length; at++) {
       const op = events[at]! >> 1;
       if ((events[at]! & 1) === 1) {
         open--;
         for (; leaving.length > 0 && leaving[leaving.length - 1]! <= at; leaving.pop()) open--;
       } else if (this.#uselessAfter(op) > invokedAt[op]!) open++;
-      most = Math.max(most, open);
+      peak = Math.max(peak, open);
     }
-    return most;
+    return peak;
   }
 
   #states(): number[] {
@@ -160,9 +160,9 @@ class Search {
     return [...states];
   }
 
-  #begin(op: number, at: number): void {
+  #onInvoke(op: number, at: number): void {
     if (this.#uselessAfter(op) <= at) return;
-    const { kind, returnedAt, classOf } = this.#c;
+    const { kind, returnedAt, classOf } = this.#compiled;
     const slot = this.#freeSlots.pop()!;
     this.#slotOf[op] = slot;
     const word = slot >> 5;
@@ -174,7 +174,7 @@ class Search {
       const { data, count } = this.#frontier;
       for (let i = 0; i < count; i++) {
         const start = i * this.#width;
-        if (this.#possible(data[start]!, op)) data[start + 1 + this.#words + word]! |= bit;
+        if (this.#isReadLegal(data[start]!, op)) data[start + 1 + this.#words + word]! |= bit;
       }
       return;
     }
@@ -192,15 +192,15 @@ class Search {
   }
 
   /** Whether a read is possible in a state. */
-  #possible(state: number, op: number): boolean {
-    const kind = this.#c.kind[op]!;
-    if (kind === READ) return state === this.#c.a[op]!;
-    if (kind === DIFFERS) return state !== this.#c.a[op]!;
-    return this.#c.step!(state, op) === state;
+  #isReadLegal(state: number, op: number): boolean {
+    const kind = this.#compiled.kind[op]!;
+    if (kind === READ) return state === this.#compiled.a[op]!;
+    if (kind === DIFFERS) return state !== this.#compiled.a[op]!;
+    return this.#compiled.step!(state, op) === state;
   }
 
   #stateAfter(state: number, op: number): number | undefined {
-    const { kind, a, b, step } = this.#c;
+    const { kind, a, b, step } = this.#compiled;
     if (kind[op] === WRITE) return b[op]!;
     if (kind[op] === CAS) return state === a[op]! ? b[op]! : undefined;
     const next = step!(state, op);
@@ -211,13 +211,13 @@ class Search {
    * Advances the frontier past the return of `op`.
    * @returns false if no configuration survives (the frontier is then unchanged) or the budget is exhausted
    */
-  #end(op: number, at: number): boolean {
+  #onReturn(op: number, at: number): boolean {
     const slot = this.#slotOf[op]!;
     const word = slot >> 5;
     const bit = 1 << (slot & 31);
-    const { kind, b } = this.#c;
+    const { kind, b } = this.#compiled;
     const read = isRead(kind[op]!);
-    const leaving = this.#leaving(op, at);
+    const leaving = this.#retire(op, at);
     this.#next.clear();
     this.#visited.clear();
     if (!this.#budget.take(this.#frontier.count >> 3)) return false;
@@ -227,7 +227,7 @@ class Search {
       const { data } = this.#frontier;
       const used = (data[start + 1 + word]! & bit) !== 0;
       const good = (data[start + 1 + this.#words + word]! & bit) !== 0;
-      if (used || good) this.#arrive(data, start, at);
+      if (used || good) this.#addToNextFrontier(data, start, at);
       if (used || (good && (read || !worthKeeping))) continue;
       this.#visited.add(data, start);
     }
@@ -240,8 +240,8 @@ class Search {
     const swapped = this.#frontier;
     this.#frontier = this.#next;
     this.#next = swapped;
-    this.#most = Math.max(this.#most, this.#frontier.count);
-    if (this.#frontier.count > 1 && dominated(this.#frontier, this.#next, this.#masks, this.#budget)) {
+    this.#peakFrontierSize = Math.max(this.#peakFrontierSize, this.#frontier.count);
+    if (this.#frontier.count > 1 && pruneDominated(this.#frontier, this.#next, this.#masks, this.#budget)) {
       this.#next = this.#frontier;
       this.#frontier = swapped;
     }
@@ -252,15 +252,15 @@ class Search {
    * Returns `op` and the optional operations that are now irrelevant. Masks their bits out of the next
    * frontier.
    */
-  #leaving(op: number, at: number): number[] {
+  #retire(op: number, at: number): number[] {
     const leaving = [op];
     for (let last = this.#retirements.at(-1); last !== undefined && last.at <= at; ) {
       leaving.push(last.op);
       this.#retirements.pop();
       last = this.#retirements.at(-1);
     }
-    this.#keep.fill(-1);
-    for (const one of leaving) this.#keep[this.#slotOf[one]! >> 5]! &= ~(1 << (this.#slotOf[one]! & 31));
+    this.#keepMask.fill(-1);
+    for (const one of leaving) this.#keepMask[this.#slotOf[one]! >> 5]! &= ~(1 << (this.#slotOf[one]! & 31));
     return leaving;
   }
 
@@ -270,21 +270,21 @@ class Search {
     const keep = ~(1 << (slot & 31));
     const { reads, exact, optional, writes } = this.#masks;
     for (const mask of [reads, exact, optional, writes]) mask[word]! &= keep;
-    const list = isRead(this.#c.kind[op]!) ? this.#reads : this.#changes;
+    const list = isRead(this.#compiled.kind[op]!) ? this.#reads : this.#changes;
     list.splice(list.indexOf(op), 1);
     this.#freeSlots.push(slot);
   }
 
   /** Adds a configuration that is consistent with the current return to the next frontier. */
-  #arrive(data: Int32Array, start: number, at: number): void {
-    const arriving = this.#arriving;
+  #addToNextFrontier(data: Int32Array, start: number, at: number): void {
+    const arriving = this.#nextRecord;
     const words = this.#words;
     const state = data[start]!;
     const observed = this.#lastObserved;
     arriving[0] = observed !== undefined && state !== DEAD && observed[state]! <= at ? DEAD : state;
     for (let i = 0; i < words; i++) {
-      arriving[1 + i] = data[start + 1 + i]! & this.#keep[i]!;
-      arriving[1 + words + i] = data[start + 1 + words + i]! & this.#keep[i]!;
+      arriving[1 + i] = data[start + 1 + i]! & this.#keepMask[i]!;
+      arriving[1 + words + i] = data[start + 1 + words + i]! & this.#keepMask[i]!;
     }
     this.#next.add(arriving, 0);
   }
@@ -293,8 +293,8 @@ class Search {
    * Tries each pending operation on configuration `i` of `#visited`.
    * @returns false if the budget is exhausted
    */
-  #expand(i: number, wanted: number, at: number): boolean {
-    const { classOf, kind } = this.#c;
+  #expand(i: number, targetOp: number, at: number): boolean {
+    const { classOf, kind } = this.#compiled;
     const words = this.#words;
     const changes = this.#changes;
     const scratch = this.#scratch;
@@ -317,39 +317,40 @@ class Search {
       scratch[0] = state;
       scratch[1 + word]! |= bit;
       scratch[1 + words + word]! &= ~bit;
-      if (kind[op] === WRITE) this.#cover(scratch);
-      const readsDone = this.#readAll(scratch, wanted);
-      if (op === wanted || readsDone === WANTED) this.#arrive(scratch, 0, at);
-      else if (readsDone === SOME || this.#leadsOn(op, state, scratch)) this.#visited.add(scratch, 0);
+      if (kind[op] === WRITE) this.#coverWrites(scratch);
+      const readsDone = this.#applyReads(scratch, targetOp);
+      if (op === targetOp || readsDone === TARGET_READ_APPLIED) this.#addToNextFrontier(scratch, 0, at);
+      else if (readsDone === OTHER_READ_APPLIED || this.#isWorthApplying(op, state, scratch))
+        this.#visited.add(scratch, 0);
     }
-    return this.#budget.holds(this.#visited.count + this.#next.count);
+    return this.#budget.canHold(this.#visited.count + this.#next.count);
   }
 
   /** Rule 3: marks all unapplied plain writes as covered. */
-  #cover(scratch: Int32Array): void {
+  #coverWrites(scratch: Int32Array): void {
     const words = this.#words;
     for (let i = 0; i < words; i++) scratch[1 + words + i]! |= this.#masks.writes[i]! & ~scratch[1 + i]!;
   }
 
   /** Rule 1: applies every pending read that is legal in the new state. */
-  #readAll(scratch: Int32Array, wanted: number): number {
-    let done = NOTHING;
+  #applyReads(scratch: Int32Array, targetOp: number): number {
+    let done = NO_READ_APPLIED;
     const state = scratch[0]!;
     for (const op of this.#reads) {
       const slot = this.#slotOf[op]!;
       const at = 1 + this.#words + (slot >> 5);
       const bit = 1 << (slot & 31);
-      if ((scratch[at]! & bit) !== 0 || !this.#possible(state, op)) continue;
+      if ((scratch[at]! & bit) !== 0 || !this.#isReadLegal(state, op)) continue;
       scratch[at]! |= bit;
-      if (op === wanted) done = WANTED;
-      else if (done === NOTHING) done = SOME;
+      if (op === targetOp) done = TARGET_READ_APPLIED;
+      else if (done === NO_READ_APPLIED) done = OTHER_READ_APPLIED;
     }
     return done;
   }
 
   /** Rule 4: whether `op` is worth applying here although it enables no read. */
-  #leadsOn(op: number, state: number, scratch: Int32Array): boolean {
-    const { kind, a } = this.#c;
+  #isWorthApplying(op: number, state: number, scratch: Int32Array): boolean {
+    const { kind, a } = this.#compiled;
     if (kind[op] === MODEL_STEP) return true;
     if (kind[op] === CAS && !this.#isOptional(op)) return true;
     for (const other of this.#changes) {
@@ -361,6 +362,6 @@ class Search {
   }
 }
 
-const NOTHING = 0;
-const SOME = 1;
-const WANTED = 2;
+const NO_READ_APPLIED = 0;
+const OTHER_READ_APPLIED = 1;
+const TARGET_READ_APPLIED = 2;

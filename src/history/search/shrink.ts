@@ -13,25 +13,25 @@
  *   value (window.ts).
  */
 import { Budget, type Limits } from '../model/budget.ts';
-import { compile, DIFFERS, isIdle, isUnknown } from '../model/compiled.ts';
+import { compile, DIFFERS, isIrrelevant, isUnknown } from '../model/compiled.ts';
 import type { Operation } from '../model/history.ts';
 import { canonical, type JsonValue } from '../model/json_value.ts';
 import type { Model, RegisterAction } from '../model/models.ts';
 import { dependents } from './dependents.ts';
 import { checkDistinct } from './distinct_values.ts';
 import { searchFrontier } from './frontier.ts';
-import { operationsFrom, valuesBefore } from './window.ts';
+import { operationsFrom, startValues } from './window.ts';
 
 const SHRINK_STEPS = 20_000_000;
 const SHRINK_MS = 5_000;
 /** Steps charged per operation for each recheck, in addition to the search steps. */
 const STEPS_PER_OPERATION = 16;
 /** Maximum number of operations passed to `dependents`, whose cost is quadratic. */
-const MAX_DEPENDENTS = 5_000;
+const MAX_DEPENDENTS_INPUT = 5_000;
 /** A counterexample with this many operations is small enough to read. */
-const FEW = 8;
+const SMALL_RESULT_SIZE = 8;
 
-export interface Shrunk {
+export interface ShrinkResult {
   /** Sorted by invocation time. */
   readonly operations: readonly Operation[];
   /** The operation whose return cannot be linearized. */
@@ -65,7 +65,7 @@ class Shrinker {
     const budget = new Budget({ ...this.#limits, maxSteps: Math.max(1, SHRINK_STEPS - this.#steps) });
     const distinct = checkDistinct(compiled);
     if (distinct === 'linearizable') return undefined;
-    if (distinct === 'not linearizable') return this.#firstEnd(operations);
+    if (distinct === 'not linearizable') return this.#firstFailingReturn(operations);
     const result = searchFrontier(compiled, budget);
     this.#steps += budget.steps;
     if (result.verdict === 'undecided') this.shortest = false;
@@ -74,19 +74,19 @@ class Shrinker {
   }
 
   /** Consumes `steps`. Returns true once the step or time budget is exhausted. */
-  #isLate(steps: number): boolean {
+  #exceedsBudget(steps: number): boolean {
     this.#steps += steps;
     const { now, endMs } = this.#limits;
     if (this.#steps > SHRINK_STEPS || (now !== undefined && now() > (endMs ?? 0))) this.shortest = false;
     return !this.shortest;
   }
 
-  isBad(operations: readonly Operation[], before = this.before): boolean {
-    return before.every((value) => this.#isBadFrom(value, operations));
+  isViolation(operations: readonly Operation[], before = this.before): boolean {
+    return before.every((value) => this.#isViolationFrom(value, operations));
   }
 
-  #isBadFrom(value: JsonValue, operations: readonly Operation[]): boolean {
-    if (this.#isLate(operations.length * STEPS_PER_OPERATION)) return false;
+  #isViolationFrom(value: JsonValue, operations: readonly Operation[]): boolean {
+    if (this.#exceedsBudget(operations.length * STEPS_PER_OPERATION)) return false;
     const compiled = compile(this.#model, operations, value);
     const distinct = checkDistinct(compiled);
     if (distinct !== 'does not apply') return distinct === 'not linearizable';
@@ -100,43 +100,43 @@ class Shrinker {
   /**
    * Finds the first failing return by binary search. Every prefix of a linearizable history is linearizable.
    */
-  #firstEnd(operations: readonly Operation[]): Operation | undefined {
+  #firstFailingReturn(operations: readonly Operation[]): Operation | undefined {
     const ended = operations.filter((operation) => !isUnknown(operation));
     ended.sort((x, y) => x.returnedAt - y.returnedAt);
     let low = 0;
     let high = ended.length - 1;
     while (low < high) {
       const middle = (low + high) >> 1;
-      if (this.isBad(until(operations, ended[middle]!.returnedAt, this.#model))) high = middle;
+      if (this.isViolation(prefixUntil(operations, ended[middle]!.returnedAt, this.#model))) high = middle;
       else low = middle + 1;
     }
     return ended[low];
   }
 
   /** Removes as many of `units` as possible, in progressively smaller chunks (Zeller's delta debugging). */
-  spare(
+  removeUnits(
     operations: readonly Operation[],
     stuck: Operation,
     units: readonly (readonly Operation[])[],
-    isClear: (left: readonly Operation[]) => boolean = () => true,
+    isReadable: (remaining: readonly Operation[]) => boolean = () => true,
   ): readonly Operation[] {
-    let left = operations;
+    let remaining = operations;
     // Never remove `stuck`: it is the first failing return, so the rest is linearizable without it.
     let rest = units.filter((unit) => !unit.includes(stuck));
     for (let size = Math.ceil(rest.length / 2); size >= 1 && rest.length > 0; ) {
       const kept: (readonly Operation[])[] = [];
       for (let i = 0; i < rest.length; i += size) {
         const piece = rest.slice(i, i + size);
-        const gone = new Set(piece.flat());
-        const without = left.filter((operation) => !gone.has(operation));
-        if (this.shortest && isClear(without) && this.isBad(without)) left = without;
+        const removed = new Set(piece.flat());
+        const without = remaining.filter((operation) => !removed.has(operation));
+        if (this.shortest && isReadable(without) && this.isViolation(without)) remaining = without;
         else kept.push(...piece);
       }
       rest = kept;
       if (size === 1) break;
       size = Math.ceil(size / 2);
     }
-    return left;
+    return remaining;
   }
 
   /** Drops the longest prefix that the violation does not need, found by binary search. */
@@ -150,8 +150,8 @@ class Shrinker {
     while (low <= high && this.shortest) {
       const middle = (low + high) >> 1;
       const part = operationsFrom(operations, moments[middle]!, this.#model);
-      const before = valuesBefore(part, register);
-      if (this.isBad(part, before)) {
+      const before = startValues(part, register);
+      if (this.isViolation(part, before)) {
         best = part;
         this.before = before;
         low = middle + 1;
@@ -201,7 +201,7 @@ class Shrinker {
  * Returns the prefix of a history up to `moment`. Writes still pending then get an unknown outcome, and
  * pending reads are dropped.
  */
-function until(operations: readonly Operation[], moment: number, model: Model): Operation[] {
+function prefixUntil(operations: readonly Operation[], moment: number, model: Model): Operation[] {
   const part: Operation[] = [];
   for (const operation of operations) {
     if (operation.invokedAt > moment) continue;
@@ -222,11 +222,11 @@ function until(operations: readonly Operation[], moment: number, model: Model): 
  * Returns a predicate that keeps a counterexample readable: each observed value that was originally written
  * must retain at least one write. The other operations then show why that write cannot be the source.
  */
-function clearness(
+function readabilityCheck(
   operations: readonly Operation[],
   register: (operation: Operation) => RegisterAction,
   initial: JsonValue,
-): (left: readonly Operation[]) => boolean {
+): (remaining: readonly Operation[]) => boolean {
   const needs = new Map<Operation, string>();
   const sets = new Map<Operation, string>();
   for (const operation of operations) {
@@ -239,9 +239,9 @@ function clearness(
   }
   const written = new Set(sets.values());
   written.delete(canonical(initial));
-  return (left) => {
-    const kept = new Set(left.map((operation) => sets.get(operation)));
-    return left.every((operation) => {
+  return (remaining) => {
+    const kept = new Set(remaining.map((operation) => sets.get(operation)));
+    return remaining.every((operation) => {
       const value = needs.get(operation);
       return value === undefined || !written.has(value) || kept.has(value);
     });
@@ -249,17 +249,17 @@ function clearness(
 }
 
 /** Shrinks the operations of one partition, which are known not to be linearizable. */
-export function shrink(part: readonly Operation[], model: Model, limits: Limits): Shrunk {
-  const all = part.filter((operation) => !isIdle(model, operation));
+export function shrink(part: readonly Operation[], model: Model, limits: Limits): ShrinkResult {
+  const all = part.filter((operation) => !isIrrelevant(model, operation));
   const shrinker = new Shrinker(model, limits);
   const stuck = shrinker.stuck(all);
   if (stuck === undefined)
     return { operations: all, stuck: part[part.length - 1]!, before: [model.init], shortest: false };
-  const whole = until(all, stuck.returnedAt, model);
-  let operations = spareAll(whole, stuck, model, shrinker);
+  const whole = prefixUntil(all, stuck.returnedAt, model);
+  let operations = minimize(whole, stuck, model, shrinker);
   let { before } = shrinker;
-  if (operations.length > FEW) {
-    const window = spareAll(shrinker.window(whole), stuck, model, shrinker);
+  if (operations.length > SMALL_RESULT_SIZE) {
+    const window = minimize(shrinker.window(whole), stuck, model, shrinker);
     if (window.length < operations.length) {
       operations = window;
       before = shrinker.before;
@@ -269,7 +269,7 @@ export function shrink(part: readonly Operation[], model: Model, limits: Limits)
   return { operations, stuck, before, shortest: shrinker.shortest };
 }
 
-function spareAll(
+function minimize(
   from: readonly Operation[],
   stuck: Operation,
   model: Model,
@@ -279,14 +279,14 @@ function spareAll(
   for (let before = -1; before !== operations.length && shrinker.shortest; ) {
     before = operations.length;
     const sets = shrinker.valueSets(operations);
-    if (sets !== undefined) operations = shrinker.spare(operations, stuck, sets);
-    operations = shrinker.spare(operations, stuck, shrinker.reads(operations));
-    if (model.register !== undefined && operations.length <= MAX_DEPENDENTS)
-      operations = shrinker.spare(
+    if (sets !== undefined) operations = shrinker.removeUnits(operations, stuck, sets);
+    operations = shrinker.removeUnits(operations, stuck, shrinker.reads(operations));
+    if (model.register !== undefined && operations.length <= MAX_DEPENDENTS_INPUT)
+      operations = shrinker.removeUnits(
         operations,
         stuck,
         dependents(operations, model.register),
-        clearness(operations, model.register, model.init),
+        readabilityCheck(operations, model.register, model.init),
       );
   }
   return operations;

@@ -5,7 +5,7 @@
 import { Budget, type Limits } from '../model/budget.ts';
 import { compile, isUnknown } from '../model/compiled.ts';
 import type { Operation } from '../model/history.ts';
-import { canonical, type JsonValue, shownValue } from '../model/json_value.ts';
+import { canonical, formatValue, type JsonValue } from '../model/json_value.ts';
 import type { Model } from '../model/models.ts';
 import { searchFrontier } from './frontier.ts';
 import { shrink } from './shrink.ts';
@@ -35,7 +35,7 @@ const EXPLAIN_STEPS = 200_000;
 /** @param part the operations of one partition, which are not linearizable */
 export function explainViolation(part: readonly Operation[], model: Model, limits: Limits): Violation {
   const { operations, stuck, before, shortest } = shrink(part, model, limits);
-  const order = furthestOrder(operations, stuck, model, before) ?? [];
+  const order = longestLinearization(operations, stuck, model, before) ?? [];
   const states = statesBefore(operations, model, before, limits);
   return {
     key: stuck.key,
@@ -77,27 +77,27 @@ function statesBefore(
  * where possible. Runs Wing and Gong's search with Lowe's memoization on the shrunk history. Returns
  * undefined at the step limit.
  */
-function furthestOrder(
+function longestLinearization(
   operations: readonly Operation[],
   stuck: Operation,
   model: Model,
   before: readonly JsonValue[],
 ): Operation[] | undefined {
   const needed = operations.filter((operation) => operation !== stuck && !isUnknown(operation));
-  const spare = operations.filter((operation) => operation !== stuck && isUnknown(operation));
+  const optional = operations.filter((operation) => operation !== stuck && isUnknown(operation));
   const order: Operation[] = [];
   const taken = new Set<Operation>();
   const seen = new Set<string>();
   let steps = 0;
   const search = (state: JsonValue): boolean => {
     if (needed.every((operation) => taken.has(operation))) return true;
-    const memory = `${operations.map((operation) => (taken.has(operation) ? 1 : 0)).join('')}${canonical(state)}`;
-    if (seen.has(memory) || ++steps > EXPLAIN_STEPS / 10) return false;
-    seen.add(memory);
+    const memoKey = `${operations.map((operation) => (taken.has(operation) ? 1 : 0)).join('')}${canonical(state)}`;
+    if (seen.has(memoKey) || ++steps > EXPLAIN_STEPS / 10) return false;
+    seen.add(memoKey);
     let deadline = Number.POSITIVE_INFINITY;
     for (const operation of needed)
       if (!taken.has(operation)) deadline = Math.min(deadline, operation.returnedAt);
-    for (const operation of [...needed, ...spare]) {
+    for (const operation of [...needed, ...optional]) {
       if (taken.has(operation) || operation.invokedAt > deadline) continue;
       const next = model.step(state, operation);
       if (next === undefined) continue;
@@ -127,12 +127,12 @@ function reasonOf(
       const one = model.register!(operation);
       return canonical(one.kind === 'cas' ? one.to : one.value) === value;
     };
-    const mayHave = (operation: Operation): boolean =>
+    const mayBeSource = (operation: Operation): boolean =>
       operation.outcome !== 'fail' &&
       operation.invokedAt < stuck.returnedAt &&
       operation !== stuck &&
       writes(operation);
-    if (value !== canonical(model.init) && !part.some(mayHave)) {
+    if (value !== canonical(model.init) && !part.some(mayBeSource)) {
       const failed = part.find((operation) => operation.outcome === 'fail' && writes(operation));
       if (failed !== undefined)
         return `${what}: the only operation that would have set ${value} failed (process ${failed.process}${failed.invokeLine === undefined ? '' : `, line ${failed.invokeLine}`})`;
@@ -145,8 +145,8 @@ function reasonOf(
     }
   }
   if (states === undefined || states.length === 0) return `${what}: no order of these operations explains it`;
-  const held = states.map((state) => shownValue(state)).sort();
-  const list = held.length > 6 ? `${held.slice(0, 6).join(', ')}, ...` : held.join(' or ');
+  const stateTexts = states.map((state) => formatValue(state)).sort();
+  const list = stateTexts.length > 6 ? `${stateTexts.slice(0, 6).join(', ')}, ...` : stateTexts.join(' or ');
   if (action?.kind === 'read' || action?.kind === 'cas' || action?.kind === 'differs')
     return `${what}: by then the value can only be ${list}`;
   return `${what}: no order of these operations puts it before its end; by then the state can only be ${list}`;

@@ -14,7 +14,7 @@ import { canonical, type JsonValue } from '../model/json_value.ts';
 import type { Model, RegisterAction } from '../model/models.ts';
 
 /** Placeholder start value that no operation reads or writes. */
-export const ANY_OTHER: JsonValue = { 'any other value': [] };
+export const PLACEHOLDER_VALUE: JsonValue = { 'any other value': [] };
 
 /** Returns the suffix that starts at `moment`. Writes pending at that time become optional. */
 export function operationsFrom(
@@ -37,8 +37,10 @@ export function operationsFrom(
   return part;
 }
 
-/** Returns the start values to check a suffix from: every value that it observes, plus `ANY_OTHER`. */
-export function valuesBefore(
+/**
+ * Returns the start values to check a suffix from: every value that it observes, plus `PLACEHOLDER_VALUE`.
+ */
+export function startValues(
   part: readonly Operation[],
   register: (operation: Operation) => RegisterAction,
 ): JsonValue[] {
@@ -49,5 +51,5 @@ export function valuesBefore(
     const value = action.kind === 'cas' ? action.from : action.value;
     needed.set(canonical(value), value);
   }
-  return [ANY_OTHER, ...needed.values()];
+  return [PLACEHOLDER_VALUE, ...needed.values()];
 }

@@ -16,8 +16,8 @@
 import type { Operation } from '../model/history.ts';
 import { canonical, isList, type JsonValue } from '../model/json_value.ts';
 import type { TxnAnomaly } from './txn_anomaly.ts';
-import { ringName, TxnGraph } from './txn_graph.ts';
-import type { Micro, Txn } from './txn_history.ts';
+import { cycleName, TxnGraph } from './txn_graph.ts';
+import type { MicroOp, Txn } from './txn_history.ts';
 import { describePosition } from './txn_history.ts';
 import { addRealtime, addRevisions } from './txn_order.ts';
 
@@ -53,20 +53,20 @@ export function checkListAppend(txns: readonly Txn[]): TxnAnomaly[] | undefined 
   const orders = new Map<string, readonly string[]>();
   for (const [key, history] of keys) orders.set(key, orderOf(key, history, anomalies));
   if (anomalies.length > 0) return anomalies.slice(0, MAX_ANOMALIES);
-  const happened = happenedOf(txns, keys, orders);
-  const graph = new TxnGraph(happened.length);
-  const nodes = new Map(happened.map((txn, node) => [txn, node]));
+  const committed = committedTxns(txns, keys, orders);
+  const graph = new TxnGraph(committed.length);
+  const nodes = new Map(committed.map((txn, node) => [txn, node]));
   for (const [key, history] of keys) addEdges(graph, nodes, key, history, orders.get(key)!);
-  addRealtime(graph, happened);
-  anomalies.push(...addRevisions(graph, happened));
-  const ring = graph.ring();
-  if (ring !== undefined) {
-    const operations = ring.nodes.map((node) => happened[node]!.operation);
+  addRealtime(graph, committed);
+  anomalies.push(...addRevisions(graph, committed));
+  const cycle = graph.cycle();
+  if (cycle !== undefined) {
+    const operations = cycle.nodes.map((node) => committed[node]!.operation);
     anomalies.push({
-      name: ringName(ring.kinds),
+      name: cycleName(cycle.kinds),
       text: `each of these ${operations.length} transactions must come before the next, and the last before the first`,
       operations,
-      because: ring.because,
+      because: cycle.because,
     });
   }
   return anomalies;
@@ -105,7 +105,7 @@ function elementsOf(value: JsonValue | undefined): string[] {
 function collectReads(txn: Txn, keys: Map<string, KeyHistory>, anomalies: TxnAnomaly[]): void {
   const own = new Map<string, string[]>();
   const before = new Map<string, readonly string[]>();
-  const wrong = ({ key, value }: Micro, why: string, name = 'internal'): void => {
+  const reportAnomaly = ({ key, value }: MicroOp, why: string, name = 'internal'): void => {
     anomalies.push({
       name,
       text: `${describePosition(txn.operation)}: read ${key} as ${canonical(value ?? null)}, ${why}`,
@@ -114,23 +114,23 @@ function collectReads(txn: Txn, keys: Map<string, KeyHistory>, anomalies: TxnAno
   };
   for (const micro of txn.micros) {
     const { kind, key, value } = micro;
-    const mine = own.get(key) ?? [];
+    const ownAppends = own.get(key) ?? [];
     if (kind === 'append') {
-      own.set(key, [...mine, canonical(value ?? null)]);
+      own.set(key, [...ownAppends, canonical(value ?? null)]);
       continue;
     }
     if (value !== undefined && value !== null && !isList(value)) {
       // No transaction appends to this key. Otherwise the parser would have rejected this non-list read.
-      wrong(micro, 'which nobody wrote', 'unwritten-value');
+      reportAnomaly(micro, 'which nobody wrote', 'unwritten-value');
       continue;
     }
     const elements = elementsOf(value);
-    const external = elements.slice(0, Math.max(0, elements.length - mine.length));
+    const external = elements.slice(0, Math.max(0, elements.length - ownAppends.length));
     const known = before.get(key);
-    if (elements.slice(external.length).join() !== mine.join() || elements.length < mine.length)
-      wrong(micro, 'which does not end with what it had appended itself');
+    if (elements.slice(external.length).join() !== ownAppends.join() || elements.length < ownAppends.length)
+      reportAnomaly(micro, 'which does not end with what it had appended itself');
     else if (known !== undefined && known.join() !== external.join())
-      wrong(micro, `but had read ${known.length} elements of others before`);
+      reportAnomaly(micro, `but had read ${known.length} elements of others before`);
     else if (known === undefined) {
       before.set(key, external);
       historyOf(keys, key).reads.push({ txn, elements: external });
@@ -145,13 +145,13 @@ function orderOf(key: string, { appends, reads }: KeyHistory, anomalies: TxnAnom
     if (longest === undefined || read.elements.length > longest.elements.length) longest = read;
   if (longest === undefined) return [];
   for (const read of reads) {
-    const problem = problemOf(key, read, longest, appends);
+    const problem = findReadAnomaly(key, read, longest, appends);
     if (problem !== undefined) anomalies.push(problem);
   }
   return longest.elements;
 }
 
-function problemOf(
+function findReadAnomaly(
   key: string,
   read: Read,
   longest: Read,
@@ -195,7 +195,7 @@ function problemOf(
 }
 
 /** Returns the transactions that definitely committed. */
-function happenedOf(
+function committedTxns(
   txns: readonly Txn[],
   keys: ReadonlyMap<string, KeyHistory>,
   orders: ReadonlyMap<string, readonly string[]>,
@@ -220,13 +220,13 @@ function addEdges(
   for (let i = 1; i < writers.length; i++)
     graph.add(writers[i - 1]!, writers[i]!, 'ww', `${key}: ${order[i]} stands after its ${order[i - 1]}`);
   // Unobserved appends follow all observed ones.
-  const end = graph.join();
+  const end = graph.addJunction();
   const last = writers[writers.length - 1];
   if (last !== undefined) graph.add(last, end, 'ww', `${key}: nobody saw the next one's append`);
-  const shown = new Set(order);
+  const observed = new Set(order);
   for (const [element, { txn }] of appends) {
     const node = nodes.get(txn);
-    if (node !== undefined && !shown.has(element)) graph.add(end, node, 'on', '');
+    if (node !== undefined && !observed.has(element)) graph.add(end, node, 'on', '');
   }
   for (const { txn, elements } of reads) {
     const reader = nodes.get(txn)!;

@@ -11,8 +11,8 @@
 
 import { canonical, type JsonValue } from '../model/json_value.ts';
 import type { TxnAnomaly } from './txn_anomaly.ts';
-import { ringName, TxnGraph } from './txn_graph.ts';
-import type { Micro, Txn } from './txn_history.ts';
+import { cycleName, TxnGraph } from './txn_graph.ts';
+import type { MicroOp, Txn } from './txn_history.ts';
 import { describePosition } from './txn_history.ts';
 import { addRealtime, addRevisions } from './txn_order.ts';
 
@@ -30,32 +30,32 @@ interface Version {
 type Versions = Map<string, Map<string, Version>>;
 
 /** Returns the definite anomalies. An empty result means undecided. */
-export function certainAnomalies(txns: readonly Txn[]): TxnAnomaly[] {
+export function findDefiniteAnomalies(txns: readonly Txn[]): TxnAnomaly[] {
   const versions: Versions = new Map();
   const anomalies: TxnAnomaly[] = [];
   for (const txn of txns) collectWrites(txn, versions);
   for (const txn of txns) if (txn.operation.outcome === 'ok') collectReads(txn, versions, anomalies);
   if (anomalies.length > 0) return anomalies.slice(0, MAX_ANOMALIES);
-  const happened = txns.filter(
+  const committed = txns.filter(
     (txn) => txn.operation.outcome === 'ok' || (txn.operation.outcome === 'info' && isSeen(txn, versions)),
   );
-  const graph = new TxnGraph(happened.length);
-  const nodes = new Map(happened.map((txn, node) => [txn, node]));
+  const graph = new TxnGraph(committed.length);
+  const nodes = new Map(committed.map((txn, node) => [txn, node]));
   for (const [key, ofKey] of versions) addEdges(graph, nodes, key, ofKey);
-  addRealtime(graph, happened);
-  anomalies.push(...addRevisions(graph, happened));
-  const ring = graph.ring();
-  if (ring === undefined) return anomalies;
-  const operations = ring.nodes.map((node) => happened[node]!.operation);
+  addRealtime(graph, committed);
+  anomalies.push(...addRevisions(graph, committed));
+  const cycle = graph.cycle();
+  if (cycle === undefined) return anomalies;
+  const operations = cycle.nodes.map((node) => committed[node]!.operation);
   const text = `each of these ${operations.length} transactions must come before the next, and the last before the first`;
-  return [...anomalies, { name: ringName(ring.kinds), text, operations, because: ring.because }];
+  return [...anomalies, { name: cycleName(cycle.kinds), text, operations, because: cycle.because }];
 }
 
 function versionOf(versions: Versions, key: string, value: string): Version {
-  const ofKey = versions.get(key) ?? new Map<string, Version>();
-  versions.set(key, ofKey);
-  const version = ofKey.get(value) ?? { writers: new Set(), hidden: undefined, readers: new Set() };
-  ofKey.set(value, version);
+  const keyVersions = versions.get(key) ?? new Map<string, Version>();
+  versions.set(key, keyVersions);
+  const version = keyVersions.get(value) ?? { writers: new Set(), hidden: undefined, readers: new Set() };
+  keyVersions.set(value, version);
   return version;
 }
 
@@ -83,7 +83,7 @@ function collectWrites(txn: Txn, versions: Versions): void {
 function collectReads(txn: Txn, versions: Versions, anomalies: TxnAnomaly[]): void {
   const own = new Map<string, string>();
   const before = new Map<string, string>();
-  const found = (name: string, { key, value }: Micro, why: string, other?: Txn): void => {
+  const reportAnomaly = (name: string, { key, value }: MicroOp, why: string, other?: Txn): void => {
     anomalies.push({
       name,
       text: `${describePosition(txn.operation)}: read ${key} as ${text(value)}, ${why}`,
@@ -99,7 +99,7 @@ function collectReads(txn: Txn, versions: Versions, anomalies: TxnAnomaly[]): vo
     }
     const expected = own.get(key) ?? before.get(key);
     if (expected !== undefined) {
-      if (expected !== value) found('internal', micro, `but had written or read ${expected}`);
+      if (expected !== value) reportAnomaly('internal', micro, `but had written or read ${expected}`);
       continue;
     }
     before.set(key, value);
@@ -108,10 +108,16 @@ function collectReads(txn: Txn, versions: Versions, anomalies: TxnAnomaly[]): vo
     const others = [...version.writers].filter((writer) => writer !== txn);
     if (others.length > 0 || value === UNSET) continue;
     const { hidden } = version;
-    if (hidden === undefined || hidden === txn) found('unwritten-value', micro, 'which nobody wrote');
+    if (hidden === undefined || hidden === txn) reportAnomaly('unwritten-value', micro, 'which nobody wrote');
     else if (hidden.operation.outcome === 'fail')
-      found('G1a', micro, `whose write failed (${describePosition(hidden.operation)})`, hidden);
-    else found('G1b', micro, `which ${describePosition(hidden.operation)} had overwritten itself`, hidden);
+      reportAnomaly('G1a', micro, `whose write failed (${describePosition(hidden.operation)})`, hidden);
+    else
+      reportAnomaly(
+        'G1b',
+        micro,
+        `which ${describePosition(hidden.operation)} had overwritten itself`,
+        hidden,
+      );
   }
 }
 
@@ -132,21 +138,21 @@ function addEdges(
   graph: TxnGraph,
   nodes: ReadonlyMap<Txn, number>,
   key: string,
-  ofKey: ReadonlyMap<string, Version>,
+  keyVersions: ReadonlyMap<string, Version>,
 ): void {
-  for (const [value, version] of ofKey) {
+  for (const [value, version] of keyVersions) {
     const { readers, writers } = version;
     const isUnset = value === UNSET && writers.size === 0;
     const writer = writerOf(version, value);
     if (!isUnset && (writer === undefined || readers.size === 0)) continue;
-    const after = graph.join();
+    const after = graph.addJunction();
     for (const reader of readers) {
       const node = nodes.get(reader)!;
       if (writer !== undefined)
         graph.add(nodes.get(writer)!, node, 'wr', `${key}: the next one read its ${value}`);
       graph.add(node, after, 'rw', `${key}: it read ${value}, which the next one replaced`);
     }
-    if (isUnset) addSetters(graph, nodes, ofKey, after);
+    if (isUnset) addWriterEdges(graph, nodes, keyVersions, after);
     else
       for (const reader of readers)
         if (lastWrites(reader).has(key)) graph.add(after, nodes.get(reader)!, 'on', '');
@@ -154,13 +160,13 @@ function addEdges(
 }
 
 /** Orders all writers of a key after the transactions that read it as unset. */
-function addSetters(
+function addWriterEdges(
   graph: TxnGraph,
   nodes: ReadonlyMap<Txn, number>,
-  ofKey: ReadonlyMap<string, Version>,
+  keyVersions: ReadonlyMap<string, Version>,
   after: number,
 ): void {
-  for (const { writers } of ofKey.values())
+  for (const { writers } of keyVersions.values())
     for (const writer of writers) {
       const node = nodes.get(writer);
       if (node !== undefined) graph.add(after, node, 'on', '');

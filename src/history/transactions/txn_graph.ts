@@ -16,7 +16,7 @@ interface Edge {
   readonly text: string;
 }
 
-export interface Ring {
+export interface Cycle {
   /** The transactions in cycle order. */
   readonly nodes: readonly number[];
   readonly kinds: readonly EdgeKind[];
@@ -35,7 +35,7 @@ export class TxnGraph {
   }
 
   /** Adds a junction node and returns its index. */
-  join(): number {
+  addJunction(): number {
     this.#edges.push([]);
     return this.#edges.length - 1;
   }
@@ -49,17 +49,17 @@ export class TxnGraph {
    * Returns a short cycle of at least two transactions, or undefined if there is none. Prefers cycles with
    * only data dependencies.
    */
-  ring(): Ring | undefined {
+  cycle(): Cycle | undefined {
     const all = this.#components(() => true);
     if (all.length === 0) return undefined;
     const isData = ({ kind }: Edge): boolean => kind !== 'realtime' && kind !== 'revision';
     const data = this.#components(isData);
     const component = smallest(data.length > 0 ? data : all);
-    return this.#shortest(component, data.length > 0 ? isData : () => true);
+    return this.#shortestCycle(component, data.length > 0 ? isData : () => true);
   }
 
   /** Strongly connected components with two transactions or more (Tarjan's algorithm, without recursion). */
-  #components(use: (edge: Edge) => boolean): number[][] {
+  #components(edgeFilter: (edge: Edge) => boolean): number[][] {
     const count = this.#edges.length;
     const index = new Int32Array(count).fill(-1);
     const low = new Int32Array(count);
@@ -81,7 +81,7 @@ export class TxnGraph {
         const edges = this.#edges[node]!;
         if (nextEdge[node]! < edges.length) {
           const edge = edges[nextEdge[node]!++]!;
-          if (!use(edge)) continue;
+          if (!edgeFilter(edge)) continue;
           if (index[edge.to] === -1) path.push(edge.to);
           else if (onStack[edge.to] === 1) low[node] = Math.min(low[node]!, index[edge.to]!);
           continue;
@@ -98,19 +98,23 @@ export class TxnGraph {
     return found;
   }
 
-  #shortest(component: readonly number[], use: (edge: Edge) => boolean): Ring | undefined {
+  #shortestCycle(component: readonly number[], edgeFilter: (edge: Edge) => boolean): Cycle | undefined {
     const inside = new Set(component);
     const starts = component.filter((node) => node < this.#transactions).slice(0, MAX_STARTS);
-    let best: Ring | undefined;
+    let best: Cycle | undefined;
     for (const start of starts) {
-      const ring = this.#ringFrom(start, inside, use);
-      if (ring !== undefined && (best === undefined || ring.nodes.length < best.nodes.length)) best = ring;
+      const cycle = this.#cycleFrom(start, inside, edgeFilter);
+      if (cycle !== undefined && (best === undefined || cycle.nodes.length < best.nodes.length)) best = cycle;
     }
     return best;
   }
 
   /** Returns the shortest cycle through `start` and at least one other transaction. */
-  #ringFrom(start: number, inside: ReadonlySet<number>, use: (edge: Edge) => boolean): Ring | undefined {
+  #cycleFrom(
+    start: number,
+    inside: ReadonlySet<number>,
+    edgeFilter: (edge: Edge) => boolean,
+  ): Cycle | undefined {
     // Each node has two search states: before and after the path has visited another transaction.
     const count = this.#edges.length;
     const cameFrom = new Map<number, { readonly from: number; readonly edge: Edge }>();
@@ -120,13 +124,13 @@ export class TxnGraph {
       for (const state of queue) {
         const node = state % count;
         for (const edge of this.#edges[node]!) {
-          if (!inside.has(edge.to) || !use(edge)) continue;
-          const met = state >= count || (edge.to < this.#transactions && edge.to !== start);
-          if (edge.to === start && !met) continue;
-          const to = edge.to + (met ? count : 0);
+          if (!inside.has(edge.to) || !edgeFilter(edge)) continue;
+          const visitedOther = state >= count || (edge.to < this.#transactions && edge.to !== start);
+          if (edge.to === start && !visitedOther) continue;
+          const to = edge.to + (visitedOther ? count : 0);
           if (cameFrom.has(to)) continue;
           cameFrom.set(to, { from: state, edge });
-          if (edge.to === start) return this.#traced(start, to, cameFrom);
+          if (edge.to === start) return this.#traceCycle(start, to, cameFrom);
           next.push(to);
         }
       }
@@ -135,11 +139,11 @@ export class TxnGraph {
     return undefined;
   }
 
-  #traced(
+  #traceCycle(
     start: number,
     end: number,
     cameFrom: ReadonlyMap<number, { readonly from: number; readonly edge: Edge }>,
-  ): Ring {
+  ): Cycle {
     const nodes: number[] = [];
     const kinds: EdgeKind[] = [];
     const because: string[] = [];
@@ -163,7 +167,7 @@ function smallest(components: readonly number[][]): number[] {
 }
 
 /** Returns the Adya/Elle anomaly name for a cycle with these edge kinds. */
-export function ringName(kinds: readonly EdgeKind[]): string {
+export function cycleName(kinds: readonly EdgeKind[]): string {
   const reads = kinds.filter((kind) => kind === 'rw').length;
   const base =
     reads > 1

@@ -9,7 +9,7 @@ import { historyError, type Operation } from '../model/history.ts';
 import { canonical, isList, isObject, type JsonValue } from '../model/json_value.ts';
 import { type Model, TXN } from '../model/models.ts';
 
-export interface Micro {
+export interface MicroOp {
   readonly kind: 'r' | 'w' | 'append';
   /** The canonical text of the key. */
   readonly key: string;
@@ -19,7 +19,7 @@ export interface Micro {
 
 export interface Txn {
   readonly operation: Operation;
-  readonly micros: readonly Micro[];
+  readonly micros: readonly MicroOp[];
   readonly writes: boolean;
 }
 
@@ -49,14 +49,15 @@ export function transactionsOf(operations: readonly Operation[]): Txn[] {
 function txnOf(operation: Operation): Txn {
   if (operation.f !== TXN)
     throw historyError(operation.invokeLine, `\`${operation.f}\` is no operation of the model txn`);
-  const begun = operation.input === undefined ? undefined : microsOf(operation.input, operation.invokeLine);
-  const ended =
+  const invoked =
+    operation.input === undefined ? undefined : parseMicroOps(operation.input, operation.invokeLine);
+  const completed =
     operation.outcome !== 'ok' || operation.output === undefined || operation.output === null
       ? undefined
-      : microsOf(operation.output, operation.returnLine);
-  if (begun !== undefined && ended !== undefined) assertSame(begun, ended, operation);
+      : parseMicroOps(operation.output, operation.returnLine);
+  if (invoked !== undefined && completed !== undefined) assertSame(invoked, completed, operation);
   const micros =
-    ended ?? begun?.map((micro) => (micro.kind === 'r' ? { ...micro, value: undefined } : micro));
+    completed ?? invoked?.map((micro) => (micro.kind === 'r' ? { ...micro, value: undefined } : micro));
   if (micros === undefined)
     throw historyError(operation.invokeLine, 'a txn needs a `value`: its list of reads and writes');
   if (operation.outcome === 'ok' && micros.some(({ kind, value }) => kind === 'r' && value === undefined))
@@ -64,24 +65,25 @@ function txnOf(operation: Operation): Txn {
   return { operation, micros, writes: micros.some(({ kind }) => kind !== 'r') };
 }
 
-function microsOf(value: JsonValue, line: number | undefined): Micro[] {
-  const wrong = (what: string) =>
+function parseMicroOps(value: JsonValue, line: number | undefined): MicroOp[] {
+  const formatError = (what: string) =>
     historyError(line, `a txn is a list like [["r",1,null],["w",2,3],["append",4,5]], and has ${what}`);
-  if (!isList(value)) throw wrong(canonical(value));
+  if (!isList(value)) throw formatError(canonical(value));
   return value.map((micro) => {
-    if (!isList(micro) || micro.length < 2 || micro.length > 3) throw wrong(canonical(micro));
+    if (!isList(micro) || micro.length < 2 || micro.length > 3) throw formatError(canonical(micro));
     const [kind, key, what] = micro;
-    if (kind !== 'r' && kind !== 'w' && kind !== 'append') throw wrong(canonical(micro));
-    if (typeof key !== 'string' && typeof key !== 'number') throw wrong(`the key ${canonical(key ?? null)}`);
-    if (kind !== 'r' && what === undefined) throw wrong(`no value in ${canonical(micro)}`);
+    if (kind !== 'r' && kind !== 'w' && kind !== 'append') throw formatError(canonical(micro));
+    if (typeof key !== 'string' && typeof key !== 'number')
+      throw formatError(`the key ${canonical(key ?? null)}`);
+    if (kind !== 'r' && what === undefined) throw formatError(`no value in ${canonical(micro)}`);
     return { kind, key: canonical(key), value: what === undefined ? null : what };
   });
 }
 
-function assertSame(begun: readonly Micro[], ended: readonly Micro[], operation: Operation): void {
-  const shape = ({ kind, key, value }: Micro): string =>
+function assertSame(invoked: readonly MicroOp[], completed: readonly MicroOp[], operation: Operation): void {
+  const shape = ({ kind, key, value }: MicroOp): string =>
     kind === 'r' ? `r ${key}` : `${kind} ${key} ${canonical(value ?? null)}`;
-  if (begun.map(shape).join() !== ended.map(shape).join())
+  if (invoked.map(shape).join() !== completed.map(shape).join())
     throw historyError(
       operation.returnLine,
       `this txn ends with other reads and writes than it began with on line ${operation.invokeLine}`,
@@ -99,13 +101,13 @@ export function txnModel(txns: readonly Txn[]): Model {
     step: (state, operation) => (isObject(state) ? stepTxn(state, txnFor(operation).micros) : undefined),
     describe: ({ input, output }) => {
       const value = output ?? input ?? [];
-      return isList(value) ? value.map(microText).join(' ') : canonical(value);
+      return isList(value) ? value.map(formatMicroOp).join(' ') : canonical(value);
     },
   };
 }
 
 /** Formats a read, write or append for display. */
-export function microText(micro: JsonValue): string {
+export function formatMicroOp(micro: JsonValue): string {
   if (!isList(micro)) return canonical(micro);
   const [kind, key, value = null] = micro;
   return `${kind} ${key}${kind === 'r' ? '=' : ' '}${canonical(value)}`;
@@ -113,23 +115,23 @@ export function microText(micro: JsonValue): string {
 
 function stepTxn(
   state: Readonly<Record<string, JsonValue>>,
-  micros: readonly Micro[],
+  micros: readonly MicroOp[],
 ): Readonly<Record<string, JsonValue>> | undefined {
   const after: Record<string, JsonValue> = { ...state };
   for (const { kind, key, value } of micros) {
-    const held = after[key] ?? null;
+    const stored = after[key] ?? null;
     if (kind === 'w') {
       if (value === null || value === undefined) delete after[key];
       else after[key] = value;
-    } else if (kind === 'append') after[key] = [...(isList(held) ? held : []), value ?? null];
-    else if (value !== undefined && !sameRead(held, value)) return undefined;
+    } else if (kind === 'append') after[key] = [...(isList(stored) ? stored : []), value ?? null];
+    else if (value !== undefined && !sameRead(stored, value)) return undefined;
   }
   return after;
 }
 
 /** Compares a read result with the stored value. An empty list matches a missing key. */
-function sameRead(held: JsonValue, read: JsonValue): boolean {
-  return canonical(held) === canonical(read) || (held === null && isList(read) && read.length === 0);
+function sameRead(stored: JsonValue, read: JsonValue): boolean {
+  return canonical(stored) === canonical(read) || (stored === null && isList(read) && read.length === 0);
 }
 
 /** Names a transaction's process and line for a report. */

@@ -17,7 +17,7 @@ export function addRealtime(graph: TxnGraph, txns: readonly Txn[]): void {
       if (ended !== undefined) graph.add(ended, node, 'on', '');
       continue;
     }
-    const now = graph.join();
+    const now = graph.addJunction();
     if (ended !== undefined) graph.add(ended, now, 'on', '');
     graph.add(node, now, 'realtime', 'it had ended when the next one began');
     ended = now;
@@ -47,20 +47,20 @@ export function addRevisions(graph: TxnGraph, txns: readonly Txn[]): TxnAnomaly[
         text: `revision ${revision} was given to ${writers.length} transactions that write`,
         operations: writers.map((node) => txns[node]!.operation),
       });
-    const written = graph.join();
-    const over = graph.join();
+    const afterWrite = graph.addJunction();
+    const afterRevision = graph.addJunction();
     const text = `revision ${revision} is before the next one's`;
-    graph.add(written, over, 'on', '');
+    graph.add(afterWrite, afterRevision, 'on', '');
     for (const node of nodes) {
       if (before !== undefined) graph.add(before, node, 'on', '');
-      if (txns[node]!.writes) graph.add(node, written, 'revision', text);
+      if (txns[node]!.writes) graph.add(node, afterWrite, 'revision', text);
       else {
-        graph.add(written, node, 'on', '');
-        graph.add(node, over, 'revision', text);
+        graph.add(afterWrite, node, 'on', '');
+        graph.add(node, afterRevision, 'revision', text);
       }
     }
-    if (before !== undefined) graph.add(before, written, 'on', '');
-    before = over;
+    if (before !== undefined) graph.add(before, afterWrite, 'on', '');
+    before = afterRevision;
   }
   return anomalies;
 }

@@ -26,18 +26,18 @@ import { RangeSet } from './auth_ranges.ts';
 import { SessionOwners } from './session_owners.ts';
 
 /** A user's effective permissions, merged from all of the user's roles. */
-export interface Rights {
+export interface UserPermissions {
   /** True if the user has the root role, which allows everything. */
   readonly root: boolean;
   readonly read: RangeSet;
   readonly write: RangeSet;
 }
 
-type Of<Type extends AuthChange['type']> = Extract<AuthChange, { type: Type }>;
+type ChangeOf<Type extends AuthChange['type']> = Extract<AuthChange, { type: Type }>;
 
 const FIRST_AUTH_REVISION = 1;
-const NOTHING = new Uint8Array(0);
-const NO_RIGHTS: Rights = { root: false, read: new RangeSet([]), write: new RangeSet([]) };
+const NO_BYTES = new Uint8Array(0);
+const NO_PERMISSIONS: UserPermissions = { root: false, read: new RangeSet([]), write: new RangeSet([]) };
 /** The result of a change: applied, a no-op (`idle`), or rejected. */
 type Outcome = 'changed' | 'idle' | Refusal;
 
@@ -49,11 +49,11 @@ export class AuthTable {
   private readonly users = new Map<string, UserState>();
   private readonly roles = new Map<string, RoleState>();
   /** Cache of effective permissions by user. Filled on demand and cleared on every change. */
-  private readonly rights = new Map<string, Rights>();
+  private readonly permissions = new Map<string, UserPermissions>();
   private isEnabled = false;
   private currentRevision = FIRST_AUTH_REVISION;
   private lastGeneration = 0;
-  private signingSecret: Uint8Array = NOTHING;
+  private signingSecret: Uint8Array = NO_BYTES;
   private sizeBytes = 0;
 
   constructor(sessionOpen: (session: number) => boolean) {
@@ -89,28 +89,28 @@ export class AuthTable {
   }
 
   /** Returns a user's effective permissions. An unknown user has none. */
-  rightsOf(name: string): Rights {
-    const known = this.rights.get(name);
-    if (known !== undefined) return known;
+  permissionsOf(name: string): UserPermissions {
+    const cached = this.permissions.get(name);
+    if (cached !== undefined) return cached;
     const user = this.users.get(name);
-    if (user === undefined) return NO_RIGHTS;
+    if (user === undefined) return NO_PERMISSIONS;
     const grants = user.roles.flatMap((role) => this.roles.get(role)?.grants ?? []);
-    const rights: Rights = {
+    const permissions: UserPermissions = {
       root: user.roles.includes(ROOT),
       read: new RangeSet(grants.filter(({ kind }) => kind !== 'write')),
       write: new RangeSet(grants.filter(({ kind }) => kind !== 'read')),
     };
-    this.rights.set(name, rights);
-    return rights;
+    this.permissions.set(name, permissions);
+    return permissions;
   }
 
   /** Applies a change. Returns a refusal if it is rejected, otherwise undefined. */
   apply(change: AuthChange, limits: AuthLimits): Refusal | undefined {
-    const outcome = this.carryOut(change, limits);
+    const outcome = this.applyChange(change, limits);
     if (outcome === 'idle') return undefined;
     if (outcome !== 'changed') return outcome;
     this.currentRevision++;
-    this.rights.clear();
+    this.permissions.clear();
     this.onChange?.();
     return undefined;
   }
@@ -134,10 +134,10 @@ export class AuthTable {
     this.isEnabled = state?.enabled ?? false;
     this.currentRevision = state?.revision ?? FIRST_AUTH_REVISION;
     this.lastGeneration = state?.lastGeneration ?? 0;
-    this.signingSecret = state?.secret ?? NOTHING;
+    this.signingSecret = state?.secret ?? NO_BYTES;
     this.users.clear();
     this.roles.clear();
-    this.rights.clear();
+    this.permissions.clear();
     this.sizeBytes = 0;
     for (const user of state?.users ?? []) {
       this.users.set(user.name, user);
@@ -151,7 +151,7 @@ export class AuthTable {
     this.onChange?.();
   }
 
-  private carryOut(change: AuthChange, limits: AuthLimits): Outcome {
+  private applyChange(change: AuthChange, limits: AuthLimits): Outcome {
     switch (change.type) {
       case 'enable':
         return this.enable(change.secret);
@@ -192,12 +192,12 @@ export class AuthTable {
     return 'changed';
   }
 
-  private userAdd({ user: name, passwordHash }: Of<'userAdd'>, limits: AuthLimits): Outcome {
+  private userAdd({ user: name, passwordHash }: ChangeOf<'userAdd'>, limits: AuthLimits): Outcome {
     if (name === '') return refusal('USER_EMPTY', 'the name of the user is empty');
-    const badName = refuseName(name) ?? refuseHash(passwordHash);
+    const badName = validateName(name) ?? validateHash(passwordHash);
     if (badName !== undefined) return badName;
     if (this.users.has(name)) return refusal('USER_EXISTS', `the user ${name} exists already`);
-    if (this.users.size >= limits.maxUsers) return tooMany(limits.maxUsers, 'users');
+    if (this.users.size >= limits.maxUsers) return limitExceeded(limits.maxUsers, 'users');
     const generation = this.lastGeneration + 1;
     const user = { name, passwordHash: copyOf(passwordHash), generation, roles: [] };
     const outcome = this.setUser(user, limits);
@@ -208,20 +208,20 @@ export class AuthTable {
   private userDelete(name: string): Outcome {
     if (this.isEnabled && name === ROOT) return notWhileEnabled('the user root');
     const user = this.users.get(name);
-    if (user === undefined) return noUser(name);
+    if (user === undefined) return userNotFound(name);
     this.users.delete(name);
     this.sizeBytes -= userBytes(user);
-    this.sessionOwners.forget(name);
+    this.sessionOwners.removeUser(name);
     return 'changed';
   }
 
   private userChangePassword(
-    { user: name, passwordHash }: Of<'userChangePassword'>,
+    { user: name, passwordHash }: ChangeOf<'userChangePassword'>,
     limits: AuthLimits,
   ): Outcome {
     const user = this.users.get(name);
-    if (user === undefined) return noUser(name);
-    const badHash = refuseHash(passwordHash);
+    if (user === undefined) return userNotFound(name);
+    const badHash = validateHash(passwordHash);
     if (badHash !== undefined) return badHash;
     const generation = this.lastGeneration + 1;
     const outcome = this.setUser({ ...user, passwordHash: copyOf(passwordHash), generation }, limits);
@@ -229,20 +229,20 @@ export class AuthTable {
     return outcome;
   }
 
-  private userGrantRole({ user: name, role }: Of<'userGrantRole'>, limits: AuthLimits): Outcome {
+  private userGrantRole({ user: name, role }: ChangeOf<'userGrantRole'>, limits: AuthLimits): Outcome {
     const user = this.users.get(name);
-    if (user === undefined) return noUser(name);
-    if (role !== ROOT && !this.roles.has(role)) return noRole(role);
+    if (user === undefined) return userNotFound(name);
+    if (role !== ROOT && !this.roles.has(role)) return roleNotFound(role);
     if (user.roles.includes(role)) return 'idle';
     if (user.roles.length >= limits.maxRolesPerUser)
-      return tooMany(limits.maxRolesPerUser, 'roles of one user');
+      return limitExceeded(limits.maxRolesPerUser, 'roles of one user');
     return this.setUser({ ...user, roles: [...user.roles, role].sort(byText) }, limits);
   }
 
-  private userRevokeRole({ user: name, role }: Of<'userRevokeRole'>, limits: AuthLimits): Outcome {
+  private userRevokeRole({ user: name, role }: ChangeOf<'userRevokeRole'>, limits: AuthLimits): Outcome {
     if (this.isEnabled && name === ROOT && role === ROOT) return notWhileEnabled('the role root of root');
     const user = this.users.get(name);
-    if (user === undefined) return noUser(name);
+    if (user === undefined) return userNotFound(name);
     if (!user.roles.includes(role))
       return refusal('ROLE_NOT_GRANTED', `the user ${name} does not have the role ${role}`);
     return this.setUser({ ...user, roles: user.roles.filter((other) => other !== role) }, limits);
@@ -250,17 +250,17 @@ export class AuthTable {
 
   private roleAdd(name: string, limits: AuthLimits): Outcome {
     if (name === '') return refusal('ROLE_EMPTY', 'the name of the role is empty');
-    const badName = refuseName(name);
+    const badName = validateName(name);
     if (badName !== undefined) return badName;
     if (this.roles.has(name)) return refusal('ROLE_EXISTS', `the role ${name} exists already`);
-    if (this.roles.size >= limits.maxRoles) return tooMany(limits.maxRoles, 'roles');
+    if (this.roles.size >= limits.maxRoles) return limitExceeded(limits.maxRoles, 'roles');
     return this.setRole({ name, grants: [] }, limits);
   }
 
   private roleDelete(name: string, limits: AuthLimits): Outcome {
     if (this.isEnabled && name === ROOT) return notWhileEnabled('the role root');
     const role = this.roles.get(name);
-    if (role === undefined) return noRole(name);
+    if (role === undefined) return roleNotFound(name);
     this.roles.delete(name);
     this.sizeBytes -= roleBytes(role);
     for (const user of this.users.values()) {
@@ -271,22 +271,22 @@ export class AuthTable {
     return 'changed';
   }
 
-  private roleGrant({ role: name, grant }: Of<'roleGrant'>, limits: AuthLimits): Outcome {
+  private roleGrant({ role: name, grant }: ChangeOf<'roleGrant'>, limits: AuthLimits): Outcome {
     const role = this.roles.get(name);
-    if (role === undefined) return noRole(name);
+    if (role === undefined) return roleNotFound(name);
     const { kind, key, end } = grant;
     if (end !== undefined && compareKeys(key, end) >= 0)
       return refusal('INVALID_AUTH_MANAGEMENT', 'the range of the grant holds no key');
     const others = role.grants.filter((other) => !sameKeys(other, key, end));
     if (others.length >= limits.maxGrantsPerRole)
-      return tooMany(limits.maxGrantsPerRole, 'grants of one role');
+      return limitExceeded(limits.maxGrantsPerRole, 'grants of one role');
     const added: Grant = { kind, key: new Uint8Array(key), end: copyOf(end) };
     return this.setRole({ name, grants: [...others, added].sort(byKeys) }, limits);
   }
 
-  private roleRevoke({ role: name, key, end }: Of<'roleRevoke'>, limits: AuthLimits): Outcome {
+  private roleRevoke({ role: name, key, end }: ChangeOf<'roleRevoke'>, limits: AuthLimits): Outcome {
     const role = this.roles.get(name);
-    if (role === undefined) return noRole(name);
+    if (role === undefined) return roleNotFound(name);
     const grants = role.grants.filter((grant) => !sameKeys(grant, key, end));
     if (grants.length === role.grants.length)
       return refusal('PERMISSION_NOT_GRANTED', `the role ${name} has no such grant`);
@@ -295,20 +295,20 @@ export class AuthTable {
 
   private setUser(user: UserState, { maxAuthBytes }: AuthLimits): Outcome {
     const before = this.users.get(user.name);
-    const grown = userBytes(user) - (before === undefined ? 0 : userBytes(before));
-    if (grown > 0 && this.sizeBytes + grown > maxAuthBytes)
-      return tooMany(maxAuthBytes, 'bytes of users and roles');
-    this.sizeBytes += grown;
+    const growthBytes = userBytes(user) - (before === undefined ? 0 : userBytes(before));
+    if (growthBytes > 0 && this.sizeBytes + growthBytes > maxAuthBytes)
+      return limitExceeded(maxAuthBytes, 'bytes of users and roles');
+    this.sizeBytes += growthBytes;
     this.users.set(user.name, user);
     return 'changed';
   }
 
   private setRole(role: RoleState, { maxAuthBytes }: AuthLimits): Outcome {
     const before = this.roles.get(role.name);
-    const grown = roleBytes(role) - (before === undefined ? 0 : roleBytes(before));
-    if (grown > 0 && this.sizeBytes + grown > maxAuthBytes)
-      return tooMany(maxAuthBytes, 'bytes of users and roles');
-    this.sizeBytes += grown;
+    const growthBytes = roleBytes(role) - (before === undefined ? 0 : roleBytes(before));
+    if (growthBytes > 0 && this.sizeBytes + growthBytes > maxAuthBytes)
+      return limitExceeded(maxAuthBytes, 'bytes of users and roles');
+    this.sizeBytes += growthBytes;
     this.roles.set(role.name, role);
     return 'changed';
   }
@@ -317,25 +317,27 @@ export class AuthTable {
 function refusal(code: Refusal['code'], message: string): Refusal {
   return { code, message };
 }
-const noUser = (name: string): Refusal => refusal('USER_NOT_FOUND', `there is no user ${shown(name)}`);
-const noRole = (name: string): Refusal => refusal('ROLE_NOT_FOUND', `there is no role ${shown(name)}`);
+const userNotFound = (name: string): Refusal =>
+  refusal('USER_NOT_FOUND', `there is no user ${truncateName(name)}`);
+const roleNotFound = (name: string): Refusal =>
+  refusal('ROLE_NOT_FOUND', `there is no role ${truncateName(name)}`);
 const notWhileEnabled = (what: string): Refusal =>
   refusal('INVALID_AUTH_MANAGEMENT', `${what} stays as long as rights are enforced`);
-const tooMany = (most: number, of: string): Refusal =>
-  refusal('REQUEST_TOO_LARGE', `a store has at most ${most} ${of}`);
+const limitExceeded = (limit: number, of: string): Refusal =>
+  refusal('REQUEST_TOO_LARGE', `a store has at most ${limit} ${of}`);
 
-function refuseName(name: string): Refusal | undefined {
+function validateName(name: string): Refusal | undefined {
   // Fast path: a UTF-16 code unit takes at most three bytes in UTF-8.
   if (name.length * 3 <= MAX_NAME_BYTES || utf8Bytes(name) <= MAX_NAME_BYTES) return undefined;
   return refusal('INVALID_ARGUMENT', `a name may have ${MAX_NAME_BYTES} bytes`);
 }
 
-function refuseHash(hash: Uint8Array | undefined): Refusal | undefined {
+function validateHash(hash: Uint8Array | undefined): Refusal | undefined {
   if (hash === undefined || (hash.length > 0 && hash.length <= MAX_HASH_BYTES)) return undefined;
   return refusal('INVALID_ARGUMENT', `a hash of ${hash.length} bytes`);
 }
 
-function shown(name: string): string {
+function truncateName(name: string): string {
   return name.length <= MAX_NAME_BYTES ? name : `${name.slice(0, MAX_NAME_BYTES)}...`;
 }
 
@@ -348,7 +350,7 @@ function byKeys(a: Grant, b: Grant): number {
 }
 
 function compareEnds(a: Uint8Array | undefined, b: Uint8Array | undefined): number {
-  return compareKeys(a ?? NOTHING, b ?? NOTHING);
+  return compareKeys(a ?? NO_BYTES, b ?? NO_BYTES);
 }
 
 function byText(a: string, b: string): number {
@@ -360,19 +362,19 @@ function copyOf(bytes: Uint8Array | undefined): Uint8Array | undefined {
 }
 
 function userBytes(user: UserState): number {
-  let size = RECORD_BYTES + utf8Bytes(user.name) + (user.passwordHash?.length ?? 0);
-  for (const role of user.roles) size += RECORD_BYTES + utf8Bytes(role);
+  let size = ITEM_OVERHEAD_BYTES + utf8Bytes(user.name) + (user.passwordHash?.length ?? 0);
+  for (const role of user.roles) size += ITEM_OVERHEAD_BYTES + utf8Bytes(role);
   return size;
 }
 
 function roleBytes(role: RoleState): number {
-  let size = RECORD_BYTES + utf8Bytes(role.name);
-  for (const { key, end } of role.grants) size += RECORD_BYTES + key.length + (end?.length ?? 0);
+  let size = ITEM_OVERHEAD_BYTES + utf8Bytes(role.name);
+  for (const { key, end } of role.grants) size += ITEM_OVERHEAD_BYTES + key.length + (end?.length ?? 0);
   return size;
 }
 
 /** Fixed overhead counted per item for its numeric and length fields. */
-const RECORD_BYTES = 16;
+const ITEM_OVERHEAD_BYTES = 16;
 
 function utf8Bytes(text: string): number {
   let size = 0;

@@ -15,39 +15,42 @@
 
 import type { Compare, Operation, PlainCommand, TxnBody, WriteId } from '../model/command.ts';
 import type { Refusal } from '../model/refusal.ts';
-import type { AuthTable, Rights } from './auth.ts';
+import type { AuthTable, UserPermissions } from './auth.ts';
 import type { KeysOrRange } from './auth_ranges.ts';
 
 /** Returns the keys attached to a lease. An unknown lease has none. */
 export type LeaseKeys = (lease: bigint) => Iterable<Uint8Array>;
 
 const DENIED: Refusal = { code: 'PERMISSION_DENIED', message: 'permission denied' };
-const OTHERS_SESSION: Refusal = { code: 'SESSION_EXPIRED', message: 'the session is not one of this user' };
+const SESSION_NOT_OWNED: Refusal = {
+  code: 'SESSION_EXPIRED',
+  message: 'the session is not one of this user',
+};
 
 /**
- * Returns a refusal if `rights` do not allow reading the key or range, otherwise undefined.
+ * Returns a refusal if `permissions` do not allow reading the key or range, otherwise undefined.
  * REQUIRES: auth is enabled.
  */
-export function refuseRead(rights: Rights, keys: KeysOrRange): Refusal | undefined {
-  if (rights.root) return undefined;
-  if (keys.end === undefined) return rights.read.coversKey(keys.key) ? undefined : DENIED;
-  return rights.read.coversRange(keys.key, keys.end) ? undefined : DENIED;
+export function checkReadAccess(permissions: UserPermissions, keys: KeysOrRange): Refusal | undefined {
+  if (permissions.root) return undefined;
+  if (keys.end === undefined) return permissions.read.coversKey(keys.key) ? undefined : DENIED;
+  return permissions.read.coversRange(keys.key, keys.end) ? undefined : DENIED;
 }
 
 /**
  * Returns a refusal if the user may not run the command, otherwise undefined.
  * REQUIRES: auth is enabled.
  */
-export function refuseCommand(
+export function checkCommandAccess(
   auth: AuthTable,
   user: string,
   command: PlainCommand,
   leaseKeys: LeaseKeys,
 ): Refusal | undefined {
   if (auth.user(user) === undefined) return DENIED;
-  const refusal = new CommandCheck(auth.rightsOf(user), leaseKeys).command(command);
+  const refusal = new CommandCheck(auth.permissionsOf(user), leaseKeys).command(command);
   if (refusal !== undefined) return refusal;
-  return auth.sessionOwners.refuses(user, sessionOf(command)) ? OTHERS_SESSION : undefined;
+  return auth.sessionOwners.deniesAccess(user, sessionOf(command)) ? SESSION_NOT_OWNED : undefined;
 }
 
 /** Returns the command's session ID, or 0 if it has none. */
@@ -57,16 +60,16 @@ function sessionOf(command: PlainCommand): number {
 }
 
 class CommandCheck {
-  private readonly rights: Rights;
+  private readonly permissions: UserPermissions;
   private readonly leaseKeys: LeaseKeys;
 
-  constructor(rights: Rights, leaseKeys: LeaseKeys) {
-    this.rights = rights;
+  constructor(permissions: UserPermissions, leaseKeys: LeaseKeys) {
+    this.permissions = permissions;
     this.leaseKeys = leaseKeys;
   }
 
   command(command: PlainCommand): Refusal | undefined {
-    if (this.rights.root) return undefined;
+    if (this.permissions.root) return undefined;
     switch (command.type) {
       case 'write':
         return this.operation(command.operation);
@@ -128,17 +131,17 @@ class CommandCheck {
   /** Revoking a lease or attaching a key to it requires write permission on all of its keys. */
   private lease(lease: bigint): Refusal | undefined {
     for (const key of this.leaseKeys(lease)) {
-      if (!this.rights.write.coversKey(key)) return DENIED;
+      if (!this.permissions.write.coversKey(key)) return DENIED;
     }
     return undefined;
   }
 
   private read(key: Uint8Array, end: Uint8Array | undefined): Refusal | undefined {
-    return refuseRead(this.rights, { key, end });
+    return checkReadAccess(this.permissions, { key, end });
   }
 
   private write(key: Uint8Array, end: Uint8Array | undefined): Refusal | undefined {
-    if (end === undefined) return this.rights.write.coversKey(key) ? undefined : DENIED;
-    return this.rights.write.coversRange(key, end) ? undefined : DENIED;
+    if (end === undefined) return this.permissions.write.coversKey(key) ? undefined : DENIED;
+    return this.permissions.write.coversRange(key, end) ? undefined : DENIED;
   }
 }

@@ -8,7 +8,7 @@
  */
 import { compareKeys, keyAfter } from '../../record.ts';
 
-interface Covered {
+interface CoveredRange {
   readonly start: Uint8Array;
   end: Uint8Array;
 }
@@ -20,10 +20,10 @@ export interface KeysOrRange {
 }
 
 export class RangeSet {
-  private readonly merged: Covered[] = [];
+  private readonly merged: CoveredRange[] = [];
 
   constructor(parts: Iterable<KeysOrRange>) {
-    const sorted: Covered[] = [];
+    const sorted: CoveredRange[] = [];
     for (const { key, end } of parts) {
       const covered = { start: key, end: end ?? keyAfter(key) };
       if (compareKeys(covered.start, covered.end) < 0) sorted.push(covered);
@@ -37,24 +37,24 @@ export class RangeSet {
   }
 
   coversKey(key: Uint8Array): boolean {
-    const found = this.lastFrom(key);
+    const found = this.floorRange(key);
     return found !== undefined && compareKeys(key, found.end) < 0;
   }
 
   /** Whether every key of [start, end) is in the set. */
   coversRange(start: Uint8Array, end: Uint8Array): boolean {
     if (compareKeys(start, end) >= 0) return false;
-    const found = this.lastFrom(start);
+    const found = this.floorRange(start);
     return found !== undefined && compareKeys(end, found.end) <= 0;
   }
 
   /** Returns the last range that starts at or before `key`. */
-  private lastFrom(key: Uint8Array): Covered | undefined {
+  private floorRange(key: Uint8Array): CoveredRange | undefined {
     let low = 0;
     let high = this.merged.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
-      const { start } = this.merged[middle] as Covered;
+      const { start } = this.merged[middle] as CoveredRange;
       if (compareKeys(start, key) <= 0) low = middle + 1;
       else high = middle;
     }

@@ -14,44 +14,44 @@ const PRUNE_ABOVE = 64;
 
 export class SessionOwners {
   private readonly owners = new Map<number, string>();
-  private readonly open: (session: number) => boolean;
+  private readonly isOpen: (session: number) => boolean;
   private pruneAt = PRUNE_ABOVE;
 
-  constructor(open: (session: number) => boolean) {
-    this.open = open;
+  constructor(isOpen: (session: number) => boolean) {
+    this.isOpen = isOpen;
   }
 
-  opened(session: number, user: string): void {
+  setOwner(session: number, user: string): void {
     this.owners.set(session, user);
     if (this.owners.size < this.pruneAt) return;
-    for (const one of this.owners.keys()) if (!this.open(one)) this.owners.delete(one);
+    for (const one of this.owners.keys()) if (!this.isOpen(one)) this.owners.delete(one);
     this.pruneAt = 2 * this.owners.size + PRUNE_ABOVE;
   }
 
   /**
    * Whether the session is open and not owned by `user`. The session table itself rejects closed sessions.
    */
-  refuses(user: string, session: number): boolean {
-    return this.open(session) && this.owners.get(session) !== user;
+  deniesAccess(user: string, session: number): boolean {
+    return this.isOpen(session) && this.owners.get(session) !== user;
   }
 
   /**
    * Drops a deleted user's ownerships, so that a new user with the same name does not inherit the sessions.
    */
-  forget(user: string): void {
+  removeUser(user: string): void {
     for (const [session, owner] of this.owners) if (owner === user) this.owners.delete(session);
   }
 
   /** Returns the owners of the open sessions, sorted by session ID. */
   capture(): { session: number; user: string }[] {
-    const held: { session: number; user: string }[] = [];
-    for (const [session, user] of this.owners) if (this.open(session)) held.push({ session, user });
-    return held.sort((a, b) => a.session - b.session);
+    const entries: { session: number; user: string }[] = [];
+    for (const [session, user] of this.owners) if (this.isOpen(session)) entries.push({ session, user });
+    return entries.sort((a, b) => a.session - b.session);
   }
 
-  restore(held: readonly { readonly session: number; readonly user: string }[]): void {
+  restore(entries: readonly { readonly session: number; readonly user: string }[]): void {
     this.owners.clear();
-    for (const { session, user } of held) this.owners.set(session, user);
+    for (const { session, user } of entries) this.owners.set(session, user);
     this.pruneAt = 2 * this.owners.size + PRUNE_ABOVE;
   }
 }

@@ -17,7 +17,7 @@ export function hashKey(key: Uint8Array): number {
 }
 
 /** Whether [start, end) contains `key`. Without `end`, the range is the single key `start`. */
-export function rangeHolds(start: Uint8Array, end: Uint8Array | undefined, key: Uint8Array): boolean {
+export function rangeContains(start: Uint8Array, end: Uint8Array | undefined, key: Uint8Array): boolean {
   if (end === undefined) return equalKeys(start, key);
   return compareKeys(start, key) <= 0 && compareKeys(key, end) < 0;
 }

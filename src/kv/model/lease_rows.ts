@@ -11,7 +11,7 @@
  */
 
 import type { KeyRange } from '../../record.ts';
-import type { NamingRows } from '../../storage/engine/engine_port.ts';
+import type { IndexRange } from '../../storage/engine/engine_port.ts';
 import { SPACE_SYSTEM } from './keyspace.ts';
 
 const ROW_TAG = 0x6c;
@@ -55,6 +55,6 @@ export function keyOfLeaseRow(row: Uint8Array): Uint8Array | undefined {
  * Returns the data to prefetch before ending these leases: their index rows and the keys that those
  * reference.
  */
-export function namingRows(leases: readonly bigint[]): NamingRows[] {
+export function leaseIndexLoads(leases: readonly bigint[]): IndexRange[] {
   return leases.map((id) => ({ ...leaseRows(id), keyOf: keyOfLeaseRow }));
 }

@@ -11,11 +11,11 @@
  */
 
 export const LEASE_ROW_BYTES = 28;
-const TTL_AT = 8;
-const END_AT = 16;
-const KEYS_AT = 24;
+const TTL_OFFSET = 8;
+const EXPIRY_OFFSET = 16;
+const KEY_COUNT_OFFSET = 24;
 const TWO_32 = 0x1_0000_0000;
-const FIRST_ROWS = 16;
+const INITIAL_ROWS = 16;
 
 /** Snapshot of the lease table, serialized by wire/commands/lease_codec.ts. */
 export interface LeasesState {
@@ -41,9 +41,9 @@ export function leaseRowAt(rows: Uint8Array, at: number): LeaseRow {
   const view = new DataView(rows.buffer, rows.byteOffset + at * LEASE_ROW_BYTES, LEASE_ROW_BYTES);
   return {
     id: view.getBigInt64(0, true),
-    ttlMs: getU64(view, TTL_AT),
-    expiresAtMs: getU64(view, END_AT),
-    keys: view.getUint32(KEYS_AT, true),
+    ttlMs: getU64(view, TTL_OFFSET),
+    expiresAtMs: getU64(view, EXPIRY_OFFSET),
+    keys: view.getUint32(KEY_COUNT_OFFSET, true),
   };
 }
 
@@ -58,56 +58,56 @@ export function leaseRowsOf(leases: readonly LeaseRow[]): Uint8Array {
 }
 
 export class EncodedLeases {
-  private bytes = new Uint8Array(FIRST_ROWS * LEASE_ROW_BYTES);
+  private bytes = new Uint8Array(INITIAL_ROWS * LEASE_ROW_BYTES);
   private view = new DataView(this.bytes.buffer);
   private used = 0;
-  private gone = 0;
+  private removedRows = 0;
 
   /** Number of removed rows that are not yet compacted. */
   get gaps(): number {
-    return this.gone;
+    return this.removedRows;
   }
 
   /**
    * Appends a row and returns its index. A row added with ID 0 does not count as a gap until it is removed.
    */
   add(id: bigint, ttlMs: number, expiresAtMs: number, keys: number): number {
-    const place = this.used++;
-    const at = place * LEASE_ROW_BYTES;
+    const rowIndex = this.used++;
+    const at = rowIndex * LEASE_ROW_BYTES;
     if (at + LEASE_ROW_BYTES > this.bytes.length) this.grow(2 * this.bytes.length);
     const { view } = this;
     view.setBigInt64(at, id, true);
-    putU64(view, at + TTL_AT, ttlMs);
-    putU64(view, at + END_AT, expiresAtMs);
-    view.setUint32(at + KEYS_AT, keys, true);
-    return place;
+    putU64(view, at + TTL_OFFSET, ttlMs);
+    putU64(view, at + EXPIRY_OFFSET, expiresAtMs);
+    view.setUint32(at + KEY_COUNT_OFFSET, keys, true);
+    return rowIndex;
   }
 
-  setEnd(place: number, expiresAtMs: number): void {
-    putU64(this.view, place * LEASE_ROW_BYTES + END_AT, expiresAtMs);
+  setExpiry(rowIndex: number, expiresAtMs: number): void {
+    putU64(this.view, rowIndex * LEASE_ROW_BYTES + EXPIRY_OFFSET, expiresAtMs);
   }
 
-  setKeys(place: number, keys: number): void {
-    this.view.setUint32(place * LEASE_ROW_BYTES + KEYS_AT, keys, true);
+  setKeyCount(rowIndex: number, keys: number): void {
+    this.view.setUint32(rowIndex * LEASE_ROW_BYTES + KEY_COUNT_OFFSET, keys, true);
   }
 
-  remove(place: number): void {
-    this.view.setBigInt64(place * LEASE_ROW_BYTES, 0n, true);
-    this.gone++;
+  remove(rowIndex: number): void {
+    this.view.setBigInt64(rowIndex * LEASE_ROW_BYTES, 0n, true);
+    this.removedRows++;
   }
 
   /** Returns a copy of the live rows. */
   capture(): Uint8Array {
-    if (this.gone === 0) return this.bytes.slice(0, this.used * LEASE_ROW_BYTES);
-    const rows = new Uint8Array((this.used - this.gone) * LEASE_ROW_BYTES);
+    if (this.removedRows === 0) return this.bytes.slice(0, this.used * LEASE_ROW_BYTES);
+    const rows = new Uint8Array((this.used - this.removedRows) * LEASE_ROW_BYTES);
     let to = 0;
     let start = 0;
-    for (let place = 0; place <= this.used; place++) {
-      if (place < this.used && !this.isGone(place)) continue;
-      const run = this.bytes.subarray(start * LEASE_ROW_BYTES, place * LEASE_ROW_BYTES);
+    for (let rowIndex = 0; rowIndex <= this.used; rowIndex++) {
+      if (rowIndex < this.used && !this.isRemoved(rowIndex)) continue;
+      const run = this.bytes.subarray(start * LEASE_ROW_BYTES, rowIndex * LEASE_ROW_BYTES);
       rows.set(run, to);
       to += run.length;
-      start = place + 1;
+      start = rowIndex + 1;
     }
     return rows;
   }
@@ -116,19 +116,19 @@ export class EncodedLeases {
   compact(): void {
     const rows = this.capture();
     this.used = rows.length / LEASE_ROW_BYTES;
-    this.gone = 0;
-    this.bytes = new Uint8Array(Math.max(FIRST_ROWS * LEASE_ROW_BYTES, rows.length));
+    this.removedRows = 0;
+    this.bytes = new Uint8Array(Math.max(INITIAL_ROWS * LEASE_ROW_BYTES, rows.length));
     this.bytes.set(rows);
     this.view = new DataView(this.bytes.buffer);
   }
 
   clear(): void {
     this.used = 0;
-    this.gone = 0;
+    this.removedRows = 0;
   }
 
-  private isGone(place: number): boolean {
-    const at = place * LEASE_ROW_BYTES;
+  private isRemoved(rowIndex: number): boolean {
+    const at = rowIndex * LEASE_ROW_BYTES;
     return this.view.getUint32(at, true) === 0 && this.view.getUint32(at + 4, true) === 0;
   }
 

@@ -49,7 +49,7 @@ export const MAX_WRITE_AMPLIFICATION_BYTES = 256 * 1024 * 1024;
  * Default limits on sessions, leases, users and roles from before log entries carried limits. Never change
  * these: replaying old entries depends on them.
  */
-const OLD_TABLES = {
+const LEGACY_TABLE_LIMITS = {
   maxSessions: 10_000,
   sessionIdleMs: 24 * 3_600_000,
   maxLeases: 1_000_000,
@@ -67,8 +67,9 @@ const OLD_TABLES = {
  * rejected. However, the settings may have been lowered since, and later entries depend on the sessions,
  * leases and users created earlier. Those limits are therefore at least the old defaults.
  */
-export function limitsOfOldEntries(settings: StateMachineLimits): StateMachineLimits {
-  const atLeast = (name: keyof typeof OLD_TABLES): number => Math.max(settings[name], OLD_TABLES[name]);
+export function legacyEntryLimits(settings: StateMachineLimits): StateMachineLimits {
+  const atLeast = (name: keyof typeof LEGACY_TABLE_LIMITS): number =>
+    Math.max(settings[name], LEGACY_TABLE_LIMITS[name]);
   return {
     maxCommandBytes: settings.maxCommandBytes,
     maxDeleteRangeKeys: settings.maxDeleteRangeKeys,

@@ -1,3 +1,6 @@
+/**
+ * Tombstone checks and size accounting for stored records.
+ */
 import type { StoredRecord } from '../../record.ts';
 
 export const EMPTY_BYTES: Uint8Array = new Uint8Array(0);

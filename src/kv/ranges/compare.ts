@@ -11,7 +11,7 @@ import type { Compare, CompareResult } from '../model/command.ts';
 import { walkRange } from './walk.ts';
 
 /** Remaining number of keys that a transaction may scan. */
-export interface LooksLeft {
+export interface ScanBudget {
   keys: number;
 }
 
@@ -23,7 +23,7 @@ export function compareHolds(
   compare: Compare,
   engine: KvEngine,
   revision: number,
-  left: LooksLeft,
+  budget: ScanBudget,
 ): boolean | undefined {
   const { end } = compare;
   if (end === undefined) return recordHolds(compare, liveRecord(engine.latest(compare.key)));
@@ -33,14 +33,14 @@ export function compareHolds(
     end,
     revision,
     reverse: false,
-    most: left.keys + 1,
+    most: budget.keys + 1,
     withValues: () => compare.target === 'value',
   };
   const seen = walkRange(engine, walk, (record) => {
-    holds = --left.keys >= 0 && recordHolds(compare, record);
+    holds = --budget.keys >= 0 && recordHolds(compare, record);
     return holds;
   });
-  if (left.keys < 0) return undefined;
+  if (budget.keys < 0) return undefined;
   return seen === 0 ? recordHolds(compare, undefined) : holds;
 }
 

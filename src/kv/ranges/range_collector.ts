@@ -1,7 +1,7 @@
 /**
  * Filters, sorts, limits and counts the records of a range with etcd v3 semantics.
  *
- * Records arrive in key order (descending if `feedsReverse`), so a sort by key can stop early. Other sorts
+ * Records arrive in key order (descending if `scansReverse`), so a sort by key can stop early. Other sorts
  * buffer only the candidates for the limit.
  *
  * Invariants:
@@ -14,7 +14,7 @@ import type { RangeSelection, SortTarget } from '../model/command.ts';
 import { recordBytes } from '../model/records.ts';
 import { hasFilter, needsNoValues } from './range_selection.ts';
 
-export interface Collected {
+export interface CollectedRange {
   readonly records: readonly StoredRecord[];
   /** Whether more matching keys follow the last record. */
   readonly more: boolean;
@@ -24,7 +24,7 @@ export interface Collected {
 type Order = (a: StoredRecord, b: StoredRecord) => number;
 
 /** Buffers with fewer records are not worth trimming. */
-const FEW_KEPT = 64;
+const MIN_TRIM_RECORDS = 64;
 
 export class RangeCollector {
   private readonly selection: RangeSelection;
@@ -33,10 +33,10 @@ export class RangeCollector {
   /** Comparator for the buffered records, or undefined if they arrive in order. */
   private readonly order: Order | undefined;
   /** Number of records to accept before only counting the rest. Infinity if the sort must see all of them. */
-  private readonly maxTaken: number;
+  private readonly maxAccepted: number;
   private readonly limit: number;
-  private kept: StoredRecord[] = [];
-  private keptBytes = 0;
+  private buffered: StoredRecord[] = [];
+  private bufferedBytes = 0;
   private seen = 0;
   /** Number of records that passed the filters, whether buffered or not. */
   private passed = 0;
@@ -53,8 +53,9 @@ export class RangeCollector {
     this.limit = limit === 0 ? Number.POSITIVE_INFINITY : limit;
     this.order = sortTarget === 'key' ? undefined : orderBy(sortTarget, sortOrder === 'descend');
     // In this case etcd reads `limit + 1` records first and sorts only those.
-    const sortsFirst = sortTarget !== 'key' && sortOrder === 'none' && !this.filtered;
-    this.maxTaken = this.order !== undefined && !sortsFirst ? Number.POSITIVE_INFINITY : this.limit + 1;
+    const limitsBeforeSort = sortTarget !== 'key' && sortOrder === 'none' && !this.filtered;
+    this.maxAccepted =
+      this.order !== undefined && !limitsBeforeSort ? Number.POSITIVE_INFINITY : this.limit + 1;
   }
 
   /** True once further records cannot change the result. */
@@ -64,37 +65,37 @@ export class RangeCollector {
 
   /** True once further records affect only the count. */
   get countsOnly(): boolean {
-    return this.selection.countOnly || this.full || this.passed >= this.maxTaken;
+    return this.selection.countOnly || this.full || this.passed >= this.maxAccepted;
   }
 
   /** Whether a selection without a limit exceeds `maxBytes`. Such a result must not be truncated. */
   get overflows(): boolean {
-    return this.selection.limit === 0 && (this.full || this.keptBytes > this.maxBytes);
+    return this.selection.limit === 0 && (this.full || this.bufferedBytes > this.maxBytes);
   }
 
   /** Size of the buffered records. After `finish`, the size of the result. */
   get bytes(): number {
-    return this.keptBytes;
+    return this.bufferedBytes;
   }
 
   /** Adds keys to the count without examining their records. */
-  countFurther(keys: number): void {
+  addToCount(keys: number): void {
     this.seen += keys;
   }
 
   /** Adds the next record, which only has to stay valid during the call. */
   add(record: StoredRecord): void {
     this.seen++;
-    if (this.countsOnly || (this.filtered && !passes(this.selection, record))) return;
+    if (this.countsOnly || (this.filtered && !matchesFilters(this.selection, record))) return;
     this.passed++;
     if (this.order === undefined) this.append(record);
-    else this.sortIn(record, this.order);
+    else this.addCandidate(record, this.order);
   }
 
-  finish(): Collected {
+  finish(): CollectedRange {
     const { selection, order, limit } = this;
-    if (order !== undefined) this.cut(order);
-    const records = this.kept;
+    if (order !== undefined) this.sortAndTrim(order);
+    const records = this.buffered;
     if (selection.keysOnly && selection.sortTarget === 'value') {
       for (let at = 0; at < records.length; at++) records[at] = copyWithoutValue(records[at] as StoredRecord);
     }
@@ -103,46 +104,46 @@ export class RangeCollector {
   }
 
   private append(record: StoredRecord): void {
-    if (this.kept.length >= this.limit) return;
+    if (this.buffered.length >= this.limit) return;
     const copy = this.selection.keysOnly ? copyWithoutValue(record) : copyRecord(record);
     const bytes = recordBytes(copy);
-    if (this.keptBytes + bytes > this.maxBytes) {
+    if (this.bufferedBytes + bytes > this.maxBytes) {
       this.full = true;
       return;
     }
-    this.keptBytes += bytes;
-    this.kept.push(copy);
+    this.bufferedBytes += bytes;
+    this.buffered.push(copy);
   }
 
-  private sortIn(record: StoredRecord, order: Order): void {
+  private addCandidate(record: StoredRecord, order: Order): void {
     if (this.bound !== undefined && order(record, this.bound) >= 0) return;
     const copy = needsNoValues(this.selection) ? copyWithoutValue(record) : copyRecord(record);
-    this.kept.push(copy);
-    this.keptBytes += recordBytes(copy);
-    const tooMany = this.kept.length >= FEW_KEPT && this.kept.length >= 2 * this.limit;
-    if (tooMany || this.keptBytes > 2 * this.maxBytes) this.cut(order);
+    this.buffered.push(copy);
+    this.bufferedBytes += recordBytes(copy);
+    const tooMany = this.buffered.length >= MIN_TRIM_RECORDS && this.buffered.length >= 2 * this.limit;
+    if (tooMany || this.bufferedBytes > 2 * this.maxBytes) this.sortAndTrim(order);
   }
 
   /** Sorts the buffer and drops the records beyond the count or byte limit. */
-  private cut(order: Order): void {
-    this.kept.sort(order);
+  private sortAndTrim(order: Order): void {
+    this.buffered.sort(order);
     let bytes = 0;
     let fits = 0;
-    for (; fits < this.kept.length && fits < this.limit; fits++) {
-      bytes += recordBytes(this.kept[fits] as StoredRecord);
+    for (; fits < this.buffered.length && fits < this.limit; fits++) {
+      bytes += recordBytes(this.buffered[fits] as StoredRecord);
       if (bytes > this.maxBytes) {
         this.full = this.limit === Number.POSITIVE_INFINITY;
-        bytes -= recordBytes(this.kept[fits] as StoredRecord);
+        bytes -= recordBytes(this.buffered[fits] as StoredRecord);
         break;
       }
     }
-    if (fits < this.kept.length) this.bound = this.kept[fits];
-    this.kept.length = fits;
-    this.keptBytes = bytes;
+    if (fits < this.buffered.length) this.bound = this.buffered[fits];
+    this.buffered.length = fits;
+    this.bufferedBytes = bytes;
   }
 }
 
-function passes(selection: RangeSelection, { modRevision, createRevision }: StoredRecord): boolean {
+function matchesFilters(selection: RangeSelection, { modRevision, createRevision }: StoredRecord): boolean {
   const { minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = selection;
   return (
     modRevision >= minModRevision &&

@@ -2,12 +2,12 @@
 import type { RangeSelection } from '../model/command.ts';
 
 /** Whether the range must be scanned in descending key order. */
-export function feedsReverse(selection: RangeSelection): boolean {
+export function scansReverse(selection: RangeSelection): boolean {
   return selection.sortTarget === 'key' && selection.sortOrder === 'descend';
 }
 
 /** Whether the whole range must be scanned, regardless of the limit. */
-export function looksAtAll(selection: RangeSelection): boolean {
+export function needsFullScan(selection: RangeSelection): boolean {
   const { sortTarget, sortOrder, limit, counted, countOnly } = selection;
   if (limit === 0 || counted || countOnly) return true;
   return (sortTarget !== 'key' && sortOrder !== 'none') || hasFilter(selection);

@@ -8,7 +8,7 @@ import type { KvEngine } from '../../storage/engine/engine_port.ts';
 import type { PutOp, RangeOp, RangeResult } from '../model/command.ts';
 import { RECORD_OVERHEAD_BYTES } from '../model/records.ts';
 import { RangeCollector } from './range_collector.ts';
-import { feedsReverse, looksAtAll, needsNoValues } from './range_selection.ts';
+import { needsFullScan, needsNoValues, scansReverse } from './range_selection.ts';
 import { walkRange } from './walk.ts';
 
 /**
@@ -16,7 +16,7 @@ import { walkRange } from './walk.ts';
  * operation's revision, or at `newest` if that is 0. Stops early if the collector overflows.
  * REQUIRES: the range is loaded, and `newest` is the latest revision.
  */
-export function lookAtRange(
+export function scanRange(
   operation: RangeOp,
   engine: KvEngine,
   newest: number,
@@ -31,14 +31,18 @@ export function lookAtRange(
     collector?.add(record);
     return 1;
   }
-  const most = 1 + (looksAtAll(operation) ? maxKeys : Math.min(maxKeys, limit));
-  const reverse = feedsReverse(operation);
+  const scanLimit = 1 + (needsFullScan(operation) ? maxKeys : Math.min(maxKeys, limit));
+  const reverse = scansReverse(operation);
   const valuesNeeded = collector !== undefined && !needsNoValues(operation);
   const withValues = (): boolean => valuesNeeded && !collector.countsOnly;
-  return walkRange(engine, { start: key, end, revision: at, reverse, most, withValues }, (record) => {
-    collector?.add(record);
-    return collector?.overflows !== true;
-  });
+  return walkRange(
+    engine,
+    { start: key, end, revision: at, reverse, most: scanLimit, withValues },
+    (record) => {
+      collector?.add(record);
+      return collector?.overflows !== true;
+    },
+  );
 }
 
 /**
@@ -52,7 +56,7 @@ export function readRange(
   maxBytes: number,
 ): RangeResult {
   const collector = new RangeCollector(operation, maxBytes);
-  lookAtRange(operation, engine, newest, ALL_KEYS, collector);
+  scanRange(operation, engine, newest, ALL_KEYS, collector);
   return { type: 'range', revision: newest, ...collector.finish() };
 }
 
@@ -60,7 +64,7 @@ export function readRange(
 const ALL_KEYS = 0x7fff_fffe;
 
 /** Computes how many bytes a transaction's puts add to its range results, using prefix sums in key order. */
-export class PutWeights {
+export class PutSizeIndex {
   private readonly puts: readonly PutOp[];
   /** Prefix sums: element `i` is the total size of the first `i` puts. */
   private readonly keyBytes: readonly number[];
@@ -80,7 +84,7 @@ export class PutWeights {
     this.valueBytes = valueBytes;
   }
 
-  within({ key, end, keysOnly, countOnly }: RangeOp): number {
+  bytesInRange({ key, end, keysOnly, countOnly }: RangeOp): number {
     if (countOnly) return 0;
     const from = this.position(key);
     const to = Math.max(from, this.position(end ?? keyAfter(key)));

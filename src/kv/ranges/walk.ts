@@ -8,7 +8,7 @@ const PAGE_KEYS = 1024;
 /** The first page is small, because most scans that stop early stop near the start. */
 const FIRST_PAGE_KEYS = 256;
 
-export interface Walk extends KeyRange {
+export interface WalkOptions extends KeyRange {
   readonly revision: number;
   readonly reverse: boolean;
   /** Maximum number of keys to visit. */
@@ -18,11 +18,15 @@ export interface Walk extends KeyRange {
 }
 
 /**
- * Calls `look` for each record until it returns false, and returns the number of records visited. Each record
- * is a view, valid only during the callback.
+ * Calls `visit` for each record until it returns false, and returns the number of records visited. Each
+ * record is a view, valid only during the callback.
  * REQUIRES: the range is loaded, and no write happens during the scan.
  */
-export function walkRange(engine: KvEngine, walk: Walk, look: (record: StoredRecord) => boolean): number {
+export function walkRange(
+  engine: KvEngine,
+  walk: WalkOptions,
+  visit: (record: StoredRecord) => boolean,
+): number {
   const { revision, reverse, most, withValues } = walk;
   let { start, end } = walk;
   let seen = 0;
@@ -32,7 +36,7 @@ export function walkRange(engine: KvEngine, walk: Walk, look: (record: StoredRec
     const page = engine.page({ start, end, revision, reverse, limit, maxBytes: PAGE_BYTES, keysOnly });
     for (const record of page.records) {
       seen++;
-      if (!look(record)) return seen;
+      if (!visit(record)) return seen;
     }
     const last = page.records.at(-1);
     if (!page.more || last === undefined) break;

@@ -20,17 +20,17 @@ export interface QueuedBatch {
 export class EventQueue {
   private revisions: QueuedRevision[] = [];
   private head = 0;
-  private held = 0;
+  private queuedBytes = 0;
 
   /** Total size of the queued events. */
   get bytes(): number {
-    return this.held;
+    return this.queuedBytes;
   }
 
   /** REQUIRES: `revision` is above all queued revisions, and `bytes` is `eventBytes(events)`. */
   push(revision: number, events: readonly KvEvent[], bytes: number): void {
     this.revisions.push({ revision, events, bytes });
-    this.held += bytes;
+    this.queuedBytes += bytes;
   }
 
   /**
@@ -52,7 +52,7 @@ export class EventQueue {
       }
       events = joined;
     }
-    this.held -= bytes;
+    this.queuedBytes -= bytes;
     if (this.head === this.revisions.length) this.clear();
     return { revision, events };
   }
@@ -60,7 +60,7 @@ export class EventQueue {
   clear(): void {
     this.revisions = [];
     this.head = 0;
-    this.held = 0;
+    this.queuedBytes = 0;
   }
 }
 

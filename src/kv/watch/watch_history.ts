@@ -47,13 +47,13 @@ export class WatchHistoryCollector {
   private bytes = 0;
   private trimAtBytes: number;
   /** Events above this revision are discarded. */
-  private limit: number;
+  private revisionLimit: number;
   /** The last collected event. The next record may be its previous version. */
-  private open: CollectedEvent | undefined;
+  private pendingEvent: CollectedEvent | undefined;
 
   constructor(options: WatchHistoryOptions) {
     this.options = options;
-    this.limit = options.toRevision;
+    this.revisionLimit = options.toRevision;
     this.trimAtBytes = 2 * options.maxBytes;
   }
 
@@ -67,7 +67,7 @@ export class WatchHistoryCollector {
 
   /** The highest revision to request from the engine. */
   get maxRevision(): number {
-    return this.limit;
+    return this.revisionLimit;
   }
 
   /**
@@ -75,32 +75,32 @@ export class WatchHistoryCollector {
    * the collector copies those it keeps.
    */
   feed(records: readonly StoredRecord[]): void {
-    for (const record of records) this.take(record);
+    for (const record of records) this.addRecord(record);
   }
 
   /** Returns the collected events that fit the budget. Call once, after the last page. */
   finish(): WatchHistory {
     this.trim();
-    return { events: this.events, completeUpTo: this.limit };
+    return { events: this.events, completeUpTo: this.revisionLimit };
   }
 
-  private take(record: StoredRecord): void {
-    const open = this.open;
-    if (open !== undefined) {
-      this.open = undefined;
-      const kept = open.record.modRevision <= this.limit;
-      if (kept && liveRecord(record) !== undefined && equalKeys(open.record.key, record.key)) {
-        open.previous = copyRecord(record);
+  private addRecord(record: StoredRecord): void {
+    const pendingEvent = this.pendingEvent;
+    if (pendingEvent !== undefined) {
+      this.pendingEvent = undefined;
+      const kept = pendingEvent.record.modRevision <= this.revisionLimit;
+      if (kept && liveRecord(record) !== undefined && equalKeys(pendingEvent.record.key, record.key)) {
+        pendingEvent.previous = copyRecord(record);
         this.bytes += recordBytes(record);
       }
     }
     const revision = record.modRevision;
-    if (revision < this.options.fromRevision || revision > this.limit) return;
+    if (revision < this.options.fromRevision || revision > this.revisionLimit) return;
     const type = (record.flags & FLAG_TOMBSTONE) === 0 ? 'put' : 'delete';
     const event: CollectedEvent = { type, record: copyRecord(record), previous: undefined };
     this.events.push(event);
     this.bytes += recordBytes(record);
-    if (this.options.prevKv) this.open = event;
+    if (this.options.prevKv) this.pendingEvent = event;
     if (this.bytes > this.trimAtBytes) this.trim();
   }
 
@@ -123,7 +123,7 @@ export class WatchHistoryCollector {
     this.trimAtBytes = 2 * Math.max(this.options.maxBytes, keptBytes);
     const firstDropped = events[kept];
     if (firstDropped === undefined) return;
-    this.limit = firstDropped.record.modRevision - 1;
+    this.revisionLimit = firstDropped.record.modRevision - 1;
     this.events = events.slice(0, kept);
     this.bytes = keptBytes;
   }

@@ -17,7 +17,7 @@ import { compareKeys } from '../../record.ts';
 import type { KvEvent } from '../model/command.ts';
 import { equalKeys } from '../model/key_order.ts';
 import { EventQueue, eventBytes } from './event_queue.ts';
-import { type Watched, WatcherIndex } from './watcher_index.ts';
+import { type WatchedRange, WatcherIndex } from './watcher_index.ts';
 
 export interface WatcherOptions {
   /** The first watched key, in stored form. */
@@ -71,7 +71,7 @@ export interface WatchHubOptions {
   readonly onLagging?: () => void;
 }
 
-interface Watcher extends Watched {
+interface Watcher extends WatchedRange {
   readonly prevKv: boolean;
   /** The event type to filter out, 'both', or undefined for no filter. */
   readonly leftOut: KvEvent['type'] | 'both' | undefined;
@@ -98,13 +98,13 @@ export class WatchHub {
   private queuedBytes = 0;
   private lastId = 0;
   /** Scratch state for `collect` during `publish`. */
-  private touched: Watcher[] = [];
-  private publishing = 0;
+  private matchedWatchers: Watcher[] = [];
+  private publishingRevision = 0;
   private event: KvEvent | undefined;
   private readonly collect = (watcher: Watcher): void => {
-    if (!watcher.synced || watcher.nextRevision > this.publishing || this.event === undefined) return;
-    if (watcher.leftOut !== undefined && isLeftOut(watcher.leftOut, this.event)) return;
-    if (watcher.matched.length === 0) this.touched.push(watcher);
+    if (!watcher.synced || watcher.nextRevision > this.publishingRevision || this.event === undefined) return;
+    if (watcher.leftOut !== undefined && isFilteredOut(watcher.leftOut, this.event)) return;
+    if (watcher.matched.length === 0) this.matchedWatchers.push(watcher);
     watcher.matched.push(this.event);
   };
 
@@ -134,7 +134,8 @@ export class WatchHub {
     if (end !== undefined && compareKeys(start, end) >= 0) {
       throw new KvError('INVALID_ARGUMENT', 'the watched range is empty');
     }
-    if (fromRevision !== 0 && fromRevision < oldestWatchable) throw compacted(fromRevision, oldestWatchable);
+    if (fromRevision !== 0 && fromRevision < oldestWatchable)
+      throw compactedError(fromRevision, oldestWatchable);
     const watcher: Watcher = {
       id: ++this.lastId,
       start: new Uint8Array(start),
@@ -159,8 +160,8 @@ export class WatchHub {
     this.watchers.set(watcher.id, watcher);
     this.index.add(watcher);
     if (prevKv) this.previousWanted++;
-    this.tellInterest(this.watchers.size === 1 || (prevKv && this.previousWanted === 1));
-    if (!watcher.synced) this.wait(watcher);
+    this.notifyInterest(this.watchers.size === 1 || (prevKv && this.previousWanted === 1));
+    if (!watcher.synced) this.requestCatchUp(watcher);
     return watcher.id;
   }
 
@@ -186,20 +187,21 @@ export class WatchHub {
    * REQUIRES: called once for each revision that has events, in ascending order.
    */
   publish(revision: number, events: readonly KvEvent[]): void {
-    this.publishing = revision;
+    this.publishingRevision = revision;
     for (const event of events) {
       this.event = event;
       this.index.match(event.record.key, this.collect);
     }
     this.event = undefined;
-    const touched = this.touched;
-    if (touched.length === 0) return;
-    this.touched = [];
+    const matchedWatchers = this.matchedWatchers;
+    if (matchedWatchers.length === 0) return;
+    this.matchedWatchers = [];
     // From here on sinks may register, resume or cancel watchers (but not publish).
-    for (const watcher of touched) {
+    for (const watcher of matchedWatchers) {
       const matched = watcher.matched;
       watcher.matched = [];
-      if (!watcher.ended) this.give(watcher, revision, watcher.prevKv ? matched : withoutPrevious(matched));
+      if (!watcher.ended)
+        this.deliverOrQueue(watcher, revision, watcher.prevKv ? matched : withoutPrevious(matched));
     }
   }
 
@@ -209,7 +211,7 @@ export class WatchHub {
     if (watcher === undefined || !watcher.paused) return;
     watcher.paused = false;
     this.drain(watcher);
-    if (!watcher.paused && !watcher.ended && !watcher.synced) this.wait(watcher);
+    if (!watcher.paused && !watcher.ended && !watcher.synced) this.requestCatchUp(watcher);
   }
 
   /**
@@ -235,7 +237,7 @@ export class WatchHub {
    * Marks all watchers as lagging before a snapshot is installed, because its changes are not published.
    * REQUIRES: the store still reports the old revision.
    */
-  lagAll(): void {
+  markAllLagging(): void {
     for (const watcher of this.watchers.values()) {
       if (!watcher.synced) continue;
       watcher.nextRevision = this.syncedFrom(watcher);
@@ -259,7 +261,7 @@ export class WatchHub {
     if (watcher.paused) return 'paused';
     const { revision, oldestWatchable } = this.options.store;
     if (watcher.nextRevision < oldestWatchable) {
-      this.finish(watcher, compacted(watcher.nextRevision, oldestWatchable));
+      this.finish(watcher, compactedError(watcher.nextRevision, oldestWatchable));
       return 'ended';
     }
     const upTo = Math.min(upToRevision, revision);
@@ -268,7 +270,7 @@ export class WatchHub {
     const { leftOut } = watcher;
     const fresh = events.filter((event) => {
       const { modRevision } = event.record;
-      return modRevision >= from && modRevision <= upTo && !isLeftOut(leftOut, event);
+      return modRevision >= from && modRevision <= upTo && !isFilteredOut(leftOut, event);
     });
     watcher.nextRevision = upTo + 1;
     if (upTo === revision) {
@@ -301,7 +303,7 @@ export class WatchHub {
     const { oldestWatchable } = this.options.store;
     for (const watcher of this.watchers.values()) {
       if (watcher.synced || watcher.nextRevision >= oldestWatchable) continue;
-      this.finish(watcher, compacted(watcher.nextRevision, oldestWatchable));
+      this.finish(watcher, compactedError(watcher.nextRevision, oldestWatchable));
     }
   }
 
@@ -321,7 +323,7 @@ export class WatchHub {
     return Math.max(watcher.nextRevision, this.options.store.revision + 1);
   }
 
-  private give(watcher: Watcher, revision: number, events: readonly KvEvent[]): void {
+  private deliverOrQueue(watcher: Watcher, revision: number, events: readonly KvEvent[]): void {
     if (!watcher.paused) {
       watcher.nextRevision = revision + 1;
       this.deliver(watcher, revision, events);
@@ -356,7 +358,7 @@ export class WatchHub {
     this.waiting.delete(watcher);
   }
 
-  private wait(watcher: Watcher): void {
+  private requestCatchUp(watcher: Watcher): void {
     this.waiting.add(watcher);
     this.options.onLagging?.();
   }
@@ -375,10 +377,10 @@ export class WatchHub {
     this.queuedBytes -= watcher.queue.bytes;
     watcher.queue.clear();
     if (watcher.prevKv) this.previousWanted--;
-    this.tellInterest(this.watchers.size === 0 || (watcher.prevKv && this.previousWanted === 0));
+    this.notifyInterest(this.watchers.size === 0 || (watcher.prevKv && this.previousWanted === 0));
   }
 
-  private tellInterest(changed: boolean): void {
+  private notifyInterest(changed: boolean): void {
     if (changed) this.options.onInterest?.(this.watchers.size > 0, this.previousWanted > 0);
   }
 }
@@ -387,12 +389,12 @@ export class WatchHub {
 const DRAIN_BYTES = 256 * 1024;
 
 /** `details.compactRevision` is the newest revision that can't be watched. */
-function compacted(revision: number, oldestWatchable: number): KvError {
+function compactedError(revision: number, oldestWatchable: number): KvError {
   const message = `revision ${revision} is compacted; the oldest that can be watched is ${oldestWatchable}`;
   return new KvError('COMPACTED', message, { details: { compactRevision: oldestWatchable - 1 } });
 }
 
-function isLeftOut(leftOut: Watcher['leftOut'], { type }: KvEvent): boolean {
+function isFilteredOut(leftOut: Watcher['leftOut'], { type }: KvEvent): boolean {
   return leftOut === type || leftOut === 'both';
 }
 

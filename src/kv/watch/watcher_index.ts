@@ -12,7 +12,7 @@
 import { compareKeys } from '../../record.ts';
 import { equalKeys, hashKey } from '../model/key_order.ts';
 
-export interface Watched {
+export interface WatchedRange {
   /** A unique safe integer. */
   readonly id: number;
   readonly start: Uint8Array;
@@ -30,7 +30,7 @@ interface TreapNode<T> {
   greatestEnd: Uint8Array;
 }
 
-export class WatcherIndex<T extends Watched> {
+export class WatcherIndex<T extends WatchedRange> {
   private readonly exact = new Map<number, T[]>();
   private root: TreapNode<T> | undefined;
   private count = 0;
@@ -78,33 +78,33 @@ export class WatcherIndex<T extends Watched> {
         for (const watched of bucket) if (equalKeys(watched.start, key)) visit(watched);
       }
     }
-    if (this.root !== undefined) stab(this.root, key, visit);
+    if (this.root !== undefined) visitContaining(this.root, key, visit);
   }
 
   /** Whether any watcher covers the key. */
   has(key: Uint8Array): boolean {
     const bucket = this.exact.size > 0 ? this.exact.get(hashKey(key)) : undefined;
     if (bucket?.some((watched) => equalKeys(watched.start, key))) return true;
-    return this.root !== undefined && stabbed(this.root, key);
+    return this.root !== undefined && anyContains(this.root, key);
   }
 }
 
-function stabbed<T>(node: TreapNode<T>, key: Uint8Array): boolean {
+function anyContains<T>(node: TreapNode<T>, key: Uint8Array): boolean {
   if (compareKeys(key, node.greatestEnd) >= 0) return false;
-  if (node.left !== undefined && stabbed(node.left, key)) return true;
+  if (node.left !== undefined && anyContains(node.left, key)) return true;
   if (compareKeys(node.start, key) > 0) return false;
-  return compareKeys(key, node.end) < 0 || (node.right !== undefined && stabbed(node.right, key));
+  return compareKeys(key, node.end) < 0 || (node.right !== undefined && anyContains(node.right, key));
 }
 
-function stab<T>(node: TreapNode<T>, key: Uint8Array, visit: (watched: T) => void): void {
+function visitContaining<T>(node: TreapNode<T>, key: Uint8Array, visit: (watched: T) => void): void {
   if (compareKeys(key, node.greatestEnd) >= 0) return;
-  if (node.left !== undefined) stab(node.left, key, visit);
+  if (node.left !== undefined) visitContaining(node.left, key, visit);
   if (compareKeys(node.start, key) > 0) return;
   if (compareKeys(key, node.end) < 0) visit(node.watched);
-  if (node.right !== undefined) stab(node.right, key, visit);
+  if (node.right !== undefined) visitContaining(node.right, key, visit);
 }
 
-function newNode<T extends Watched>(watched: T, end: Uint8Array): TreapNode<T> {
+function newNode<T extends WatchedRange>(watched: T, end: Uint8Array): TreapNode<T> {
   const start = watched.start;
   const priority = mix(watched.id);
   return { watched, start, end, priority, left: undefined, right: undefined, greatestEnd: end };
@@ -118,48 +118,48 @@ function mix(id: number): number {
   return (bits ^ (bits >>> 16)) >>> 0;
 }
 
-function before(start: Uint8Array, id: number, node: TreapNode<Watched>): boolean {
+function sortsBefore(start: Uint8Array, id: number, node: TreapNode<WatchedRange>): boolean {
   const order = compareKeys(start, node.start);
   return order !== 0 ? order < 0 : id < node.watched.id;
 }
 
-function insert<T extends Watched>(root: TreapNode<T> | undefined, node: TreapNode<T>): TreapNode<T> {
+function insert<T extends WatchedRange>(root: TreapNode<T> | undefined, node: TreapNode<T>): TreapNode<T> {
   if (root === undefined) return node;
   if (node.priority > root.priority) {
     [node.left, node.right] = split(root, node.start, node.watched.id);
-    return updated(node);
+    return updateGreatestEnd(node);
   }
-  if (before(node.start, node.watched.id, root)) root.left = insert(root.left, node);
+  if (sortsBefore(node.start, node.watched.id, root)) root.left = insert(root.left, node);
   else root.right = insert(root.right, node);
-  return updated(root);
+  return updateGreatestEnd(root);
 }
 
 /** Splits a treap into the nodes before (start, id) and the rest. */
-function split<T extends Watched>(
+function split<T extends WatchedRange>(
   root: TreapNode<T> | undefined,
   start: Uint8Array,
   id: number,
 ): [TreapNode<T> | undefined, TreapNode<T> | undefined] {
   if (root === undefined) return [undefined, undefined];
-  if (before(start, id, root)) {
+  if (sortsBefore(start, id, root)) {
     const [left, right] = split(root.left, start, id);
     root.left = right;
-    return [left, updated(root)];
+    return [left, updateGreatestEnd(root)];
   }
   const [left, right] = split(root.right, start, id);
   root.right = left;
-  return [updated(root), right];
+  return [updateGreatestEnd(root), right];
 }
 
-function remove<T extends Watched>(
+function remove<T extends WatchedRange>(
   root: TreapNode<T> | undefined,
-  watched: Watched,
+  watched: WatchedRange,
 ): TreapNode<T> | undefined {
   if (root === undefined) return undefined;
   if (root.watched.id === watched.id) return join(root.left, root.right);
-  if (before(watched.start, watched.id, root)) root.left = remove(root.left, watched);
+  if (sortsBefore(watched.start, watched.id, root)) root.left = remove(root.left, watched);
   else root.right = remove(root.right, watched);
-  return updated(root);
+  return updateGreatestEnd(root);
 }
 
 /** REQUIRES: every node of `left` sorts before every node of `right`. */
@@ -168,13 +168,13 @@ function join<T>(left: TreapNode<T> | undefined, right: TreapNode<T> | undefined
   if (right === undefined) return left;
   if (left.priority > right.priority) {
     left.right = join(left.right, right);
-    return updated(left);
+    return updateGreatestEnd(left);
   }
   right.left = join(left, right.left);
-  return updated(right);
+  return updateGreatestEnd(right);
 }
 
-function updated<T>(node: TreapNode<T>): TreapNode<T> {
+function updateGreatestEnd<T>(node: TreapNode<T>): TreapNode<T> {
   let greatest = node.end;
   if (node.left !== undefined && compareKeys(node.left.greatestEnd, greatest) > 0) {
     greatest = node.left.greatestEnd;

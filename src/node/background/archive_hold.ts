@@ -13,7 +13,7 @@ import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 /** An archiver that restarts within this time, even on another machine, resumes without a gap. */
 export const HOLD_MS = 15 * 60_000;
 const MAX_READERS = 16;
-const MARK = 'log.archived';
+const MARKER_FILE = 'log.archived';
 
 export interface ArchiveHoldOptions {
   readonly disk: Disk;
@@ -22,7 +22,7 @@ export interface ArchiveHoldOptions {
   readonly clock: Clock;
   readonly maxBytes: number;
   readonly logBytes: () => number;
-  readonly warn: (message: string, facts: Record<string, unknown>) => void;
+  readonly warn: (message: string, fields: Record<string, unknown>) => void;
 }
 
 interface Reader {
@@ -44,7 +44,7 @@ export class ArchiveHold {
   }
 
   /** Records that a backup has archived all entries through index `archived`. */
-  note(reader: string, archived: number): void {
+  recordProgress(reader: string, archived: number): void {
     const untilMs = this.#options.clock.monotonicMs() + HOLD_MS;
     // Reinsert to keep the map in least-recently-seen order.
     this.#readers.delete(reader);
@@ -57,7 +57,7 @@ export class ArchiveHold {
    * Returns the index after which entries must be retained, or undefined if no hold applies. Called about
    * once a second.
    */
-  neededAfter(): number | undefined {
+  retainAfterIndex(): number | undefined {
     const { clock, maxBytes, logBytes, warn } = this.#options;
     const nowMs = clock.monotonicMs();
     for (const [name, { untilMs }] of this.#readers) if (untilMs <= nowMs) this.#readers.delete(name);
@@ -77,7 +77,7 @@ export class ArchiveHold {
     const isWanted = this.#readers.size > 0;
     if (this.#isBusy || this.#isMarked === isWanted) return;
     this.#isBusy = true;
-    this.#look(isWanted, nowMs).then(
+    this.#syncMarkerFile(isWanted, nowMs).then(
       () => {
         this.#isBusy = false;
       },
@@ -91,9 +91,9 @@ export class ArchiveHold {
     );
   }
 
-  async #look(isWanted: boolean, nowMs: number): Promise<void> {
+  async #syncMarkerFile(isWanted: boolean, nowMs: number): Promise<void> {
     const { disk, path } = this.#options;
-    const file = `${path}/${MARK}`;
+    const file = `${path}/${MARKER_FILE}`;
     if (this.#isMarked === undefined) {
       this.#isMarked = await disk.exists(file);
       if (this.#isMarked && !isWanted)

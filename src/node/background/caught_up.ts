@@ -2,11 +2,11 @@
 import type { RaftStatus } from '../../raft/types.ts';
 
 /** The same lag that Raft allows when promoting a learner (raft/membership.ts). */
-const BEHIND_ENTRIES = 1_024;
+const MAX_LAG_ENTRIES = 1_024;
 
 export function isCaughtUp(
   { lastIndex }: Pick<RaftStatus, 'lastIndex'>,
   { match, state }: RaftStatus['progress'][number],
 ): boolean {
-  return state === 'replicate' && lastIndex - match <= BEHIND_ENTRIES;
+  return state === 'replicate' && lastIndex - match <= MAX_LAG_ENTRIES;
 }

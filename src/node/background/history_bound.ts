@@ -10,20 +10,24 @@ import type { Engine } from '../../storage/engine/engine_port.ts';
 
 const DEFAULT_BYTES = 128 * 1024 * 1024;
 /** History may use at most the free space divided by this. */
-const ROOM_SHARE = 3;
+const FREE_SPACE_DIVISOR = 3;
 
 /**
  * Returns the oldest revision that fits within the history size limit, or 0 if all revisions fit.
  * @param spareBytes bytes that can be written before disk space is low
  */
-export function lowestInRoom(engine: Engine, rules: CompactionRules, spareBytes: number): number {
+export function oldestRevisionWithinLimit(
+  engine: Engine,
+  rules: CompactionRules,
+  spareBytes: number,
+): number {
   const { history } = engine;
   const keptBytes = history.keptBytes;
-  const roomBytes = spareBytes / ROOM_SHARE;
+  const diskLimitBytes = spareBytes / FREE_SPACE_DIVISOR;
   // Fast path: most stores are far below every limit.
-  if (keptBytes <= Math.min(rules.historyBytes ?? DEFAULT_BYTES, roomBytes)) return 0;
-  const mostBytes = rules.historyBytes ?? Math.max(DEFAULT_BYTES, liveBytes(engine, keptBytes));
-  return history.lowestWithin(Math.min(mostBytes, roomBytes));
+  if (keptBytes <= Math.min(rules.historyBytes ?? DEFAULT_BYTES, diskLimitBytes)) return 0;
+  const limitBytes = rules.historyBytes ?? Math.max(DEFAULT_BYTES, liveBytes(engine, keptBytes));
+  return history.compactRevisionFor(Math.min(limitBytes, diskLimitBytes));
 }
 
 function liveBytes(engine: Engine, historyBytes: number): number {

@@ -23,7 +23,7 @@ const MAX_FOLLOWER_LOG_BYTES = 1024 * 1024 * 1024;
 const RECLAIMED_MEMTABLES = 2;
 
 /** The subset of the log interface that housekeeping uses. */
-export interface CuttableLog {
+export interface TruncatableLog {
   firstIndex(): number;
   sizeBytes(): number;
   cut(index: number): Promise<void> | undefined | void;
@@ -31,11 +31,11 @@ export interface CuttableLog {
 
 export interface HousekeepingOptions {
   readonly engine: Engine;
-  readonly log: CuttableLog;
+  readonly log: TruncatableLog;
   readonly applier: Applier;
   readonly config: StorageConfig;
   /** Whether the disk is full and the node is using its disk reserve to free space (disk_reserve.ts). */
-  readonly isShortOfRoom?: () => boolean;
+  readonly isLowOnSpace?: () => boolean;
   /** Returns the lowest match index among active followers, or undefined if none depends on this log. */
   readonly followersNeedAfter: () => number | undefined;
   /**
@@ -95,22 +95,22 @@ export class Housekeeping {
       this.#durableBytes = bytes;
     }
     // Deletes and new compact revisions free no space until they are flushed.
-    const isUrgent = this.#options.isShortOfRoom?.() === true && applier.appliedIndex > durableIndex;
+    const isUrgent = this.#options.isLowOnSpace?.() === true && applier.appliedIndex > durableIndex;
     const isDue = bytes - this.#durableBytes > config.checkpointLogBytes;
     if (isUrgent || isDue || engine.history.unflushedBytes > RECLAIMED_MEMTABLES * config.memtableSizeBytes)
       await engine.checkpoint(applier.appliedIndex, applier.appliedTerm, applier.capture);
-    await this.#cut();
+    await this.#truncateLog();
   }
 
-  async #cut(): Promise<void> {
+  async #truncateLog(): Promise<void> {
     const { engine, log, config, followersNeedAfter } = this.#options;
-    const isShort = this.#options.isShortOfRoom?.() === true;
+    const lowOnSpace = this.#options.isLowOnSpace?.() === true;
     const durable = engine.durable?.index ?? 0;
     let index = Math.min(durable, this.#retainedFrom());
     const needed = followersNeedAfter();
-    const mostBytes = isShort ? 2 * config.segmentSizeBytes : MAX_FOLLOWER_LOG_BYTES;
-    if (needed !== undefined && log.sizeBytes() < mostBytes) index = Math.min(index, needed);
-    if (!isShort) index = Math.min(index, this.#options.archivedUpTo?.() ?? index);
+    const maxLogBytes = lowOnSpace ? 2 * config.segmentSizeBytes : MAX_FOLLOWER_LOG_BYTES;
+    if (needed !== undefined && log.sizeBytes() < maxLogBytes) index = Math.min(index, needed);
+    if (!lowOnSpace) index = Math.min(index, this.#options.archivedUpTo?.() ?? index);
     if (index < log.firstIndex()) return;
     const applied = engine.durable;
     if (applied !== undefined) await this.#options.beforeCut?.(index, applied);
@@ -119,9 +119,9 @@ export class Housekeeping {
 
   /** Returns the newest index with at least `logRetainBytes` applied after it. */
   #retainedFrom(): number {
-    const { applier, config, isShortOfRoom } = this.#options;
-    const isAlone = applier.appliedConfiguration.members.length <= 1;
-    if (isAlone || isShortOfRoom?.() === true) {
+    const { applier, config, isLowOnSpace } = this.#options;
+    const isSingleNode = applier.appliedConfiguration.members.length <= 1;
+    if (isSingleNode || isLowOnSpace?.() === true) {
       this.#samples.splice(0, this.#samples.length - 1);
       return applier.appliedIndex;
     }
@@ -140,7 +140,7 @@ export class Housekeeping {
 const MAX_SILENT_ROUNDS = 5;
 
 /** Tracks which log entries followers still need. */
-export class FollowerNeeds {
+export class FollowerRetention {
   readonly #silentRounds = new Map<NodeId, number>();
 
   /**
@@ -158,8 +158,8 @@ export class FollowerNeeds {
       const silent = peer.recentlyActive ? 0 : (this.#silentRounds.get(peer.id) ?? 0) + 1;
       this.#silentRounds.set(peer.id, silent);
       if (silent > MAX_SILENT_ROUNDS) continue;
-      const has = peer.state === 'snapshot' ? Math.max(peer.match, snapshotIndex) : peer.match;
-      if (lowest === undefined || has < lowest) lowest = has;
+      const matchIndex = peer.state === 'snapshot' ? Math.max(peer.match, snapshotIndex) : peer.match;
+      if (lowest === undefined || matchIndex < lowest) lowest = matchIndex;
     }
     return lowest;
   }

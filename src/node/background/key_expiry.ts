@@ -6,7 +6,7 @@
  * - Keys that apply skips, because they were rewritten or the clock went backwards, are rechecked in the next
  *   round.
  */
-import { isDamage } from '../../errors.ts';
+import { isCorruptionError } from '../../errors.ts';
 import { dueKeysRange, parseExpiryRow } from '../../kv/expiry.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
@@ -26,7 +26,7 @@ export interface KeyExpiryOptions {
    * Whether this is a single node. Without a peer to repair from, it must not log commands on unreadable
    * keys.
    */
-  readonly alone: () => boolean;
+  readonly isSingleNode: () => boolean;
   readonly propose: (command: Uint8Array) => Promise<CommandResult>;
   readonly warn: (message: string, error: unknown) => void;
 }
@@ -52,7 +52,7 @@ export class KeyExpiry {
   }
 
   /** Like `run`, but covers every key that has expired by the time of this call. */
-  async settle(): Promise<void> {
+  async expireAllDue(): Promise<void> {
     // A running round may have started before some of those keys expired.
     await this.#round;
     await this.run();
@@ -62,11 +62,11 @@ export class KeyExpiry {
     // The CORRUPT alarm would reject every expire command.
     if (this.#options.stateMachine.alarms.has('corrupt')) return;
     const nowMs = this.#options.storeClock.nowMs();
-    for (let more = true; more; ) more = await this.#expireSome(nowMs);
+    for (let more = true; more; ) more = await this.#expireBatch(nowMs);
   }
 
   /** Returns the readable keys. Corrupt keys stay in the store and may be retried after a restart. */
-  async #readable(keys: readonly Uint8Array[]): Promise<Uint8Array[]> {
+  async #readableKeys(keys: readonly Uint8Array[]): Promise<Uint8Array[]> {
     const { engine, stateMachine, warn } = this.#options;
     const readable: Uint8Array[] = [];
     for (const key of keys) {
@@ -74,7 +74,7 @@ export class KeyExpiry {
         await checkReadable(engine, { keys: [key], ranges: [] }, stateMachine.revision);
         readable.push(key);
       } catch (error) {
-        if (!isDamage(error)) throw error;
+        if (!isCorruptionError(error)) throw error;
         warn('a key whose time has come is damaged, and stays', error);
       }
     }
@@ -82,10 +82,10 @@ export class KeyExpiry {
   }
 
   /** Deletes one batch of keys that have expired by `nowMs`. Returns true if there may be more. */
-  async #expireSome(nowMs: number): Promise<boolean> {
-    const { engine, stateMachine, propose, alone } = this.#options;
+  async #expireBatch(nowMs: number): Promise<boolean> {
+    const { engine, stateMachine, propose, isSingleNode } = this.#options;
     // Future writes expire after the store's current time, so no new expiry can precede this.
-    const settledMs = Math.min(nowMs, stateMachine.timeMs);
+    const watermarkMs = Math.min(nowMs, stateMachine.timeMs);
     const page = await engine.scan({
       start: dueKeysRange(this.#expiredBeforeMs).end ?? dueKeysRange(0).start,
       end: dueKeysRange(nowMs).end,
@@ -96,14 +96,14 @@ export class KeyExpiry {
       keysOnly: true,
     });
     const due = page.records.flatMap((record) => parseExpiryRow(record.key)?.key ?? []);
-    const keys = alone() ? await this.#readable(due) : due;
+    const keys = isSingleNode() ? await this.#readableKeys(due) : due;
     if (keys.length > 0) {
       const { type } = await propose(encodeCommand({ type: 'expire', keys }));
       // An alarm was raised meanwhile. The keys are retried after it is cleared.
       if (type === 'failed') return false;
     }
     if (page.more) return keys.length > 0 && stateMachine.timeMs >= nowMs;
-    this.#expiredBeforeMs = Math.max(this.#expiredBeforeMs, settledMs);
+    this.#expiredBeforeMs = Math.max(this.#expiredBeforeMs, watermarkMs);
     return false;
   }
 }

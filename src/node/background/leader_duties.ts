@@ -8,10 +8,10 @@
  * Invariants:
  * - At most one compact command is in flight.
  * - A revision pinned by a local scan or watch (pinned_revisions.ts) is not compacted, unless the disk has
- *   been full for `PATIENCE_MS`. Readers must not block recovery from a full disk.
+ *   been full for `PIN_GRACE_MS`. Readers must not block recovery from a full disk.
  */
 
-import { type CompactionRules, compactTarget, keepsAll } from '../../kv/compaction.ts';
+import { type CompactionRules, compactTarget, keepsAllHistory } from '../../kv/compaction.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Clock } from '../../ports.ts';
@@ -19,11 +19,11 @@ import type { Engine } from '../../storage/engine/engine_port.ts';
 import { asCluster } from '../../wire/commands/as_user.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import type { StoreClock } from '../replication/store_clock.ts';
-import { lowestInRoom } from './history_bound.ts';
+import { oldestRevisionWithinLimit } from './history_bound.ts';
 import { KeyExpiry } from './key_expiry.ts';
 import { LeaseExpiry } from './lease_expiry.ts';
 
-const PATIENCE_MS = 5_000;
+const PIN_GRACE_MS = 5_000;
 
 export interface LeaderDutiesOptions {
   readonly engine: Engine;
@@ -39,10 +39,10 @@ export interface LeaderDutiesOptions {
    * Whether this is a single node. Without a peer to repair from, it must not log commands on unreadable
    * keys.
    */
-  readonly alone: () => boolean;
+  readonly isSingleNode: () => boolean;
   readonly history: CompactionRules;
   /** Whether the disk is full. History is then dropped to keep the store writable. */
-  readonly isShortOfRoom: () => boolean;
+  readonly isLowOnSpace: () => boolean;
   /** Returns the bytes that can be written before disk space is low. */
   readonly spareBytes?: () => number;
   /** Returns the lowest revision pinned by a reader, or Infinity if there is none. */
@@ -56,7 +56,7 @@ export class LeaderDuties {
   readonly #keys: KeyExpiry;
   readonly #leases: LeaseExpiry;
   #compacting = false;
-  #shortSinceMs: number | undefined;
+  #lowSpaceSinceMs: number | undefined;
   constructor(options: LeaderDutiesOptions) {
     this.#options = options;
     this.#keys = new KeyExpiry(options);
@@ -89,7 +89,7 @@ export class LeaderDuties {
 
   /** Resolves once all expired keys that can be deleted are deleted. */
   expireKeys(): Promise<void> {
-    return this.#keys.settle();
+    return this.#keys.expireAllDue();
   }
 
   /**
@@ -97,12 +97,12 @@ export class LeaderDuties {
    * REQUIRES: this node is leader in `term`.
    */
   async expireAll(term: number): Promise<void> {
-    await Promise.all([this.#keys.settle(), this.#leases.run(term)]);
+    await Promise.all([this.#keys.expireAllDue(), this.#leases.run(term)]);
   }
 
   #compactTarget(): number {
-    const { engine, stateMachine, clock, storeClock, history, isShortOfRoom, lowestPin } = this.#options;
-    if (keepsAll(history)) return 0;
+    const { engine, stateMachine, clock, storeClock, history, isLowOnSpace, lowestPin } = this.#options;
+    if (keepsAllHistory(history)) return 0;
     if (!engine.history.begun) {
       const { sizeBytes, recordCount, liveBytes = sizeBytes } = engine.stats().tree;
       const { compactRevision, revision } = stateMachine;
@@ -114,17 +114,18 @@ export class LeaderDuties {
       );
     }
     // Deletes free no space until their history is compacted.
-    const isShort = isShortOfRoom();
-    this.#shortSinceMs = isShort ? (this.#shortSinceMs ?? clock.monotonicMs()) : undefined;
-    const isPatient = clock.monotonicMs() - (this.#shortSinceMs ?? Number.POSITIVE_INFINITY) < PATIENCE_MS;
+    const lowOnSpace = isLowOnSpace();
+    this.#lowSpaceSinceMs = lowOnSpace ? (this.#lowSpaceSinceMs ?? clock.monotonicMs()) : undefined;
+    const honorsPins =
+      clock.monotonicMs() - (this.#lowSpaceSinceMs ?? Number.POSITIVE_INFINITY) < PIN_GRACE_MS;
     const spareBytes = this.#options.spareBytes?.() ?? Number.POSITIVE_INFINITY;
     return compactTarget(
       stateMachine,
       history,
       storeClock.nowMs(),
-      isShort,
-      isPatient ? lowestPin() : Number.POSITIVE_INFINITY,
-      lowestInRoom(engine, history, spareBytes),
+      lowOnSpace,
+      honorsPins ? lowestPin() : Number.POSITIVE_INFINITY,
+      oldestRevisionWithinLimit(engine, history, spareBytes),
     );
   }
 }

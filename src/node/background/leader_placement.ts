@@ -4,7 +4,7 @@
  * Invariants:
  * - The target is healthy (not low on disk or under repair), has caught up on replication and apply, and has
  *   a minimum uptime.
- * - This node first leads for `SETTLE_MS`, which limits how often leadership moves.
+ * - This node first leads for `MIN_TENURE_MS`, which limits how often leadership moves.
  * - The delay doubles after each failed attempt, because writes stall during a transfer.
  */
 import type { Clock } from '../../ports.ts';
@@ -15,11 +15,11 @@ import { isCaughtUp } from './caught_up.ts';
 import type { MemberSilence } from './member_silence.ts';
 import type { MemberStatuses } from './member_statuses.ts';
 
-const SETTLE_MS = 30_000;
-const MAX_WAIT_MS = 16 * SETTLE_MS;
+const MIN_TENURE_MS = 30_000;
+const MAX_WAIT_MS = 16 * MIN_TENURE_MS;
 /** Minimum uptime of a transfer target. A node that just restarted may fail again. */
-const RUNS_MS = 30_000;
-const UNAPPLIED_ENTRIES = 1_024;
+const MIN_UPTIME_MS = 30_000;
+const MAX_UNAPPLIED_ENTRIES = 1_024;
 
 export interface LeaderPlacementOptions {
   readonly raft: RaftCore;
@@ -29,14 +29,14 @@ export interface LeaderPlacementOptions {
   readonly statuses: MemberStatuses;
   /** Wakes the ready loop to send the leadership transfer messages. */
   readonly schedule: () => void;
-  readonly info: (message: string, facts: Record<string, unknown>) => void;
+  readonly info: (message: string, fields: Record<string, unknown>) => void;
 }
 
 export class LeaderPlacement {
   readonly #options: LeaderPlacementOptions;
   #term = 0;
-  #waitMs = SETTLE_MS;
-  #triedMs = 0;
+  #waitMs = MIN_TENURE_MS;
+  #lastAttemptMs = 0;
 
   constructor(options: LeaderPlacementOptions) {
     this.#options = options;
@@ -48,18 +48,18 @@ export class LeaderPlacement {
     const nowMs = clock.monotonicMs();
     if (raft.term !== this.#term) {
       this.#term = raft.term;
-      this.#waitMs = SETTLE_MS;
-      this.#triedMs = nowMs;
+      this.#waitMs = MIN_TENURE_MS;
+      this.#lastAttemptMs = nowMs;
     }
-    if (silence.ledMs < SETTLE_MS || nowMs - this.#triedMs < this.#waitMs) return;
+    if (silence.tenureMs < MIN_TENURE_MS || nowMs - this.#lastAttemptMs < this.#waitMs) return;
     const status = raft.status();
     // Wait for the joint membership change to finish.
     if (status.configuration.votersOutgoing.length > 0) return;
     const next = this.#candidates(status)
-      .filter((one) => priorityOf(one) > priority && one.uptimeMs >= RUNS_MS)
+      .filter((one) => priorityOf(one) > priority && one.uptimeMs >= MIN_UPTIME_MS)
       .toSorted((a, b) => priorityOf(b) - priorityOf(a) || b.commitIndex - a.commitIndex)[0];
     if (next === undefined || !raft.transferLeadership(next.id)) return;
-    this.#triedMs = nowMs;
+    this.#lastAttemptMs = nowMs;
     this.#waitMs = Math.min(2 * this.#waitMs, MAX_WAIT_MS);
     const priorities = { priority, itsPriority: priorityOf(next) };
     info('handing leadership over to a node of higher priority', { node: next.id, ...priorities });
@@ -83,7 +83,7 @@ export class LeaderPlacement {
         status.configuration.voters.includes(id) &&
         caughtUp.some((peer) => peer.id === id) &&
         health === 'ok' &&
-        commitIndex - appliedIndex <= UNAPPLIED_ENTRIES,
+        commitIndex - appliedIndex <= MAX_UNAPPLIED_ENTRIES,
     );
   }
 }

@@ -9,7 +9,7 @@
  * - Only one round of proposals is in flight.
  * - Each lease's keys are deleted at a separate revision, unless they were attached during the proposal.
  */
-import { isDamage } from '../../errors.ts';
+import { isCorruptionError } from '../../errors.ts';
 import type { Lease } from '../../kv/lease_table.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
@@ -34,7 +34,7 @@ export interface LeaseExpiryOptions {
    * Whether this is a single node. Without a peer to repair from, it must not log commands on unreadable
    * keys.
    */
-  readonly alone: () => boolean;
+  readonly isSingleNode: () => boolean;
   readonly propose: (command: Uint8Array) => Promise<CommandResult>;
   readonly warn: (message: string, error: unknown) => void;
 }
@@ -43,7 +43,7 @@ export class LeaseExpiry {
   readonly #options: LeaseExpiryOptions;
   #round: Promise<void> | undefined;
   #term = 0;
-  #leadsSinceMs = 0;
+  #leaderSinceMs = 0;
   /** Leases that are skipped because they have unreadable keys. */
   readonly #damaged = new Set<bigint>();
 
@@ -57,9 +57,9 @@ export class LeaseExpiry {
     const nowMs = clock.monotonicMs();
     if (term !== this.#term) {
       this.#term = term;
-      this.#leadsSinceMs = nowMs;
+      this.#leaderSinceMs = nowMs;
     }
-    if (this.#round === undefined && nowMs - this.#leadsSinceMs < graceMs) return Promise.resolve();
+    if (this.#round === undefined && nowMs - this.#leaderSinceMs < graceMs) return Promise.resolve();
     this.#round ??= this.#expire()
       .catch((error: unknown) => warn('leases could not be ended; trying again', error))
       .finally(() => {
@@ -73,40 +73,40 @@ export class LeaseExpiry {
     const nowMs = storeClock.nowMs();
     for (;;) {
       const due = stateMachine.leases.due(nowMs, MAX_LEASES_PER_ROUND + this.#damaged.size);
-      const ending = await this.#ending(due);
-      if (ending.length === 0) return;
+      const batch = await this.#selectBatch(due);
+      if (batch.length === 0) return;
       await Promise.all(
-        commandsOf(ending).map((leases) => propose(encodeCommand({ type: 'leaseExpire', leases }))),
+        commandsOf(batch).map((leases) => propose(encodeCommand({ type: 'leaseExpire', leases }))),
       );
       // Apply skipped some expired leases. Leave them for the next round.
-      if (ending.some((lease) => stateMachine.leases.get(lease.id) === lease && lease.expiresAtMs <= nowMs))
+      if (batch.some((lease) => stateMachine.leases.get(lease.id) === lease && lease.expiresAtMs <= nowMs))
         return;
     }
   }
 
-  async #ending(due: readonly Lease[]): Promise<Lease[]> {
-    const ending: Lease[] = [];
+  async #selectBatch(due: readonly Lease[]): Promise<Lease[]> {
+    const batch: Lease[] = [];
     let keys = 0;
     for (const lease of due) {
       if (keys >= MAX_KEYS_PER_ROUND) break;
       if (!(await this.#readable(lease))) continue;
-      ending.push(lease);
+      batch.push(lease);
       keys += lease.keys;
     }
-    return ending;
+    return batch;
   }
 
   /** Whether a lease's keys are readable. A corrupt lease is not rechecked until the next restart. */
   async #readable(lease: Lease): Promise<boolean> {
-    const { engine, stateMachine, alone, warn } = this.#options;
-    if (lease.keys === 0 || !alone()) return true;
+    const { engine, stateMachine, isSingleNode, warn } = this.#options;
+    if (lease.keys === 0 || !isSingleNode()) return true;
     if (this.#damaged.has(lease.id)) return false;
     try {
       const request = stateMachine.reads({ type: 'leaseExpire', leases: [lease.id] });
       await checkReadable(engine, request, stateMachine.revision);
       return true;
     } catch (error) {
-      if (!isDamage(error)) throw error;
+      if (!isCorruptionError(error)) throw error;
       this.#damaged.add(lease.id);
       warn('a lease whose time has come has a damaged key, and stays', error);
       return false;
@@ -115,13 +115,13 @@ export class LeaseExpiry {
 }
 
 /** Groups lease IDs into commands: one per lease with keys, and one for all leases without keys. */
-function commandsOf(ending: readonly Lease[]): bigint[][] {
+function commandsOf(batch: readonly Lease[]): bigint[][] {
   const commands: bigint[][] = [];
-  const bare: bigint[] = [];
-  for (const { id, keys } of ending) {
-    if (keys === 0) bare.push(id);
+  const keyless: bigint[] = [];
+  for (const { id, keys } of batch) {
+    if (keys === 0) keyless.push(id);
     else commands.push([id]);
   }
-  if (bare.length > 0) commands.push(bare);
+  if (keyless.length > 0) commands.push(keyless);
   return commands;
 }

@@ -1,8 +1,8 @@
 /**
  * The leader's maintenance tasks: raising and clearing the NOSPACE alarm, periodic hash comparison between
- * nodes, quota counting (quota_count.ts) and member management.
+ * nodes, quota counting (quota_counter.ts) and member management.
  *
- * NOSPACE is active while no majority of voters has free space (cluster_room.ts). A single full node reports
+ * NOSPACE is active while no majority of voters has free space (cluster_space.ts). A single full node reports
  * that only in its health status, because the others can continue without it.
  *
  * Invariants:
@@ -14,13 +14,13 @@ import type { Alarm, AlarmCommand } from '../../kv/model/maintenance_command.ts'
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Clock } from '../../ports.ts';
 import type { ClusterHash } from '../../wire/messages/maintenance_messages.ts';
-import type { ClusterRoom } from './cluster_room.ts';
+import type { ClusterSpace } from './cluster_space.ts';
 
 export interface MaintenanceDutiesOptions {
   readonly nodeId: number;
   readonly stateMachine: StateMachine;
   readonly clock: Clock;
-  readonly room: ClusterRoom;
+  readonly room: ClusterSpace;
   readonly changeAlarm: (action: AlarmCommand['action'], alarm: Alarm) => Promise<unknown>;
   /** Interval between hash comparisons. 0 disables them. */
   readonly hashIntervalMs: number;
@@ -29,59 +29,59 @@ export interface MaintenanceDutiesOptions {
   readonly countQuotas: () => void;
   /** Replaces dead members and handles leader placement (member_duties.ts). */
   readonly members: { run(): void };
-  readonly warn: (message: string, facts: Record<string, unknown>) => void;
+  readonly warn: (message: string, fields: Record<string, unknown>) => void;
 }
 
 export class MaintenanceDuties {
   readonly #options: MaintenanceDutiesOptions;
-  #changing = false;
+  #alarmChangePending = false;
   #comparing = false;
-  #comparedMs: number;
+  #lastCompareMs: number;
 
   constructor(options: MaintenanceDutiesOptions) {
     this.#options = options;
-    this.#comparedMs = options.clock.monotonicMs();
+    this.#lastCompareMs = options.clock.monotonicMs();
   }
 
   /**
    * True if no majority has free space. Writes that need space are then rejected before they reach the log.
    */
   get clusterIsFull(): boolean {
-    return this.#options.room.isShort;
+    return this.#options.room.quorumLacksSpace;
   }
 
   /** Starts a poll if one is due. Called several times a second on the leader. */
   run(): void {
     this.#options.room.run();
-    this.#followRoom();
+    this.#syncSpaceAlarm();
     this.#options.countQuotas();
     this.#options.members.run();
     const { clock, hashIntervalMs } = this.#options;
     if (hashIntervalMs === 0 || this.#comparing) return;
-    if (clock.monotonicMs() - this.#comparedMs < hashIntervalMs) return;
+    if (clock.monotonicMs() - this.#lastCompareMs < hashIntervalMs) return;
     this.#comparing = true;
     void this.#compare().finally(() => {
       this.#comparing = false;
-      this.#comparedMs = clock.monotonicMs();
+      this.#lastCompareMs = clock.monotonicMs();
     });
   }
 
-  #followRoom(): void {
+  #syncSpaceAlarm(): void {
     const { stateMachine, room, nodeId, changeAlarm, warn } = this.#options;
-    if (this.#changing) return;
-    const own: Alarm = { type: 'nospace', member: nodeId, byNode: true };
+    if (this.#alarmChangePending) return;
+    const ownAlarm: Alarm = { type: 'nospace', member: nodeId, byNode: true };
     const raised = stateMachine.alarms.list.filter(({ type, byNode }) => type === 'nospace' && byNode);
-    const full = room.isShort;
+    const full = room.quorumLacksSpace;
     const stale = raised.find(({ member }) => !full || member !== nodeId);
     const missing =
       full && !stateMachine.alarms.list.some(({ type, member }) => type === 'nospace' && member === nodeId);
     if (stale === undefined && !missing) return;
-    this.#changing = true;
-    const change = stale === undefined ? changeAlarm('raise', own) : changeAlarm('clear', stale);
+    this.#alarmChangePending = true;
+    const change = stale === undefined ? changeAlarm('raise', ownAlarm) : changeAlarm('clear', stale);
     change
       .catch((error: unknown) => warn('an alarm could not be changed; trying again', { error }))
       .finally(() => {
-        this.#changing = false;
+        this.#alarmChangePending = false;
       });
   }
 

@@ -19,17 +19,17 @@ import { KvError, messageOf } from '../../errors.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Clock } from '../../ports.ts';
 import type { Member, NodeId, RaftCore, RaftStatus } from '../../raft/types.ts';
-import type { MemberCondition } from '../../service/member_metrics.ts';
+import type { MemberHealth } from '../../service/member_metrics.ts';
 import { isCaughtUp } from './caught_up.ts';
 import type { MemberSilence } from './member_silence.ts';
 import type { MemberStatuses } from './member_statuses.ts';
 
 /** A member must be silent for longer than this to count as unresponsive. */
-const SILENT_MS = 3_000;
+const UNRESPONSIVE_AFTER_MS = 3_000;
 /** Minimum uptime of a spare, so that a flapping node is not promoted. */
-const SPARE_RUNS_MS = 10_000;
+const MIN_SPARE_UPTIME_MS = 10_000;
 const RETRY_MS = 10_000;
-const TELL_MS = 60_000;
+const WARN_INTERVAL_MS = 60_000;
 
 /** The outcome of an automatic member replacement. */
 export interface MemberReplaced {
@@ -59,17 +59,17 @@ export interface MemberReplacementOptions {
 export class MemberReplacement {
   readonly #options: MemberReplacementOptions;
   #replacing = false;
-  #triedMs = Number.NEGATIVE_INFINITY;
+  #lastAttemptMs = Number.NEGATIVE_INFINITY;
   /** The last logged reason why a replacement is blocked. */
   #obstacle = '';
-  #toldMs = Number.NEGATIVE_INFINITY;
+  #lastWarnedMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: MemberReplacementOptions) {
     this.#options = options;
   }
 
   /** Returns the conditions of unresponsive members and of spares. Empty unless this node is leader. */
-  waiters(): MemberCondition[] {
+  memberConditions(): MemberHealth[] {
     const { raft, silence, config } = this.#options;
     const status = raft.status();
     if (status.role !== 'leader') return [];
@@ -78,7 +78,7 @@ export class MemberReplacement {
     const silent = [...voters, ...learners]
       .filter((id) => this.#isSilent(id))
       .map((id) => {
-        const silentMs = silence.of(id);
+        const silentMs = silence.silentMsOf(id);
         const replacedInMs = isReplacing && voters.includes(id) ? this.#dueInMs(silentMs) : undefined;
         return { id, silentMs, replacedInMs };
       });
@@ -92,18 +92,18 @@ export class MemberReplacement {
     if (config.replaceAfterMs === 0 || this.#replacing) return;
     const status = raft.status();
     const dead = this.#longestSilent(status);
-    if (dead === undefined || this.#dueInMs(silence.of(dead.id)) > 0) {
+    if (dead === undefined || this.#dueInMs(silence.silentMsOf(dead.id)) > 0) {
       this.#obstacle = '';
       return;
     }
     const nowMs = clock.monotonicMs();
-    if (nowMs - this.#triedMs < RETRY_MS) return;
+    if (nowMs - this.#lastAttemptMs < RETRY_MS) return;
     const [spareId] = this.#spares(status);
     const spare = status.configuration.members.find(({ id }) => id === spareId);
     const obstacle = this.#quorumObstacle(status) ?? (spare === undefined ? 'no learner has caught up' : '');
-    this.#tellObstacle(dead, obstacle);
+    this.#warnBlocked(dead, obstacle);
     if (spare === undefined || obstacle !== '') return;
-    this.#triedMs = nowMs;
+    this.#lastAttemptMs = nowMs;
     this.#replacing = true;
     void this.#replace(dead, spare).finally(() => {
       this.#replacing = false;
@@ -112,18 +112,18 @@ export class MemberReplacement {
 
   #dueInMs(silentMs: number): number {
     const { config, silence } = this.#options;
-    return Math.max(0, config.replaceAfterMs - silentMs, config.newLeaderWaitMs - silence.ledMs);
+    return Math.max(0, config.replaceAfterMs - silentMs, config.newLeaderWaitMs - silence.tenureMs);
   }
 
   #isSilent(id: NodeId): boolean {
     const { silence, electionMs } = this.#options;
-    return silence.of(id) > Math.max(SILENT_MS, 2 * electionMs);
+    return silence.silentMsOf(id) > Math.max(UNRESPONSIVE_AFTER_MS, 2 * electionMs);
   }
 
   #longestSilent({ configuration }: RaftStatus): Member | undefined {
     const { silence } = this.#options;
     const silent = configuration.voters.filter((id) => this.#isSilent(id));
-    const [longest] = silent.toSorted((a, b) => silence.of(b) - silence.of(a));
+    const [longest] = silent.toSorted((a, b) => silence.silentMsOf(b) - silence.silentMsOf(a));
     return configuration.members.find(({ id }) => id === longest);
   }
 
@@ -134,7 +134,7 @@ export class MemberReplacement {
       .filter((peer) => status.configuration.learners.includes(peer.id))
       .filter((peer) => !this.#isSilent(peer.id) && isCaughtUp(status, peer))
       .filter(({ id }) =>
-        recent.some((one) => one.id === id && one.health === 'ok' && one.uptimeMs >= SPARE_RUNS_MS),
+        recent.some((one) => one.id === id && one.health === 'ok' && one.uptimeMs >= MIN_SPARE_UPTIME_MS),
       )
       .toSorted((a, b) => b.match - a.match)
       .map(({ id }) => id);
@@ -144,41 +144,42 @@ export class MemberReplacement {
   #quorumObstacle(status: RaftStatus): string | undefined {
     const { voters, votersOutgoing } = status.configuration;
     if (votersOutgoing.length > 0) return 'another change of the members is under way';
-    const sound = voters.filter((id) => {
+    const healthy = voters.filter((id) => {
       const peer = status.progress.find((one) => one.id === id);
       return id === status.id || (peer !== undefined && !this.#isSilent(id) && isCaughtUp(status, peer));
     });
-    if (sound.length > voters.length / 2) return undefined;
-    return `only ${sound.length} of ${voters.length} voters answer and have caught up`;
+    if (healthy.length > voters.length / 2) return undefined;
+    return `only ${healthy.length} of ${voters.length} voters answer and have caught up`;
   }
 
   /** Logs a rate-limited warning, because an operator may need to intervene. */
-  #tellObstacle({ id, peerAddress }: Member, obstacle: string): void {
+  #warnBlocked({ id, peerAddress }: Member, obstacle: string): void {
     const nowMs = this.#options.clock.monotonicMs();
-    if (obstacle === '' || obstacle === this.#obstacle || nowMs - this.#toldMs < TELL_MS) return;
+    if (obstacle === '' || obstacle === this.#obstacle || nowMs - this.#lastWarnedMs < WARN_INTERVAL_MS)
+      return;
     this.#obstacle = obstacle;
-    this.#toldMs = nowMs;
-    const facts = { node: id, address: peerAddress, reason: obstacle };
-    this.#options.logger.warn('a member that does not answer is due to be replaced, and cannot be', facts);
+    this.#lastWarnedMs = nowMs;
+    const fields = { node: id, address: peerAddress, reason: obstacle };
+    this.#options.logger.warn('a member that does not answer is due to be replaced, and cannot be', fields);
   }
 
   async #replace(member: Member, by: Member): Promise<void> {
     const { replace, silence, logger, onReplaced } = this.#options;
-    const silentMs = silence.of(member.id);
-    const facts = {
+    const silentMs = silence.silentMsOf(member.id);
+    const fields = {
       ...{ node: member.id, address: member.peerAddress },
       ...{ by: by.id, byAddress: by.peerAddress, silentSeconds: Math.round(silentMs / 1_000) },
     };
-    logger.warn('replacing a member that has not answered for too long', facts);
+    logger.warn('replacing a member that has not answered for too long', fields);
     let error: KvError | undefined;
     try {
       await replace(member.id, by.id);
-      logger.info('the member was replaced', facts);
+      logger.info('the member was replaced', fields);
     } catch (thrown) {
       error =
         thrown instanceof KvError ? thrown : new KvError('INTERNAL', messageOf(thrown), { cause: thrown });
       const outcome = error.maybeApplied ? 'may have been replaced all the same' : 'was not replaced';
-      logger.warn(`the member ${outcome}; looking again`, { ...facts, error });
+      logger.warn(`the member ${outcome}; looking again`, { ...fields, error });
     }
     onReplaced({ member, by, silentMs, error });
   }

@@ -11,37 +11,37 @@ const MAX_STEP_MS = 1_000;
 
 export class MemberSilence {
   #term = 0;
-  #ledMs = 0;
-  #lookedMs = 0;
+  #tenureMs = 0;
+  #updatedAtMs = 0;
   readonly #silentMs = new Map<NodeId, number>();
 
   /** How long this node had been leader in its term at the last update. */
-  get ledMs(): number {
-    return this.#ledMs;
+  get tenureMs(): number {
+    return this.#tenureMs;
   }
 
   /**
    * Returns how long a member has been silent, in milliseconds. 0 if it is new or was active at the last
    * update.
    */
-  of(id: NodeId): number {
+  silentMsOf(id: NodeId): number {
     return this.#silentMs.get(id) ?? 0;
   }
 
   /** Updates the counters. Call several times a second on the leader. */
-  look({ term, progress }: Pick<RaftStatus, 'term' | 'progress'>, nowMs: number): void {
+  update({ term, progress }: Pick<RaftStatus, 'term' | 'progress'>, nowMs: number): void {
     if (term !== this.#term) {
       this.#term = term;
-      this.#ledMs = 0;
+      this.#tenureMs = 0;
       this.#silentMs.clear();
-      this.#lookedMs = nowMs;
+      this.#updatedAtMs = nowMs;
     }
-    const stepMs = Math.min(nowMs - this.#lookedMs, MAX_STEP_MS);
-    this.#lookedMs = nowMs;
-    this.#ledMs += stepMs;
+    const stepMs = Math.min(nowMs - this.#updatedAtMs, MAX_STEP_MS);
+    this.#updatedAtMs = nowMs;
+    this.#tenureMs += stepMs;
     for (const id of this.#silentMs.keys())
       if (!progress.some((peer) => peer.id === id)) this.#silentMs.delete(id);
     for (const { id, recentlyActive } of progress)
-      this.#silentMs.set(id, recentlyActive ? 0 : this.of(id) + stepMs);
+      this.#silentMs.set(id, recentlyActive ? 0 : this.silentMsOf(id) + stepMs);
   }
 }

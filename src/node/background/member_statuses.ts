@@ -8,20 +8,20 @@
 import type { Clock } from '../../ports.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
 
-const ASK_MS = 1_000;
+const POLL_INTERVAL_MS = 1_000;
 const STALE_MS = 5_000;
 
 export interface MemberStatusesOptions {
   readonly clock: Clock;
   /** Fetches the statuses of all reachable members, including this node. */
-  readonly ask: () => Promise<readonly NodeStatus[]>;
+  readonly fetchStatuses: () => Promise<readonly NodeStatus[]>;
 }
 
 export class MemberStatuses {
   readonly #options: MemberStatusesOptions;
-  #asking = false;
-  #askedMs = Number.NEGATIVE_INFINITY;
-  #heard: { readonly atMs: number; readonly statuses: readonly NodeStatus[] } | undefined;
+  #polling = false;
+  #lastPollMs = Number.NEGATIVE_INFINITY;
+  #lastResult: { readonly atMs: number; readonly statuses: readonly NodeStatus[] } | undefined;
 
   constructor(options: MemberStatusesOptions) {
     this.#options = options;
@@ -30,22 +30,24 @@ export class MemberStatuses {
   /** The statuses from the last poll, or an empty list if they are stale. */
   get recent(): readonly NodeStatus[] {
     const nowMs = this.#options.clock.monotonicMs();
-    return this.#heard === undefined || nowMs - this.#heard.atMs > STALE_MS ? [] : this.#heard.statuses;
+    return this.#lastResult === undefined || nowMs - this.#lastResult.atMs > STALE_MS
+      ? []
+      : this.#lastResult.statuses;
   }
 
   /** Starts a poll if one is due. Called several times a second on the leader. */
   refresh(): void {
     const nowMs = this.#options.clock.monotonicMs();
-    if (this.#asking || nowMs - this.#askedMs < ASK_MS) return;
-    this.#asking = true;
-    this.#askedMs = nowMs;
-    void this.#ask().finally(() => {
-      this.#asking = false;
+    if (this.#polling || nowMs - this.#lastPollMs < POLL_INTERVAL_MS) return;
+    this.#polling = true;
+    this.#lastPollMs = nowMs;
+    void this.#poll().finally(() => {
+      this.#polling = false;
     });
   }
 
-  async #ask(): Promise<void> {
-    const statuses = await this.#options.ask();
-    this.#heard = { atMs: this.#options.clock.monotonicMs(), statuses };
+  async #poll(): Promise<void> {
+    const statuses = await this.#options.fetchStatuses();
+    this.#lastResult = { atMs: this.#options.clock.monotonicMs(), statuses };
   }
 }

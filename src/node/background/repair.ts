@@ -40,7 +40,7 @@ const CALL_TIMEOUT_MS = 5_000;
  * Kept short: a peer responds to a snapshot request immediately or not at all, and another peer may be
  * available.
  */
-const WISH_TIMEOUT_MS = 1_000;
+const SNAPSHOT_REQUEST_TIMEOUT_MS = 1_000;
 const POLL_MS = 200;
 const RETRY_MS = 1_000;
 /**
@@ -52,15 +52,15 @@ const CHUNK_BYTES = 512 * 1024;
 /** Maximum number of polls while waiting for a snapshot. */
 const MAX_POLLS = 1_500;
 
-const wishSchema = z.object({ minIndex: z.number().int().min(0) });
+const snapshotRequestSchema = z.object({ minIndex: z.number().int().min(0) });
 /** `made` is absent while the peer is still creating the snapshot. */
-const answerSchema = z.object({
+const snapshotResponseSchema = z.object({
   made: z
     .object({ index: z.number(), term: z.number(), sizeBytes: z.number() })
     .optional()
     .transform((made): SnapshotKey | undefined => made),
 });
-const placeSchema = z.object({ index: z.number().int().min(0), offset: z.number().int().min(0) });
+const chunkRequestSchema = z.object({ index: z.number().int().min(0), offset: z.number().int().min(0) });
 
 export interface RepairOptions {
   readonly raft: RaftCore;
@@ -72,7 +72,7 @@ export interface RepairOptions {
   readonly timers: Timers;
   readonly logger: Logger;
   /** Transfers leadership to another node. */
-  readonly stepAside: () => Promise<void>;
+  readonly transferLeadership: () => Promise<void>;
   /** Restores the state machine from a snapshot. */
   readonly restore: (state: NodeState) => void;
   /** Reports whether the store is corrupt, for the node's status. */
@@ -84,7 +84,7 @@ export class Repair {
   readonly #options: RepairOptions;
   #running = false;
   #closed = false;
-  #stuckAt = 0;
+  #stuckIndex = 0;
   #blocked: { readonly over: Promise<void>; readonly end: () => void } | undefined;
   #timer: { handle: TimerHandle; wake: () => void } | undefined;
 
@@ -106,10 +106,10 @@ export class Repair {
   }
 
   /**
-   * Blocks reads because all applied data is lost (damaged_tree.ts). Call `noticed` once peers are reachable
-   * to start the repair.
+   * Blocks reads because all applied data is lost (damaged_tree.ts). Call `reportCorruption` once peers are
+   * reachable to start the repair.
    */
-  lost(): void {
+  markDataLost(): void {
     if (this.#blocked === undefined) this.#block();
   }
 
@@ -117,20 +117,20 @@ export class Repair {
    * Reports corruption and starts a repair. Stops the node if apply is stuck and there is no peer.
    * @param stuck true if the error occurred while applying the next entry
    */
-  noticed(error: unknown, stuck: boolean): void {
+  reportCorruption(error: unknown, stuck: boolean): void {
     if (this.#closed) return;
     const { raft, applier, logger, onState, onFailure } = this.#options;
-    const alone = raft.status().configuration.members.length <= 1;
-    if (alone && stuck) return onFailure(error);
+    const isSingleNode = raft.status().configuration.members.length <= 1;
+    if (isSingleNode && stuck) return onFailure(error);
     if (stuck && this.#blocked === undefined) {
-      this.#stuckAt = applier.appliedIndex + 1;
+      this.#stuckIndex = applier.appliedIndex + 1;
       this.#block();
     }
     if (this.#running) return;
     this.#running = true;
     onState(true);
     logger.error(
-      alone
+      isSingleNode
         ? 'a file of the store is damaged: reads that need the damaged part fail, all others go on; there is no other node to repair it from'
         : 'a file of the store is damaged: all of the store is fetched from another node',
       { error },
@@ -142,7 +142,7 @@ export class Repair {
    * Called when this node becomes leader. Skips the retry delay, because a corrupt node cannot apply and must
    * transfer leadership immediately.
    */
-  leads(): void {
+  onBecameLeader(): void {
     if (this.#running) this.#timer?.wake();
   }
 
@@ -153,15 +153,15 @@ export class Repair {
   }
 
   /** Serves a snapshot request or chunk read for a peer's repair. */
-  async answer(operation: PeerOperation, body: Uint8Array): Promise<Uint8Array> {
+  async servePeer(operation: PeerOperation, body: Uint8Array): Promise<Uint8Array> {
     const { applier, snapshots } = this.#options;
     if (operation === PEER_SNAPSHOT_READ) {
-      const { index, offset } = parse(placeSchema, body);
+      const { index, offset } = parse(chunkRequestSchema, body);
       const bytes = snapshots.read(index, offset, CHUNK_BYTES);
       if (bytes === undefined) throw new KvError('NOT_FOUND', `there is no snapshot at index ${index} here`);
       return bytes;
     }
-    const { minIndex } = parse(wishSchema, body);
+    const { minIndex } = parse(snapshotRequestSchema, body);
     const latest = snapshots.latest();
     if (latest !== undefined && latest.index >= minIndex) {
       const { index, term, sizeBytes } = latest;
@@ -170,7 +170,7 @@ export class Repair {
     if (this.#running) throw new KvError('UNAVAILABLE', 'the store of this node is damaged, too');
     if (applier.appliedIndex < minIndex)
       throw new KvError('UNAVAILABLE', 'this node has not come so far yet');
-    snapshots.want(applier);
+    snapshots.createInBackground(applier);
     return encodeJson({});
   }
 
@@ -180,7 +180,7 @@ export class Repair {
       try {
         if (await this.#repair()) {
           this.#running = false;
-          this.#stuckAt = 0;
+          this.#stuckIndex = 0;
           onState(false);
           this.#unblock();
           return;
@@ -201,7 +201,7 @@ export class Repair {
       .filter((id) => id !== raft.id)
       .sort((a, b) => Number(b === raft.leader) - Number(a === raft.leader));
     if (peers.length === 0) return false;
-    await this.#stepAside();
+    await this.#tryTransferLeadership();
     await applier.pause();
     try {
       return await this.#repairFromOneOf(peers);
@@ -215,11 +215,11 @@ export class Repair {
    * Tries to transfer leadership. The repair continues if that fails, because a learner may provide the
    * snapshot.
    */
-  async #stepAside(): Promise<void> {
-    const { raft, stepAside, logger } = this.#options;
+  async #tryTransferLeadership(): Promise<void> {
+    const { raft, transferLeadership, logger } = this.#options;
     if (raft.role !== 'leader') return;
     try {
-      await stepAside();
+      await transferLeadership();
     } catch (error) {
       logger.warn('cannot hand leadership over before the repair', { error });
     }
@@ -227,32 +227,32 @@ export class Repair {
 
   async #repairFromOneOf(peers: readonly NodeId[]): Promise<boolean> {
     const { raft, logger } = this.#options;
-    const led = raft.role === 'leader';
+    const wasLeader = raft.role === 'leader';
     for (const peer of peers) {
       try {
-        const file = await this.#fetch(peer, led);
+        const file = await this.#fetch(peer, wasLeader);
         if (file !== undefined) return await this.#replaceWith(file);
       } catch (error) {
         if (this.#closed) return false;
         logger.warn('another node could not help with the repair', { peer, error });
       }
-      if (this.#mustEnd(led)) return false;
+      if (this.#shouldAbort(wasLeader)) return false;
     }
     return false;
   }
 
   /**
    * Downloads a snapshot from a peer.
-   * @param led whether this node was leader at the start. A node elected meanwhile aborts, to resume apply
-   * and transfer leadership.
+   * @param wasLeader whether this node was leader at the start. A node elected meanwhile aborts, to resume
+   * apply and transfer leadership.
    */
-  async #fetch(peer: NodeId, led: boolean): Promise<SnapshotFile | undefined> {
-    const made = await this.#made(peer, led);
+  async #fetch(peer: NodeId, wasLeader: boolean): Promise<SnapshotFile | undefined> {
+    const made = await this.#awaitSnapshot(peer, wasLeader);
     if (made === undefined) return undefined;
     const { store, rpc } = this.#options;
     let offset = store.receive(made, 0, new Uint8Array(0));
     while (offset < made.sizeBytes) {
-      if (this.#mustEnd(led)) return undefined;
+      if (this.#shouldAbort(wasLeader)) return undefined;
       const body = encodeJson({ index: made.index, offset });
       const bytes = await rpc.call(peer, PEER_SNAPSHOT_READ, body, CALL_TIMEOUT_MS);
       if (bytes.length === 0) throw new KvError('PROTOCOL', 'a snapshot ended before its end');
@@ -269,19 +269,22 @@ export class Repair {
    * Polls a peer until it has a snapshot that covers the local applied index. Returns undefined on timeout or
    * abort.
    */
-  async #made(peer: NodeId, led: boolean): Promise<SnapshotKey | undefined> {
+  async #awaitSnapshot(peer: NodeId, wasLeader: boolean): Promise<SnapshotKey | undefined> {
     const { rpc, applier } = this.#options;
-    for (let poll = 0; poll < MAX_POLLS && !this.#mustEnd(led); poll++) {
-      const wish = encodeJson({ minIndex: Math.max(applier.appliedIndex, this.#stuckAt) });
-      const { made } = parse(answerSchema, await rpc.call(peer, PEER_SNAPSHOT, wish, WISH_TIMEOUT_MS));
+    for (let poll = 0; poll < MAX_POLLS && !this.#shouldAbort(wasLeader); poll++) {
+      const request = encodeJson({ minIndex: Math.max(applier.appliedIndex, this.#stuckIndex) });
+      const { made } = parse(
+        snapshotResponseSchema,
+        await rpc.call(peer, PEER_SNAPSHOT, request, SNAPSHOT_REQUEST_TIMEOUT_MS),
+      );
       if (made !== undefined) return made;
       await this.#pause(POLL_MS);
     }
     return undefined;
   }
 
-  #mustEnd(led: boolean): boolean {
-    return this.#closed || (!led && this.#options.raft.role === 'leader');
+  #shouldAbort(wasLeader: boolean): boolean {
+    return this.#closed || (!wasLeader && this.#options.raft.role === 'leader');
   }
 
   async #replaceWith(file: SnapshotFile): Promise<boolean> {

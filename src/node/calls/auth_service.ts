@@ -12,12 +12,12 @@ import { KvError } from '../../errors.ts';
 import { type AuthChange, SECRET_BYTES } from '../../kv/model/auth_types.ts';
 import type { Clock, Random } from '../../ports.ts';
 import type { MaybePromise } from '../../record.ts';
-import { type Identity, THE_CLUSTER } from '../../security/identity.ts';
+import { type Identity, INTERNAL_IDENTITY } from '../../security/identity.ts';
 import { isJwt, type JwtTokens } from '../../security/jwt/jwt_port.ts';
-import { LiveTokens } from '../../security/live_tokens.ts';
 import { type Passwords, SALT_BYTES } from '../../security/passwords.ts';
+import { SlidingTokenCache } from '../../security/sliding_token_cache.ts';
 import { signToken } from '../../security/tokens.ts';
-import type { AuthService, CallOptions, SignedIn } from '../../service/service.ts';
+import type { AuthService, CallOptions, LoginResult } from '../../service/service.ts';
 import { actionOf } from '../../wire/commands/actions.ts';
 import { checkAuthChange } from '../../wire/commands/as_user.ts';
 import type { ClientCommandLimits } from '../../wire/commands/command_codec.ts';
@@ -45,12 +45,12 @@ export interface AuthServiceOptions {
 
 export class NodeAuthService implements AuthService {
   readonly #options: AuthServiceOptions;
-  readonly #tokens: LiveTokens;
+  readonly #tokens: SlidingTokenCache;
   readonly #jwtIdentities: JwtIdentities | undefined;
 
   constructor(options: AuthServiceOptions) {
     this.#options = options;
-    this.#tokens = new LiveTokens(options.tokenTtlMs);
+    this.#tokens = new SlidingTokenCache(options.tokenTtlMs);
     const { jwt, gate, clock } = options;
     if (jwt === undefined) return;
     this.#jwtIdentities = new JwtIdentities({
@@ -58,32 +58,34 @@ export class NodeAuthService implements AuthService {
       gate,
       clock,
       barrier: () => options.barrier(undefined),
-      claimedRoles: new ClaimedRoles(gate.auth, (change) => this.#write(change, { identity: THE_CLUSTER })),
+      claimedRoles: new ClaimedRoles(gate.auth, (change) =>
+        this.#write(change, { identity: INTERNAL_IDENTITY }),
+      ),
     });
   }
 
-  async authenticate(name: string, password: string, options?: CallOptions): Promise<SignedIn> {
+  async authenticate(name: string, password: string, options?: CallOptions): Promise<LoginResult> {
     const { gate, passwords, barrier } = this.#options;
     const { auth } = gate;
     await barrier(options);
     if (!auth.enabled) throw notEnabled();
     const user = auth.user(name);
-    const right = await passwords.verify(password, user?.passwordHash);
+    const passwordMatches = await passwords.verify(password, user?.passwordHash);
     if (!auth.enabled) throw notEnabled();
-    if (!right || user === undefined || auth.user(name)?.generation !== user.generation)
+    if (!passwordMatches || user === undefined || auth.user(name)?.generation !== user.generation)
       throw new KvError('AUTH_FAILED', 'authentication failed: wrong user or password');
-    return this.#signedIn(name, user.generation);
+    return this.#issueToken(name, user.generation);
   }
 
-  async renew(token: string): Promise<SignedIn> {
+  async renew(token: string): Promise<LoginResult> {
     const identity = await this.identify(token);
     if (identity === undefined) throw notEnabled();
     // An external issuer controls the lifetime of its tokens, so do not extend it.
     if ('isOwn' in identity && identity.isOwn === false) return { token, identity };
-    return this.#signedIn(identity.user, identity.generation);
+    return this.#issueToken(identity.user, identity.generation);
   }
 
-  async #signedIn(user: string, generation: number): Promise<SignedIn> {
+  async #issueToken(user: string, generation: number): Promise<LoginResult> {
     const { gate, clock, jwt, tokenTtlMs } = this.#options;
     const { revision, secret } = gate.auth;
     if (jwt?.issues === 'jwt') {
@@ -116,7 +118,7 @@ export class NodeAuthService implements AuthService {
   async change(request: AuthRequest, options: CallOptions = {}): Promise<void> {
     await this.#options.barrier(options);
     this.#options.gate.checkChange(options.identity, request);
-    const change = await this.#prepared(request);
+    const change = await this.#toAuthChange(request);
     checkAuthChange(change, this.#options.limits);
     // Older releases would deny a user who is authorized only by an action.
     if (change.type === 'roleGrant' && actionOf(change.grant) !== undefined)
@@ -157,9 +159,9 @@ export class NodeAuthService implements AuthService {
   async role(name: string, options?: CallOptions): Promise<RoleInfo> {
     const { gate, barrier } = this.#options;
     await barrier(options);
-    const asks = gate.auth.enabled ? gate.userOf(options?.identity) : '';
-    const own = gate.auth.user(asks)?.roles.includes(name) === true;
-    if (!own) gate.checkCall(options?.identity, 'auth.role');
+    const caller = gate.auth.enabled ? gate.userOf(options?.identity) : '';
+    const hasRole = gate.auth.user(caller)?.roles.includes(name) === true;
+    if (!hasRole) gate.checkCall(options?.identity, 'auth.role');
     const found = gate.auth.role(name);
     if (found === undefined) throw new KvError('ROLE_NOT_FOUND', 'there is no such role');
     return { name, grants: found.grants };
@@ -172,7 +174,7 @@ export class NodeAuthService implements AuthService {
     return gate.auth.roleNames();
   }
 
-  async #prepared(request: AuthRequest): Promise<AuthChange> {
+  async #toAuthChange(request: AuthRequest): Promise<AuthChange> {
     const { passwords, random } = this.#options;
     if (request.type === 'enable') return { type: 'enable', secret: random.bytes(SECRET_BYTES) };
     if (request.type !== 'userAdd' && request.type !== 'userChangePassword') return request;

@@ -11,12 +11,12 @@ import type { Command, CommandResult, PlainCommand } from '../../kv/model/comman
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { RaftCore } from '../../raft/types.ts';
 import type { MaybePromise } from '../../record.ts';
-import { type Identity, THE_CLUSTER } from '../../security/identity.ts';
+import { type Identity, INTERNAL_IDENTITY } from '../../security/identity.ts';
 import type { CallOptions } from '../../service/service.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { checkForwardedCommand, encodeAsUser } from '../../wire/commands/as_user.ts';
 import { checkClientCommand, decodeCommand, encodeCommand } from '../../wire/commands/command_codec.ts';
-import { assertMakesRoom } from '../directory/disk_reserve.ts';
+import { assertCannotGrowStore } from '../directory/disk_reserve.ts';
 import { checkReadable } from '../replication/preflight_reads.ts';
 import type { ReadyLoop } from '../replication/ready_loop.ts';
 import type { SingleNodeWriter } from '../replication/single_node_writer.ts';
@@ -40,7 +40,7 @@ export interface CommandSubmitterOptions {
   /** Throws if the node accepts no calls. */
   readonly checkOpen: () => void;
   /** True while the disk is full. */
-  readonly onlyMakesRoom: () => boolean;
+  readonly isDiskFull: () => boolean;
 }
 
 /** A command's bytes and its decoded form, so that the leader decodes it once. */
@@ -79,7 +79,7 @@ export class CommandSubmitter {
   submitEmbedded(bytes: Uint8Array, call?: CallOptions, source?: Command): MaybePromise<CommandResult> {
     const submission = this.#submission(bytes, source, source !== undefined, call);
     checkClientCommand(submission.decoded, this.#options.config.limits, bytes.length);
-    return this.#authorize(submission, call?.identity ?? THE_CLUSTER);
+    return this.#authorize(submission, call?.identity ?? INTERNAL_IDENTITY);
   }
 
   /** Submits a command that clients may not send themselves: this node has built it for the caller. */
@@ -107,9 +107,9 @@ export class CommandSubmitter {
     ttlMs: number,
     call?: CallOptions,
   ): MaybePromise<CommandResult> | undefined {
-    const { checkOpen, onlyMakesRoom, gate, singleNodeWriter } = this.#options;
+    const { checkOpen, isDiskFull, gate, singleNodeWriter } = this.#options;
     checkOpen();
-    if (onlyMakesRoom() || gate.auth.enabled || this.#lastPreflight !== undefined) return undefined;
+    if (isDiskFull() || gate.auth.enabled || this.#lastPreflight !== undefined) return undefined;
     return singleNodeWriter.put(key, value, ttlMs, this.#timeoutMs(call));
   }
 
@@ -135,7 +135,7 @@ export class CommandSubmitter {
     checkOpen();
     const author = authorizeWrite(gate, barrier, decoded, identity);
     if (author instanceof Promise)
-      return author.then((late) => this.#propose(asUser(submission, decoded, late)));
+      return author.then((resolved) => this.#propose(asUser(submission, decoded, resolved)));
     return this.#propose(asUser(submission, decoded, author));
   }
 
@@ -144,7 +144,7 @@ export class CommandSubmitter {
     const { bytes, decoded, borrowed, call, deadlineMs } = submission;
     checkOpen();
     if (raft.role !== 'leader') return forwarding.write(bytes, deadlineMs, call);
-    if (this.#options.onlyMakesRoom()) assertMakesRoom(decoded);
+    if (this.#options.isDiskFull()) assertCannotGrowStore(decoded);
     const preflight = this.#options.isSingleNode()
       ? checkReadable(engine, stateMachine.reads(decoded), stateMachine.revision)
       : undefined;
@@ -162,13 +162,13 @@ export class CommandSubmitter {
     preflight: Promise<void> | undefined,
     { bytes, call, deadlineMs }: Submission,
   ): Promise<CommandResult> {
-    const kept = new Uint8Array(bytes);
+    const copy = new Uint8Array(bytes);
     const turn = Promise.allSettled([preflight, this.#lastPreflight]);
     this.#lastPreflight = turn;
     return turn.then(([own]) => {
       if (this.#lastPreflight === turn) this.#lastPreflight = undefined;
       if (own.status === 'rejected') throw own.reason;
-      return this.#options.readyLoop.propose(kept, deadlineMs, call);
+      return this.#options.readyLoop.propose(copy, deadlineMs, call);
     });
   }
 

@@ -15,7 +15,7 @@ import type { Identity } from '../../security/identity.ts';
 import type { CallOptions, LeaseService, MemberAddresses, Service } from '../../service/service.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readTrace, writeTrace } from '../../wire/client/client_codec.ts';
-import { readIds, writeIds } from '../../wire/commands/lease_codec.ts';
+import { readLeaseIds, writeLeaseIds } from '../../wire/commands/lease_codec.ts';
 import { decodeResult, encodeResult } from '../../wire/commands/result_codec.ts';
 import type {
   MemberAddRequest,
@@ -47,30 +47,30 @@ import type { Waiters } from '../waiters.ts';
 
 const STATUS_TIMEOUT_MS = 1_000;
 /** How long a forwarded write's response waits for the local apply. */
-const REACHED_MS = 1_000;
-const NOTHING = new Uint8Array(0);
+const LOCAL_APPLY_WAIT_MS = 1_000;
+const EMPTY_BODY = new Uint8Array(0);
 
 /**
  * Accept only values that the client protocol can encode, because peer responses may be relayed to clients.
  */
-const whole = z.number().int().min(0);
+const uintSchema = z.number().int().min(0);
 const clusterId = z
   .string()
   .regex(/^\d{1,20}$/)
   .refine((text) => BigInt(text) < 1n << 64n);
 
 const memberSchema = z.object({
-  id: whole,
+  id: uintSchema,
   peerAddress: z.string(),
   clientAddress: z.string(),
   role: z.enum(['voter', 'learner']),
   leader: z.boolean(),
-  matchIndex: whole.optional().transform((value): number | undefined => value),
+  matchIndex: uintSchema.optional().transform((value): number | undefined => value),
 });
-const membersSchema = z.object({ clusterId, leader: whole, members: z.array(memberSchema) });
+const membersSchema = z.object({ clusterId, leader: uintSchema, members: z.array(memberSchema) });
 /** The caller's identity, as authenticated by the forwarding node. Never contains a password. */
 const identitySchema = z
-  .object({ user: z.string(), generation: whole, expiresAtMs: whole })
+  .object({ user: z.string(), generation: uintSchema, expiresAtMs: uintSchema })
   .optional()
   .transform((value): Identity | undefined => value);
 const memberAddSchema = z.object({
@@ -78,11 +78,11 @@ const memberAddSchema = z.object({
   clientAddress: z.string(),
   identity: identitySchema,
 });
-const memberAddedSchema = z.object({ id: whole, clusterId, members: z.array(memberSchema) });
+const memberAddedSchema = z.object({ id: uintSchema, clusterId, members: z.array(memberSchema) });
 const idSchema = z.object({ id: z.number().int().min(0) });
-const idForSchema = z.object({ id: whole, identity: identitySchema });
+const idWithIdentitySchema = z.object({ id: uintSchema, identity: identitySchema });
 const memberUpdateSchema = z.object({
-  id: whole,
+  id: uintSchema,
   peerAddress: z.string(),
   // Older releases neither send nor read this field.
   clientAddress: z
@@ -91,22 +91,26 @@ const memberUpdateSchema = z.object({
     .transform((value): string | undefined => value),
   identity: identitySchema,
 });
-const alarmSchema = z.object({ type: z.enum(['nospace', 'corrupt']), member: whole, byNode: z.boolean() });
+const alarmSchema = z.object({
+  type: z.enum(['nospace', 'corrupt']),
+  member: uintSchema,
+  byNode: z.boolean(),
+});
 const statusSchema = z.object({
-  id: whole,
+  id: uintSchema,
   clusterId,
   role: z.enum(['leader', 'follower', 'candidate', 'preCandidate', 'learner']),
-  pid: whole,
-  term: whole,
-  leader: whole,
-  commitIndex: whole,
-  appliedIndex: whole,
-  revision: whole,
-  compactRevision: whole,
+  pid: uintSchema,
+  term: uintSchema,
+  leader: uintSchema,
+  commitIndex: uintSchema,
+  appliedIndex: uintSchema,
+  revision: uintSchema,
+  compactRevision: uintSchema,
   version: z.string(),
   uptimeMs: z.number().min(0).max(Number.MAX_SAFE_INTEGER),
-  rssBytes: whole,
-  dataBytes: whole,
+  rssBytes: uintSchema,
+  dataBytes: uintSchema,
   health: z.string(),
   alarms: z.array(alarmSchema).default([]),
   endpoints: z.array(z.string()),
@@ -124,7 +128,7 @@ export interface ForwardingOptions {
 
 /** The local service that handles calls forwarded by peers. */
 export interface ForwardTarget extends Service {
-  writeHere(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult>;
+  writeLocally(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult>;
   /** True if this node has a tracer, so peers may include trace context in forwarded writes. */
   readonly traces: boolean;
   readonly leases: LeaseService & {
@@ -161,7 +165,7 @@ export class Forwarding {
       this.pendingWrites--;
     }
     const result = decodeResult(new ByteReader(body));
-    if (result.revision > this.#options.revision()) await this.#reached(result.revision);
+    if (result.revision > this.#options.revision()) await this.#awaitApplied(result.revision);
     return result;
   }
 
@@ -169,12 +173,13 @@ export class Forwarding {
    * Waits for the local apply, so that even the weakest local reads see the write. Ignores a timeout, such as
    * on a partitioned node, because the write is committed.
    */
-  async #reached(revision: number): Promise<void> {
+  async #awaitApplied(revision: number): Promise<void> {
     const { waiters, clock, revision: own } = this.#options;
-    const deadlineMs = clock.monotonicMs() + REACHED_MS;
-    const late = (): KvError => new KvError('TIMEOUT', `revision ${revision} did not come here in time`);
+    const deadlineMs = clock.monotonicMs() + LOCAL_APPLY_WAIT_MS;
+    const timeoutError = (): KvError =>
+      new KvError('TIMEOUT', `revision ${revision} did not come here in time`);
     await waiters
-      .until(() => own() >= revision, deadlineMs, late)
+      .until(() => own() >= revision, deadlineMs, timeoutError)
       .catch((error: unknown) => {
         if (!(error instanceof KvError)) throw error;
       });
@@ -183,7 +188,7 @@ export class Forwarding {
   /** Forwards lease keep-alives. Returns the TTLs in the same order. */
   async leaseRenew(leases: readonly bigint[], deadlineMs: number): Promise<number[]> {
     const writer = new ByteWriter(16 + 8 * leases.length);
-    writeIds(writer, leases);
+    writeLeaseIds(writer, leases);
     const reader = new ByteReader(await this.#toLeader(PEER_LEASE_RENEW, writer.finish(), deadlineMs));
     const ttlsMs: number[] = [];
     for (let left = reader.count(1); left > 0; left--) ttlsMs.push(reader.varint());
@@ -194,7 +199,7 @@ export class Forwarding {
   }
 
   async members(deadlineMs: number): Promise<MembersResponse> {
-    return parse(membersSchema, await this.#toLeader(PEER_MEMBERS, NOTHING, deadlineMs));
+    return parse(membersSchema, await this.#toLeader(PEER_MEMBERS, EMPTY_BODY, deadlineMs));
   }
 
   async memberAdd(
@@ -253,7 +258,7 @@ export class Forwarding {
     const others = raft.status().configuration.members.filter((member) => member.id !== raft.id);
     const answers = await Promise.allSettled(
       others.map(async (member) =>
-        parse(statusSchema, await rpc.call(member.id, PEER_STATUS, NOTHING, timeoutMs)),
+        parse(statusSchema, await rpc.call(member.id, PEER_STATUS, EMPTY_BODY, timeoutMs)),
       ),
     );
     const reached = answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []));
@@ -261,8 +266,8 @@ export class Forwarding {
   }
 
   /** Notifies a node that it was removed from the cluster. Best effort. */
-  async farewell(id: NodeId): Promise<void> {
-    await this.#options.rpc.call(id, PEER_REMOVED, NOTHING, STATUS_TIMEOUT_MS);
+  async notifyRemoved(id: NodeId): Promise<void> {
+    await this.#options.rpc.call(id, PEER_REMOVED, EMPTY_BODY, STATUS_TIMEOUT_MS);
   }
 
   /** Sends a request to the leader, waiting for one if necessary. `trace` applies only to writes. */
@@ -274,10 +279,10 @@ export class Forwarding {
   ): Promise<Uint8Array> {
     const { raft, rpc, waiters, clock } = this.#options;
     if (raft.leader === 0) {
-      const late = (): KvError =>
+      const timeoutError = (): KvError =>
         new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again');
       return waiters
-        .until(() => raft.leader !== 0, deadlineMs, late)
+        .until(() => raft.leader !== 0, deadlineMs, timeoutError)
         .then(() => this.#toLeader(operation, body, deadlineMs, trace));
     }
     if (raft.leader === raft.id)
@@ -294,7 +299,7 @@ export class Forwarding {
 /** Answers a call that another node forwarded. */
 export async function answerPeer(
   target: ForwardTarget,
-  leads: () => boolean,
+  isLeader: () => boolean,
   operation: PeerOperation,
   body: Uint8Array,
   timeoutMs: number,
@@ -307,22 +312,22 @@ export async function answerPeer(
   if (operation === PEER_HASH) return target.answerHash(body, timeoutMs);
   if (operation === PEER_REMOVED) {
     target.removed();
-    return NOTHING;
+    return EMPTY_BODY;
   }
   // `body` stays valid for this event loop turn, during which the command is copied into the log entry.
   if (operation === PEER_WRITE || operation === PEER_TRACED_WRITE) {
     const reader = new ByteReader(body);
     const trace = operation === PEER_WRITE ? undefined : readTrace(reader);
-    const result = await target.writeHere(reader.rest(), timeoutMs, trace);
+    const result = await target.writeLocally(reader.rest(), timeoutMs, trace);
     const writer = new ByteWriter(64);
     encodeResult(result, writer);
     return writer.finish();
   }
-  if (!leads()) throw target.notLeader();
+  if (!isLeader()) throw target.notLeader();
   switch (operation) {
     case PEER_LEASE_RENEW: {
       const reader = new ByteReader(body);
-      const leases = readIds(reader);
+      const leases = readLeaseIds(reader);
       reader.expectEnd();
       const ttlsMs = await target.leases.renewAll(leases, timeoutMs);
       const writer = new ByteWriter(16 + 8 * ttlsMs.length);
@@ -337,11 +342,11 @@ export async function answerPeer(
       return encodeJson(await target.memberAdd(request, { timeoutMs, identity }));
     }
     case PEER_MEMBER_PROMOTE: {
-      const { id, identity } = parse(idForSchema, body);
+      const { id, identity } = parse(idWithIdentitySchema, body);
       return encodeJson(await target.memberPromote(id, { timeoutMs, identity }));
     }
     case PEER_MEMBER_REMOVE: {
-      const { id, identity } = parse(idForSchema, body);
+      const { id, identity } = parse(idWithIdentitySchema, body);
       return encodeJson(await target.memberRemove(id, { timeoutMs, identity }));
     }
     case PEER_MEMBER_UPDATE: {
@@ -349,7 +354,7 @@ export async function answerPeer(
       return encodeJson(await target.memberUpdate(id, addresses, { timeoutMs, identity }));
     }
     case PEER_MOVE_LEADER: {
-      const { id, identity } = parse(idForSchema, body);
+      const { id, identity } = parse(idWithIdentitySchema, body);
       return encodeJson({ id: await target.moveLeader(id, { timeoutMs, identity }) });
     }
   }

@@ -17,7 +17,7 @@ import type { Member, RaftCore } from '../../raft/types.ts';
 import type { MaybePromise, StoredRecord } from '../../record.ts';
 import type { JwtTokens } from '../../security/jwt/jwt_port.ts';
 import { type Passwords, ScryptPasswords } from '../../security/passwords.ts';
-import type { AdministrationCall } from '../../service/call_rights.ts';
+import type { AdministrationCall } from '../../service/call_permissions.ts';
 import type {
   AuthService,
   CallOptions,
@@ -59,7 +59,7 @@ import type { FeatureGate } from '../upgrade/feature_gate.ts';
 import type { Waiters } from '../waiters.ts';
 import { AuthGate } from './auth/auth_gate.ts';
 import { AuthWatches } from './auth/auth_watches.ts';
-import { whenFresh } from './auth/auth_writes.ts';
+import { checkWithBarrierRetry } from './auth/auth_writes.ts';
 import { NodeAuthService } from './auth_service.ts';
 import { CommandSubmitter } from './command_submitter.ts';
 import { tracedWrite } from './forwarded_write.ts';
@@ -97,7 +97,7 @@ export interface KvServiceOptions {
   readonly jwt: JwtTokens | undefined;
   readonly tracer: Tracer | undefined;
   /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
-  readonly replaced: () => Promise<void> | undefined;
+  readonly pendingInstall: () => Promise<void> | undefined;
   /** See `KeyReadsOptions.expireKeys`. */
   readonly expireKeys: () => Promise<void>;
   /** Returns how often this process has stalled for longer than an election timeout. */
@@ -106,7 +106,7 @@ export interface KvServiceOptions {
   /** Throws if the node is stopping, has failed or was removed. */
   readonly checkOpen: () => void;
   /** True while the disk is full and only writes that free space are accepted (disk_reserve.ts). */
-  readonly onlyMakesRoom: () => boolean;
+  readonly isDiskFull: () => boolean;
   readonly onRemoved: () => void;
   readonly answerRepair: (operation: PeerOperation, body: Uint8Array) => Promise<Uint8Array>;
 }
@@ -139,7 +139,7 @@ export class KvService implements LocalService {
       electionTimeoutMs: electionTicks * tickMs,
       deadline,
     });
-    const barrier = (): Promise<void> => reads.fresh();
+    const barrier = (): Promise<void> => reads.readBarrier();
     this.#gate = gate;
     this.#reads = reads;
     const serviceOptions = {
@@ -160,14 +160,14 @@ export class KvService implements LocalService {
     this.quotas = new NodeQuotaService({
       ...options,
       gate,
-      barrier: (call) => reads.fresh(call),
+      barrier: (call) => reads.readBarrier(call),
       submitter,
     });
     const { features } = options;
     this.upgrade = {
       status: () => features.status(),
       finish: async (call) => {
-        await this.#allowHere('upgrade.finish', call);
+        await this.#authorizeLocally('upgrade.finish', call);
         await features.finish();
         return features.status();
       },
@@ -203,14 +203,14 @@ export class KvService implements LocalService {
   }
 
   /** Handles a write forwarded by a peer. Never forwards it again. */
-  writeHere(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult> {
-    if (trace === undefined) return this.#writeHere(command, { timeoutMs });
+  writeLocally(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult> {
+    if (trace === undefined) return this.#submitForwarded(command, { timeoutMs });
     const { tracer, ports, raft } = this.#options;
     const node = { tracer, clock: ports.clock, nodeId: raft.id };
-    return tracedWrite(node, trace, timeoutMs, (options) => this.#writeHere(command, options));
+    return tracedWrite(node, trace, timeoutMs, (options) => this.#submitForwarded(command, options));
   }
 
-  #writeHere(command: Uint8Array, options: CallOptions): Promise<CommandResult> {
+  #submitForwarded(command: Uint8Array, options: CallOptions): Promise<CommandResult> {
     if (this.#options.raft.role !== 'leader') return Promise.reject(this.notLeader());
     return this.#submitter.submitForwarded(command, options);
   }
@@ -226,9 +226,9 @@ export class KvService implements LocalService {
   readsAtOnce(): boolean {
     this.#options.checkOpen();
     return (
-      this.#options.replaced() === undefined &&
+      this.#options.pendingInstall() === undefined &&
       this.#reads.isSingleNode() &&
-      !this.#options.readyLoop.owesTurn()
+      !this.#options.readyLoop.shouldYield()
     );
   }
 
@@ -244,7 +244,7 @@ export class KvService implements LocalService {
     this.#options.checkOpen();
     const check = (): void => this.#gate.checkKeys(options?.identity, request.start, request.end);
     if (this.#gate.auth.enabled) {
-      await whenFresh(() => this.#reads.fresh(), check);
+      await checkWithBarrierRetry(() => this.#reads.readBarrier(), check);
       // Permissions may have changed during the wait.
       check();
     }
@@ -304,36 +304,36 @@ export class KvService implements LocalService {
   }
 
   async hash(request: HashRequest, options?: CallOptions): Promise<KeyHash> {
-    await this.#allowHere('hash', options);
+    await this.#authorizeLocally('hash', options);
     return this.#options.maintenance.hash(request, options);
   }
 
   async clusterHash(options?: CallOptions): Promise<ClusterHash> {
-    await this.#reads.fresh(options);
+    await this.#reads.readBarrier(options);
     this.#gate.checkCall(options?.identity, 'clusterHash');
     return this.#options.maintenance.clusterHash(options);
   }
 
   async snapshot(options?: CallOptions): Promise<SnapshotStream> {
-    await this.#allowHere('snapshot', options);
+    await this.#authorizeLocally('snapshot', options);
     return this.#options.maintenance.snapshot();
   }
 
   async archiveLog(request: LogPageRequest, options?: CallOptions): Promise<LogPage> {
-    await this.#allowHere('archiveLog', options);
-    return this.#options.maintenance.logPages.page(request, (call) => this.#reads.fresh(call), options);
+    await this.#authorizeLocally('archiveLog', options);
+    return this.#options.maintenance.logPages.page(request, (call) => this.#reads.readBarrier(call), options);
   }
 
   /** Authorizes a call on node-local state. Needs no leader if the local permissions allow the call. */
-  async #allowHere(call: AdministrationCall, options: CallOptions | undefined): Promise<void> {
-    await whenFresh(
-      () => this.#reads.fresh(options),
+  async #authorizeLocally(call: AdministrationCall, options: CallOptions | undefined): Promise<void> {
+    await checkWithBarrierRetry(
+      () => this.#reads.readBarrier(options),
       () => this.#gate.checkCall(options?.identity, call),
     );
   }
 
   async alarms(options?: CallOptions): Promise<AlarmsResponse> {
-    await this.#reads.fresh(options);
+    await this.#reads.readBarrier(options);
     return this.#options.maintenance.alarms();
   }
 

@@ -1,9 +1,9 @@
 /**
  * Batches lease keep-alives into one command and one log entry.
  *
- * After an idle period, a keep-alive is sent immediately. Later ones are batched until `GATHER_MS` has passed
- * since the last send. Renewals are replicated and acknowledged only after apply, so a leader change neither
- * loses nor repeats one.
+ * After an idle period, a keep-alive is sent immediately. Later ones are batched until `BATCH_WINDOW_MS` has
+ * passed since the last send. Renewals are replicated and acknowledged only after apply, so a leader change
+ * neither loses nor repeats one.
  *
  * Invariants:
  * - Every keep-alive settles exactly once.
@@ -13,7 +13,7 @@
 import { KvError } from '../../errors.ts';
 import type { Clock, Timers } from '../../ports.ts';
 
-const GATHER_MS = 100;
+const BATCH_WINDOW_MS = 100;
 const MAX_BATCH = 10_000;
 const MAX_WAITING = 200_000;
 
@@ -48,9 +48,9 @@ export class LeaseRenewals {
    * @throws KvError OVERLOADED, or any error from `submit`
    */
   async renew(lease: bigint, deadlineMs: number): Promise<number> {
-    const batch = this.#room(1, deadlineMs);
+    const batch = this.#reserve(1, deadlineMs);
     const at = batch.leases.push(lease) - 1;
-    this.#added(batch);
+    this.#sendIfFull(batch);
     return (await batch.done)[at] as number;
   }
 
@@ -58,36 +58,36 @@ export class LeaseRenewals {
   async renewAll(leases: readonly bigint[], deadlineMs: number): Promise<readonly number[]> {
     if (leases.length === 0) return [];
     if (leases.length > MAX_BATCH) throw new KvError('REQUEST_TOO_LARGE', `${leases.length} keep-alives`);
-    const batch = this.#room(leases.length, deadlineMs);
+    const batch = this.#reserve(leases.length, deadlineMs);
     const from = batch.leases.length;
     for (const lease of leases) batch.leases.push(lease);
-    this.#added(batch);
+    this.#sendIfFull(batch);
     return (await batch.done).slice(from, from + leases.length);
   }
 
-  #room(count: number, deadlineMs: number): Batch {
+  #reserve(count: number, deadlineMs: number): Batch {
     if (this.#waiting + count > MAX_WAITING) {
       throw new KvError('OVERLOADED', `${this.#waiting} keep-alives are waiting already; try again`);
     }
     this.#waiting += count;
     if (this.#batch !== undefined && this.#batch.leases.length + count > MAX_BATCH) this.#send(this.#batch);
-    this.#batch ??= this.#begin();
+    this.#batch ??= this.#newBatch();
     this.#batch.deadlineMs = Math.max(this.#batch.deadlineMs, deadlineMs);
     return this.#batch;
   }
 
-  #added(batch: Batch): void {
+  #sendIfFull(batch: Batch): void {
     if (batch.leases.length >= MAX_BATCH) this.#send(batch);
   }
 
-  #begin(): Batch {
+  #newBatch(): Batch {
     const { clock, timers } = this.#options;
     let settle: Batch['settle'] = () => {};
     const done = new Promise<readonly number[]>((resolve) => {
       settle = resolve;
     });
     const batch: Batch = { leases: [], deadlineMs: 0, done, settle };
-    const waitMs = this.#lastSentMs + GATHER_MS - clock.monotonicMs();
+    const waitMs = this.#lastSentMs + BATCH_WINDOW_MS - clock.monotonicMs();
     if (waitMs > 0) timers.after(waitMs, () => this.#send(batch));
     else timers.soon(() => this.#send(batch));
     return batch;

@@ -23,7 +23,7 @@ import type {
 import type { ReadyLoop } from '../replication/ready_loop.ts';
 import type { StoreClock } from '../replication/store_clock.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
-import { whenFresh } from './auth/auth_writes.ts';
+import { checkWithBarrierRetry } from './auth/auth_writes.ts';
 import type { Forwarding } from './forwarding.ts';
 import { LeaseRenewals } from './lease_renewals.ts';
 
@@ -64,7 +64,7 @@ export class NodeLeaseService implements LeaseService {
     checkOpen();
     checkLeaseId(lease);
     // Any authenticated user may renew a lease, because that changes no key.
-    if (gate.auth.enabled) await whenFresh(barrier, () => gate.userOf(options?.identity));
+    if (gate.auth.enabled) await checkWithBarrierRetry(barrier, () => gate.userOf(options?.identity));
     const ttlMs = await this.#renewals.renew(lease, deadline(options));
     return { revision: stateMachine.revision, ttlMs };
   }
@@ -103,7 +103,7 @@ export class NodeLeaseService implements LeaseService {
 
   async #keysOf(id: bigint, revision: number): Promise<Uint8Array[]> {
     const { engine, config } = this.#options;
-    const maxAnswerBytes = config.limits.maxCommandBytes;
+    const maxResponseBytes = config.limits.maxCommandBytes;
     const { start, end } = leaseRows(id);
     const keys: Uint8Array[] = [];
     let bytes = 0;
@@ -124,10 +124,10 @@ export class NodeLeaseService implements LeaseService {
         keys.push(new Uint8Array(key));
         bytes += key.length;
       }
-      if (bytes > maxAnswerBytes) {
+      if (bytes > maxResponseBytes) {
         throw new KvError(
           'REQUEST_TOO_LARGE',
-          `the keys of the lease take more than ${maxAnswerBytes} bytes`,
+          `the keys of the lease take more than ${maxResponseBytes} bytes`,
         );
       }
       if (!page.more) return keys;

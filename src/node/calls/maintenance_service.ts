@@ -41,9 +41,9 @@ const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
 /** Long, because hashing reads the whole store. */
 export const HASH_TIMEOUT_MS = 120_000;
 
-const whole = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER);
-const requestSchema = z.object({ revision: whole, compactRevision: whole });
-const hashSchema = requestSchema.extend({ hash: z.string().regex(/^[0-9a-f]{64}$/), versions: whole });
+const uintSchema = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER);
+const requestSchema = z.object({ revision: uintSchema, compactRevision: uintSchema });
+const hashSchema = requestSchema.extend({ hash: z.string().regex(/^[0-9a-f]{64}$/), versions: uintSchema });
 
 export interface MaintenanceOptions {
   readonly engine: Engine;
@@ -57,7 +57,7 @@ export interface MaintenanceOptions {
   readonly clock: Clock;
   readonly timers: Timers;
   readonly requestTimeoutMs: number;
-  readonly replaced: () => Promise<void> | undefined;
+  readonly pendingInstall: () => Promise<void> | undefined;
   readonly checkOpen: () => void;
   readonly hold: ArchiveHold;
   readonly logPages: LogPages;
@@ -68,7 +68,7 @@ export interface MaintenanceOptions {
 
 export class MaintenanceService {
   readonly #options: MaintenanceOptions;
-  #hashes = 0;
+  #activeHashes = 0;
 
   constructor(options: MaintenanceOptions) {
     this.#options = options;
@@ -135,9 +135,9 @@ export class MaintenanceService {
       const details = { compactRevision };
       throw new KvError('COMPACTED', `revision ${compactRevision} is the oldest here`, { details });
     }
-    if (this.#hashes >= MAX_HASHES)
+    if (this.#activeHashes >= MAX_HASHES)
       throw new KvError('OVERLOADED', `${MAX_HASHES} hashes are being computed here already`);
-    this.#hashes++;
+    this.#activeHashes++;
     const deadlineMs = this.#deadline(options, HASH_TIMEOUT_MS);
     const check = (): void => {
       checkOpen();
@@ -147,7 +147,7 @@ export class MaintenanceService {
     try {
       return await hashKeys({ ...this.#options, check }, revision, compactRevision);
     } finally {
-      this.#hashes--;
+      this.#activeHashes--;
     }
   }
 
@@ -204,13 +204,13 @@ export class MaintenanceService {
     const differing = findDiffering(members);
     for (const member of differing) {
       const alarm: Alarm = { type: 'corrupt', member, byNode: true };
-      await this.changeOwnAlarm('raise', alarm);
+      await this.changeAlarmAsCluster('raise', alarm);
     }
     return { ...request, members, differing };
   }
 
   /** Like `changeAlarm`, but under the cluster's identity. */
-  async changeOwnAlarm(action: AlarmCommand['action'], alarm: Alarm): Promise<AlarmsResponse> {
+  async changeAlarmAsCluster(action: AlarmCommand['action'], alarm: Alarm): Promise<AlarmsResponse> {
     return alarmsOf(await this.#options.writeAsCluster({ type: 'alarm', action, alarm }));
   }
 
@@ -248,8 +248,8 @@ export class MaintenanceService {
 
   #until(test: (store: StateMachine) => boolean, options: CallOptions | undefined): Promise<void> {
     const { waiters, stateMachine, requestTimeoutMs } = this.#options;
-    const late = (): KvError => new KvError('TIMEOUT', 'this node has not come so far in time');
-    return waiters.until(() => test(stateMachine), this.#deadline(options, requestTimeoutMs), late);
+    const timeoutError = (): KvError => new KvError('TIMEOUT', 'this node has not come so far in time');
+    return waiters.until(() => test(stateMachine), this.#deadline(options, requestTimeoutMs), timeoutError);
   }
 
   #deadline(options: CallOptions | undefined, defaultMs: number): number {
@@ -274,10 +274,10 @@ function parse<T>(schema: z.ZodType<T>, body: Uint8Array): T {
  * reported a hash.
  */
 export function findDiffering(members: readonly MemberHash[]): number[] {
-  const given = members.filter(({ hash }) => hash !== undefined);
+  const responders = members.filter(({ hash }) => hash !== undefined);
   const counts = new Map<string, number>();
-  for (const { hash } of given) counts.set(hash?.hash ?? '', (counts.get(hash?.hash ?? '') ?? 0) + 1);
+  for (const { hash } of responders) counts.set(hash?.hash ?? '', (counts.get(hash?.hash ?? '') ?? 0) + 1);
   if (counts.size <= 1) return [];
-  const most = [...counts].find(([, count]) => count > given.length / 2)?.[0];
-  return given.filter(({ hash }) => hash?.hash !== most).map(({ id }) => id);
+  const majorityHash = [...counts].find(([, count]) => count > responders.length / 2)?.[0];
+  return responders.filter(({ hash }) => hash?.hash !== majorityHash).map(({ id }) => id);
 }

@@ -8,7 +8,7 @@
 
 import { isAddress } from '../../config.ts';
 import { KvError } from '../../errors.ts';
-import { isLoopback, isPeerAddress, isWildcard, reachedBy } from '../../foundation/address.ts';
+import { isLoopback, isPeerAddress, isWildcard, resolveWildcard } from '../../foundation/address.ts';
 import type { Clock } from '../../ports.ts';
 import type { ConfigurationChange, Member, NodeId, ProposeResult, RaftCore } from '../../raft/types.ts';
 import type { MemberAddresses } from '../../service/service.ts';
@@ -66,17 +66,16 @@ export class Membership {
     checkPeerAddress(request.peerAddress);
     checkClientAddress(request.clientAddress);
     for (const address of [request.peerAddress, request.clientAddress])
-      if (isWildcard(address)) throw unreachable(address, 'the new member');
+      if (isWildcard(address)) throw wildcardAddressError(address, 'the new member');
     // In-process callers have no `reachedAt`. A new member on the same machine can use loopback.
     const ownHost = reachedAt ?? (isLoopback(request.peerAddress) ? '127.0.0.1' : undefined);
-    await this.#nameOwnHost(ownHost, deadlineMs);
+    await this.#resolveOwnWildcard(ownHost, deadlineMs);
     try {
       await this.#change({ type: 'addLearner', member: request }, deadlineMs);
     } catch (error) {
-      const waitedFor = this.#waitedFor(request.peerAddress);
-      if (!(error instanceof KvError && error.code === 'MEMBER_EXISTS') || waitedFor === undefined)
-        throw error;
-      await this.#takeUp(waitedFor, request.clientAddress, deadlineMs, error);
+      const pending = this.#pendingLearner(request.peerAddress);
+      if (!(error instanceof KvError && error.code === 'MEMBER_EXISTS') || pending === undefined) throw error;
+      await this.#claimLearner(pending, request.clientAddress, deadlineMs, error);
     }
     const { clusterId, members } = this.members();
     const added = members.find((member) => member.peerAddress === request.peerAddress);
@@ -89,14 +88,14 @@ export class Membership {
    * Replaces this node's wildcard addresses with `host`. A single node may be registered with a wildcard, but
    * a second member could not connect to that.
    */
-  async #nameOwnHost(host: string | undefined, deadlineMs: number): Promise<void> {
+  async #resolveOwnWildcard(host: string | undefined, deadlineMs: number): Promise<void> {
     const { raft } = this.#options;
     const own = raft.status().configuration.members.find(({ id }) => id === raft.id);
     if (own === undefined || !(isWildcard(own.peerAddress) || isWildcard(own.clientAddress))) return;
-    const peerAddress = reachedBy(own.peerAddress, host);
-    const clientAddress = reachedBy(own.clientAddress, host);
+    const peerAddress = resolveWildcard(own.peerAddress, host);
+    const clientAddress = resolveWildcard(own.clientAddress, host);
     for (const address of [peerAddress, clientAddress])
-      if (isWildcard(address)) throw unreachable(address, `node ${own.id}`);
+      if (isWildcard(address)) throw wildcardAddressError(address, `node ${own.id}`);
     await this.#change(
       { type: 'updateAddresses', member: { id: own.id, peerAddress, clientAddress } },
       deadlineMs,
@@ -108,7 +107,7 @@ export class Membership {
    * response, or it was added before it started. Reusing its ID is safe even after disk loss, because
    * learners do not vote.
    */
-  #waitedFor(peerAddress: string): Member | undefined {
+  #pendingLearner(peerAddress: string): Member | undefined {
     const { learners, members } = this.#options.applier.appliedConfiguration;
     const member = members.find((one) => one.peerAddress === peerAddress);
     if (member === undefined || !learners.includes(member.id)) return undefined;
@@ -121,7 +120,12 @@ export class Membership {
    * address serves as a placeholder.
    * @throws `exists` if the member already has a different client address
    */
-  async #takeUp(member: Member, clientAddress: string, deadlineMs: number, exists: KvError): Promise<void> {
+  async #claimLearner(
+    member: Member,
+    clientAddress: string,
+    deadlineMs: number,
+    exists: KvError,
+  ): Promise<void> {
     if (member.clientAddress === clientAddress) return;
     if (member.clientAddress !== member.peerAddress) throw exists;
     await this.#change({ type: 'updateAddresses', member: { ...member, clientAddress } }, deadlineMs);
@@ -139,13 +143,13 @@ export class Membership {
     if (member === undefined) throw new KvError('MEMBER_NOT_FOUND', `${id} is not a member`);
     const peerAddress = addresses.peerAddress ?? member.peerAddress;
     // A member added by an etcd client uses its peer address as a placeholder client address until it joins.
-    const standIn = member.clientAddress === member.peerAddress ? peerAddress : member.clientAddress;
-    const clientAddress = addresses.clientAddress ?? standIn;
+    const fallback = member.clientAddress === member.peerAddress ? peerAddress : member.clientAddress;
+    const clientAddress = addresses.clientAddress ?? fallback;
     checkPeerAddress(peerAddress);
     if (addresses.clientAddress !== undefined) checkClientAddress(clientAddress);
     if (members.length > 1)
       for (const address of [addresses.peerAddress, addresses.clientAddress])
-        if (address !== undefined && isWildcard(address)) throw unreachable(address, `node ${id}`);
+        if (address !== undefined && isWildcard(address)) throw wildcardAddressError(address, `node ${id}`);
     await this.#change({ type: 'updateAddresses', member: { id, peerAddress, clientAddress } }, deadlineMs);
     return this.members();
   }
@@ -164,7 +168,7 @@ export class Membership {
     const change: ConfigurationChange = { type: 'replace', id, by };
     const result = this.#options.raft.proposeConfiguration(change);
     if (!result.ok) throw changeRefusal(result);
-    await this.#committed(change, result.index, deadlineMs);
+    await this.#awaitApplied(change, result.index, deadlineMs);
   }
 
   /**
@@ -176,7 +180,9 @@ export class Membership {
     const target = to === 0 ? this.#bestSuccessor() : to;
     if (target === raft.id) return raft.id;
     const moved = (): boolean => raft.leader !== raft.id && raft.leader !== 0;
-    const late = new KvError('TIMEOUT', `node ${target} did not take over in time`, { maybeApplied: true });
+    const timeoutError = new KvError('TIMEOUT', `node ${target} did not take over in time`, {
+      maybeApplied: true,
+    });
     while (!moved()) {
       if (!raft.transferLeadership(target)) {
         throw new KvError(
@@ -188,11 +194,12 @@ export class Membership {
       // Raft aborts a transfer after an election timeout, so retry until the deadline.
       const attemptMs = Math.min(deadlineMs, clock.monotonicMs() + TRANSFER_ATTEMPT_MS);
       try {
-        await waiters.until(moved, attemptMs, () => late);
+        await waiters.until(moved, attemptMs, () => timeoutError);
       } catch (error) {
         // Any other error means that the node has stopped or has too many waiters. Retrying would spin
         // forever.
-        if (error !== late || raft.role !== 'leader' || clock.monotonicMs() >= deadlineMs) throw error;
+        if (error !== timeoutError || raft.role !== 'leader' || clock.monotonicMs() >= deadlineMs)
+          throw error;
       }
     }
     return raft.leader;
@@ -224,10 +231,10 @@ export class Membership {
       result = raft.proposeConfiguration(change);
     }
     if (!result.ok) throw changeRefusal(result);
-    await this.#committed(change, result.index, deadlineMs);
+    await this.#awaitApplied(change, result.index, deadlineMs);
   }
 
-  async #committed(change: ConfigurationChange, index: number, deadlineMs: number): Promise<void> {
+  async #awaitApplied(change: ConfigurationChange, index: number, deadlineMs: number): Promise<void> {
     const { applier, waiters, schedule } = this.#options;
     schedule();
     await waiters.until(
@@ -235,7 +242,7 @@ export class Membership {
       deadlineMs,
       () => new KvError('TIMEOUT', 'the change was not committed in time', { maybeApplied: true }),
     );
-    if (!changeHolds(change, applier)) {
+    if (!isChangeApplied(change, applier)) {
       throw new KvError('UNAVAILABLE', 'the leader changed and the membership change was lost');
     }
   }
@@ -253,14 +260,14 @@ function checkPeerAddress(address: string): void {
 }
 
 /** Builds the error for an advertised address that other nodes cannot connect to. */
-function unreachable(address: string, whose: string): KvError {
+function wildcardAddressError(address: string, owner: string): KvError {
   return new KvError(
     'INVALID_ARGUMENT',
-    `others cannot connect to ${address}, the address of ${whose}: start that node with --peer-advertise HOST:PORT and --advertise HOST:PORT, which name its machine`,
+    `others cannot connect to ${address}, the address of ${owner}: start that node with --peer-advertise HOST:PORT and --advertise HOST:PORT, which name its machine`,
   );
 }
 
-function changeHolds(change: ConfigurationChange, applier: Applier): boolean {
+function isChangeApplied(change: ConfigurationChange, applier: Applier): boolean {
   const { members, voters } = applier.appliedConfiguration;
   switch (change.type) {
     case 'addLearner':

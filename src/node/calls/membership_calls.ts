@@ -2,14 +2,14 @@
 
 import { isAddress } from '../../config.ts';
 import { KvError } from '../../errors.ts';
-import { isPeerAddress, reachedBy } from '../../foundation/address.ts';
+import { isPeerAddress, resolveWildcard } from '../../foundation/address.ts';
 import type { RaftCore } from '../../raft/types.ts';
 import type { Identity } from '../../security/identity.ts';
-import type { AdministrationCall } from '../../service/call_rights.ts';
+import type { AdministrationCall } from '../../service/call_permissions.ts';
 import type { CallOptions, MemberAddresses } from '../../service/service.ts';
 import type { MemberAddRequest, MemberAddResponse, MembersResponse } from '../../wire/messages/messages.ts';
 import type { FeatureGate } from '../upgrade/feature_gate.ts';
-import { administratorOf } from './auth/administration.ts';
+import { resolveAdminIdentity } from './auth/administration.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 import type { Membership } from './membership.ts';
@@ -39,7 +39,7 @@ export class MembershipCalls {
     checkOpen();
     const deadlineMs = deadline(options);
     const members = raft.role === 'leader' ? membership.members() : await forwarding.members(deadlineMs);
-    return toldTo(options, members);
+    return withReachableAddresses(options, members);
   }
 
   add(request: MemberAddRequest, options: CallOptions | undefined): Promise<MemberAddResponse> {
@@ -49,7 +49,7 @@ export class MembershipCalls {
       options,
       (deadlineMs, identity) => forwarding.memberAdd(request, deadlineMs, identity),
       async (deadlineMs) => {
-        await this.#checkKnown(request.peerAddress);
+        await this.#checkAddressSupported(request.peerAddress);
         return membership.add(request, deadlineMs, options?.reachedAt);
       },
     );
@@ -77,14 +77,14 @@ export class MembershipCalls {
       options,
       (deadlineMs, identity) => this.#forwardUpdate(id, changed, deadlineMs, identity),
       async (deadlineMs) => {
-        await this.#checkKnown(changed.peerAddress);
+        await this.#checkAddressSupported(changed.peerAddress);
         return membership.update(id, changed, deadlineMs);
       },
     );
   }
 
   /** Release 0.1.0 supports only a single HOST:PORT per peer, so other forms need the feature gate. */
-  async #checkKnown(peerAddress = ''): Promise<void> {
+  async #checkAddressSupported(peerAddress = ''): Promise<void> {
     if (isPeerAddress(peerAddress) && !isAddress(peerAddress))
       await this.#options.features.require('peerPlaces');
   }
@@ -100,14 +100,14 @@ export class MembershipCalls {
     if (known === undefined) throw new KvError('MEMBER_NOT_FOUND', `${id} is not a member`);
     // A leader on an older release requires the peer address and ignores the client address.
     const addresses = { peerAddress: peerAddress ?? known.peerAddress, clientAddress };
-    const answer = await forwarding.memberUpdate(id, addresses, deadlineMs, identity);
-    const updated = answer.members.find((member) => member.id === id);
+    const response = await forwarding.memberUpdate(id, addresses, deadlineMs, identity);
+    const updated = response.members.find((member) => member.id === id);
     if (clientAddress !== undefined && updated?.clientAddress !== clientAddress)
       throw new KvError(
         'UNSUPPORTED',
         'the leader runs a release that cannot change the address for clients: upgrade it, or move leadership first',
       );
-    return answer;
+    return response;
   }
 
   remove(id: number, options: CallOptions | undefined): Promise<MembersResponse> {
@@ -134,9 +134,9 @@ export class MembershipCalls {
     call: AdministrationCall,
     options: CallOptions | undefined,
     forward: (deadlineMs: number, identity: Identity | undefined) => Promise<T>,
-    here: (deadlineMs: number) => Promise<T>,
+    runLocally: (deadlineMs: number) => Promise<T>,
   ): Promise<T> {
-    return toldTo(options, await this.#onLeader(call, options, forward, here));
+    return withReachableAddresses(options, await this.#onLeader(call, options, forward, runLocally));
   }
 
   /**
@@ -146,15 +146,15 @@ export class MembershipCalls {
     call: AdministrationCall,
     options: CallOptions | undefined,
     forward: (deadlineMs: number, identity: Identity | undefined) => Promise<T>,
-    here: (deadlineMs: number) => Promise<T>,
+    runLocally: (deadlineMs: number) => Promise<T>,
   ): Promise<T> {
     const { raft, gate, barrier, deadline, checkOpen } = this.#options;
     checkOpen();
     const deadlineMs = deadline(options);
     const check = (): void => gate.checkCall(options?.identity, call);
-    const administrator = await administratorOf(gate, barrier, options?.identity, check);
+    const administrator = await resolveAdminIdentity(gate, barrier, options?.identity, check);
     if (raft.role !== 'leader') return forward(deadlineMs, administrator);
-    return here(deadlineMs);
+    return runLocally(deadlineMs);
   }
 }
 
@@ -162,13 +162,16 @@ export class MembershipCalls {
  * Replaces wildcard member addresses, which a single node may have, with the host that the caller connected
  * to.
  */
-function toldTo<T extends Pick<MembersResponse, 'members'>>(options: CallOptions | undefined, answer: T): T {
+function withReachableAddresses<T extends Pick<MembersResponse, 'members'>>(
+  options: CallOptions | undefined,
+  response: T,
+): T {
   const { reachedAt } = options ?? {};
-  if (reachedAt === undefined) return answer;
-  const members = answer.members.map((member) => ({
+  if (reachedAt === undefined) return response;
+  const members = response.members.map((member) => ({
     ...member,
-    peerAddress: reachedBy(member.peerAddress, reachedAt),
-    clientAddress: reachedBy(member.clientAddress, reachedAt),
+    peerAddress: resolveWildcard(member.peerAddress, reachedAt),
+    clientAddress: resolveWildcard(member.clientAddress, reachedAt),
   }));
-  return { ...answer, members };
+  return { ...response, members };
 }

@@ -21,7 +21,7 @@ import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { isNoSpace } from '../../storage/log/segments/storage_failure.ts';
 import { asStorageError } from './storage_error.ts';
 
-const NAME = 'applied.state';
+const FILE_NAME = 'applied.state';
 const MAGIC = new TextEncoder().encode('KVAPPLD\n');
 const VERSION = 1;
 const HEADER_BYTES = 32;
@@ -43,9 +43,9 @@ export class AppliedStateBackup {
    * Writes `applied` unless the existing backup already covers `cutIndex`.
    * @throws DiskError
    */
-  async cover(cutIndex: number, applied: AppliedState): Promise<void> {
+  async ensureCovers(cutIndex: number, applied: AppliedState): Promise<void> {
     if (this.#index >= cutIndex) return;
-    const temporary = `${this.#path}/${NAME}.tmp`;
+    const temporary = `${this.#path}/${FILE_NAME}.tmp`;
     const bytes = encode(applied);
     const { index } = applied;
     const file = await this.#disk.open(temporary, 'open');
@@ -56,7 +56,7 @@ export class AppliedStateBackup {
     } finally {
       await file.close();
     }
-    await this.#disk.rename(temporary, `${this.#path}/${NAME}`);
+    await this.#disk.rename(temporary, `${this.#path}/${FILE_NAME}`);
     await this.#disk.syncDirectory(this.#path);
     this.#index = index;
   }
@@ -67,14 +67,14 @@ export class AppliedStateBackup {
  * no peer to repair from.
  */
 export async function backUpAppliedState(
-  kept: AppliedStateBackup,
+  backup: AppliedStateBackup,
   { voters }: Configuration,
   cutIndex: number,
   applied: AppliedState,
 ): Promise<void> {
   if (voters.length <= 1) return;
   try {
-    await kept.cover(cutIndex, applied);
+    await backup.ensureCovers(cutIndex, applied);
   } catch (error) {
     // On a full disk, freeing space by truncating the log matters more than the backup.
     if (!isNoSpace(error)) throw asStorageError(error);
@@ -88,7 +88,7 @@ export async function backUpAppliedState(
 export async function readAppliedStateBackup(disk: Disk, path: string): Promise<AppliedState | undefined> {
   let bytes: Uint8Array;
   try {
-    bytes = await disk.readFile(`${path}/${NAME}`);
+    bytes = await disk.readFile(`${path}/${FILE_NAME}`);
   } catch (error) {
     // The backup is optional. Losing it only limits the repair options.
     if (error instanceof DiskError && (error.code === 'NOT_FOUND' || error.code === 'IO')) return undefined;
@@ -118,12 +118,15 @@ function decode(bytes: Uint8Array): AppliedState | undefined {
   if (view.getUint32(end, true) !== crc32(bytes.subarray(0, end))) return undefined;
   const version = view.getUint16(8, true);
   if (version !== VERSION)
-    throw new KvError('UNSUPPORTED_VERSION', `${NAME} has version ${version}, this program reads ${VERSION}`);
+    throw new KvError(
+      'UNSUPPORTED_VERSION',
+      `${FILE_NAME} has version ${version}, this program reads ${VERSION}`,
+    );
   const index = Number(view.getBigUint64(16, true));
   const term = Number(view.getBigUint64(24, true));
-  const isSound =
+  const isValid =
     view.getUint32(12, true) === end - HEADER_BYTES &&
     Number.isSafeInteger(index) &&
     Number.isSafeInteger(term);
-  return isSound ? { index, term, state: new Uint8Array(bytes.subarray(HEADER_BYTES, end)) } : undefined;
+  return isValid ? { index, term, state: new Uint8Array(bytes.subarray(HEADER_BYTES, end)) } : undefined;
 }

@@ -10,7 +10,7 @@
 import * as z from 'zod';
 import { crc32 } from '../../storage/crc32.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
-import { isNewer, newerFormat } from '../../storage/newer_format.ts';
+import { isNewer, newerFormatError } from '../../storage/newer_format.ts';
 
 /** Schema of the `checksum` field. */
 export const checksumSchema = z.string().regex(/^[0-9a-f]{8}$/);
@@ -32,14 +32,14 @@ const versionSchema = z.looseObject({
  * @throws KvError UNSUPPORTED_VERSION if the format version shows that a later release wrote the document
  * (newer_format.ts)
  */
-export function refuseNewer(file: string, given: unknown, known: number): void {
-  const { data } = versionSchema.safeParse(given);
+export function rejectNewerFormat(file: string, parsed: unknown, known: number): void {
+  const { data } = versionSchema.safeParse(parsed);
   if (data === undefined) return;
   const { checksum, ...document } = data;
   const holdsWith = (formatVersion: number): boolean =>
     checksumOf({ ...document, formatVersion }) === checksum;
   const found = data.formatVersion;
-  if (isNewer({ found, known, holdsWith })) throw newerFormat(file, 0, found, known);
+  if (isNewer({ found, known, checksumMatches: holdsWith })) throw newerFormatError(file, 0, found, known);
 }
 
 /**
@@ -47,7 +47,7 @@ export function refuseNewer(file: string, given: unknown, known: number): void {
  * REQUIRES: the document has no `checksum` field.
  * @throws DiskError
  */
-export async function writeSealedJson(
+export async function writeChecksummedJson(
   disk: Disk,
   path: string,
   name: string,
@@ -57,8 +57,8 @@ export async function writeSealedJson(
   if (await disk.exists(temporary)) await disk.remove(temporary);
   const file = await disk.open(temporary, 'create');
   try {
-    const sealed = { ...document, checksum: checksumOf(document) };
-    await file.write([new TextEncoder().encode(`${JSON.stringify(sealed, undefined, 2)}\n`)], 0);
+    const checksummed = { ...document, checksum: checksumOf(document) };
+    await file.write([new TextEncoder().encode(`${JSON.stringify(checksummed, undefined, 2)}\n`)], 0);
     await file.sync();
   } finally {
     await file.close();

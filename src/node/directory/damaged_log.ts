@@ -9,11 +9,11 @@ import { KvError } from '../../errors.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { decodeNodeState } from '../node_state.ts';
 import { readAppliedStateBackup } from './applied_state_backup.ts';
-import { appliedOf } from './damaged_tree.ts';
+import { readTreeAppliedState } from './damaged_tree.ts';
 import type { Identity } from './identity.ts';
 
 /** Matches the names that salvage gives to corrupt log directories (salvage_log.ts). */
-export const LOG_ASIDE = /^log\.damaged-(\d{1,6})$/;
+export const DAMAGED_LOG_PATTERN = /^log\.damaged-(\d{1,6})$/;
 
 /** Whether this node has or had peers, judging by the files other than its log. */
 export async function hasPeers(
@@ -22,7 +22,10 @@ export async function hasPeers(
   { configuration, nodeId }: Identity,
 ): Promise<boolean> {
   const configurations = [configuration];
-  for (const read of [() => appliedOf(disk, `${path}/tree`), () => readAppliedStateBackup(disk, path)]) {
+  for (const read of [
+    () => readTreeAppliedState(disk, `${path}/tree`),
+    () => readAppliedStateBackup(disk, path),
+  ]) {
     try {
       const applied = await read();
       if (applied !== undefined) configurations.push(decodeNodeState(applied.state).configuration);
@@ -36,7 +39,7 @@ export async function hasPeers(
 }
 
 /** Returns recovery advice to append to a log corruption message. */
-export async function wayOutOfDamagedLog(disk: Disk, path: string, identity: Identity): Promise<string> {
+export async function logRecoveryAdvice(disk: Disk, path: string, identity: Identity): Promise<string> {
   if (await hasPeers(disk, path, identity)) {
     return (
       'the node no longer has all that it promised to its cluster, so it does not start. Put the file back as it was, or remove the node ' +
@@ -50,12 +53,12 @@ export async function wayOutOfDamagedLog(disk: Disk, path: string, identity: Ide
 }
 
 /** Returns a copy of a log error with recovery advice appended. */
-export async function withWayOut(
+export async function withRecoveryAdvice(
   error: KvError,
   disk: Disk,
   path: string,
   identity: Identity,
 ): Promise<KvError> {
-  const wayOut = await wayOutOfDamagedLog(disk, path, identity);
-  return new KvError(error.code, `${error.message}; ${wayOut}`, { cause: error, details: error.details });
+  const advice = await logRecoveryAdvice(disk, path, identity);
+  return new KvError(error.code, `${error.message}; ${advice}`, { cause: error, details: error.details });
 }

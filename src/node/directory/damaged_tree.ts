@@ -15,7 +15,7 @@
  * - Nothing is modified unless the node can then start.
  * - After a crash at any point, the next start makes the same decision.
  */
-import { isDamage, KvError } from '../../errors.ts';
+import { isCorruptionError, KvError } from '../../errors.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
 import { type Configuration, ENTRY_CONFIGURATION } from '../../raft/types.ts';
 import type { AppliedState } from '../../record.ts';
@@ -27,15 +27,15 @@ import { decodeNodeState, type NodeState } from '../node_state.ts';
 import { readAppliedStateBackup } from './applied_state_backup.ts';
 import type { Identity } from './identity.ts';
 
-const ASIDE = /^tree\.damaged-(\d{1,6})$/;
+const DAMAGED_TREE_PATTERN = /^tree\.damaged-(\d{1,6})$/;
 const PAGE_BYTES = 4 * 1024 * 1024;
 
 /** Whether a directory entry is a damaged tree that was set aside. */
-export function isAside(name: string): boolean {
-  return ASIDE.test(name);
+export function isDamagedTreeName(name: string): boolean {
+  return DAMAGED_TREE_PATTERN.test(name);
 }
 
-export interface Place {
+export interface TreeRecoveryContext {
   readonly disk: Disk;
   /** The data directory. */
   readonly path: string;
@@ -57,16 +57,16 @@ export interface KnownState {
  * Returns the state from which the node can start without its tree. Returns undefined if there is no usable
  * state or no other voter.
  */
-export async function knownState(place: Place): Promise<KnownState | undefined> {
-  const known = await newestKnown(place);
+export async function findRecoveryState(context: TreeRecoveryContext): Promise<KnownState | undefined> {
+  const known = await findAppliedState(context);
   if (known === undefined) return undefined;
-  const { voters, votersOutgoing } = membersFrom(place, known);
+  const { voters, votersOutgoing } = latestConfiguration(context, known);
   return new Set([...voters, ...votersOutgoing]).size > 1 ? known : undefined;
 }
 
 /** Renames the tree directory to `tree.damaged-N` and returns the new path. */
-export async function setTreeAside({ disk, path }: Place): Promise<string> {
-  const number = Math.max(0, ...(await asides(disk, path))) + 1;
+export async function setTreeAside({ disk, path }: TreeRecoveryContext): Promise<string> {
+  const number = Math.max(0, ...(await damagedTreeNumbers(disk, path))) + 1;
   const name = `${path}/tree.damaged-${number}`;
   await disk.rename(`${path}/tree`, name);
   await disk.syncDirectory(path);
@@ -74,24 +74,24 @@ export async function setTreeAside({ disk, path }: Place): Promise<string> {
 }
 
 /** Returns a copy of the tree's open error that also says where the tree was moved. */
-export function withTreeSetAside(error: KvError, where: string): KvError {
-  return new KvError(error.code, `${error.message}; the tree was set aside as ${where}`, {
+export function withTreeSetAside(error: KvError, newPath: string): KvError {
+  return new KvError(error.code, `${error.message}; the tree was set aside as ${newPath}`, {
     cause: error,
-    details: { ...error.details, setAside: where },
+    details: { ...error.details, setAside: newPath },
   });
 }
 
-async function newestKnown(place: Place): Promise<KnownState | undefined> {
-  const { disk, path, log, snapshots } = place;
+async function findAppliedState(context: TreeRecoveryContext): Promise<KnownState | undefined> {
+  const { disk, path, log, snapshots } = context;
   const from = log.firstIndex() - 1;
   if (from === 0) return { index: 0, term: 0, state: undefined };
-  const numbers = (await asides(disk, path)).sort((a, b) => b - a);
+  const numbers = (await damagedTreeNumbers(disk, path)).sort((a, b) => b - a);
   for (const directory of ['tree', ...numbers.map((number) => `tree.damaged-${number}`)]) {
-    const applied = await appliedOf(disk, `${path}/${directory}`);
+    const applied = await readTreeAppliedState(disk, `${path}/${directory}`);
     if (applied !== undefined && applied.index >= from) return decoded(applied);
   }
-  const kept = await readAppliedStateBackup(disk, path);
-  if (kept !== undefined && kept.index >= from) return decoded(kept);
+  const backup = await readAppliedStateBackup(disk, path);
+  if (backup !== undefined && backup.index >= from) return decoded(backup);
   const snapshot = snapshots.latest();
   // A snapshot beyond the end of the log may have been received but never installed.
   if (snapshot === undefined || snapshot.index < from || snapshot.index > log.lastIndex()) return undefined;
@@ -103,17 +103,20 @@ function decoded({ index, term, state }: AppliedState): KnownState {
 }
 
 /** Returns the applied state from a tree's manifest, or undefined if the manifest is missing or corrupt. */
-export async function appliedOf(disk: Disk, path: string): Promise<AppliedState | undefined> {
+export async function readTreeAppliedState(disk: Disk, path: string): Promise<AppliedState | undefined> {
   try {
     return (await readManifest(disk, path))?.applied;
   } catch (error) {
-    if (isDamage(error)) return undefined;
+    if (isCorruptionError(error)) return undefined;
     throw error;
   }
 }
 
 /** Returns the latest configuration in the log, whether or not it is committed. */
-function membersFrom({ log, identity }: Place, { index, state }: KnownState): Configuration {
+function latestConfiguration(
+  { log, identity }: TreeRecoveryContext,
+  { index, state }: KnownState,
+): Configuration {
   let configuration = state?.configuration ?? identity.configuration;
   for (let from = index + 1; from <= log.lastIndex(); ) {
     const entries = log.entries(from, log.lastIndex() + 1, PAGE_BYTES);
@@ -124,10 +127,10 @@ function membersFrom({ log, identity }: Place, { index, state }: KnownState): Co
   return configuration;
 }
 
-async function asides(disk: Disk, path: string): Promise<number[]> {
+async function damagedTreeNumbers(disk: Disk, path: string): Promise<number[]> {
   try {
     return (await disk.list(path)).flatMap((name) => {
-      const match = ASIDE.exec(name);
+      const match = DAMAGED_TREE_PATTERN.exec(name);
       return match === null ? [] : [Number(match[1])];
     });
   } catch (error) {

@@ -18,7 +18,7 @@
  * - After a crash at any point, the store accepts writes if there is space.
  */
 import { KvError } from '../../errors.ts';
-import { makesRoom } from '../../kv/alarms.ts';
+import { cannotGrowStore } from '../../kv/alarms.ts';
 import type { Command } from '../../kv/model/command.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import type { SpaceGate } from '../../storage/engine/space_gate.ts';
@@ -31,20 +31,20 @@ const MIN_BYTES = MIB;
 /** Maximum growth of the file per round. */
 const STEP_BYTES = 4 * MIB;
 /** The file's target size is the data size divided by this, capped at `maxBytes`. */
-const DATA_SHARE = 8;
+const DATA_SIZE_DIVISOR = 8;
 /** The file grows only while free space is at least this multiple of its target size. */
 const FREE_FACTOR = 4;
 /** Writes resume at this multiple of `neededBytes`. The hysteresis prevents flapping with each new table. */
 const RESUME_FACTOR = 1.25;
 /** Throttling starts when the space beyond `neededBytes` drops below this multiple of it. */
-const SLOW_FACTOR = 2;
+const THROTTLE_FACTOR = 2;
 /**
- * Remeasure after writing the spare space divided by `MEASURE_SHARE`. After the spare space divided by
- * `HOLD_SHARE`, writes wait for the result.
+ * Remeasure after writing the spare space divided by `REMEASURE_DIVISOR`. After the spare space divided by
+ * `BLOCK_DIVISOR`, writes wait for the result.
  */
-const MEASURE_SHARE = 8;
-const HOLD_SHARE = 2;
-const MIN_BETWEEN_BYTES = MIB;
+const REMEASURE_DIVISOR = 8;
+const BLOCK_DIVISOR = 2;
+const MIN_MEASURE_INTERVAL_BYTES = MIB;
 /** Bytes that may be written before the first measurement. */
 const MAX_UNMEASURED_BYTES = 8 * MIB;
 
@@ -57,7 +57,7 @@ export interface DiskReserveOptions {
   /** Returns the minimum free space that the store currently needs to recover from a full disk. */
   readonly neededBytes: () => number;
   /** Returns the space that running compactions use temporarily. */
-  readonly borrowedBytes: () => number;
+  readonly compactionTempBytes: () => number;
   /** Returns the cumulative bytes written. */
   readonly writtenBytes: () => number;
   /** Throttles writes as space runs low, and blocks them while a measurement is overdue. */
@@ -74,7 +74,7 @@ export class DiskReserve {
   /** Size of the reserve file. Undefined until it is first checked. */
   #bytes: number | undefined;
   #released = false;
-  #working: Promise<void> | undefined;
+  #currentRound: Promise<void> | undefined;
   /** Bytes that can be written before space is low, as last measured. */
   #spareBytes = Number.POSITIVE_INFINITY;
   /** Free disk space, as last measured. */
@@ -97,9 +97,9 @@ export class DiskReserve {
       this.#measureAtBytes = Number.POSITIVE_INFINITY;
       this.run();
     }
-    if (writtenBytes >= this.#holdAtBytes && this.#working !== undefined) {
+    if (writtenBytes >= this.#holdAtBytes && this.#currentRound !== undefined) {
       this.#holdAtBytes = Number.POSITIVE_INFINITY;
-      this.#options.gate.hold(this.#working);
+      this.#options.gate.hold(this.#currentRound);
     }
     return this.#released;
   }
@@ -111,24 +111,24 @@ export class DiskReserve {
 
   /** Starts a round unless one is running. Called about once a second. */
   run(): void {
-    this.#working ??= this.#round()
+    this.#currentRound ??= this.#round()
       .catch((error: unknown) => this.#options.warn('the reserve for a full disk could not be kept', error))
       .finally(() => {
-        this.#working = undefined;
+        this.#currentRound = undefined;
       });
   }
 
   /** Resolves when the current round, if any, has finished. */
   async idle(): Promise<void> {
-    await this.#working;
+    await this.#currentRound;
   }
 
   async #round(): Promise<void> {
     const { isFull } = this.#options;
-    const bytes = this.#bytes ?? (await this.#look());
+    const bytes = this.#bytes ?? (await this.#loadState());
     await this.#measure();
     if (this.#released) {
-      if (!this.#hasRoom()) return;
+      if (!this.#canResume()) return;
       await this.#remove();
       this.#setReleased(false);
     } else if (this.#spareBytes <= 0 || (isFull() && bytes > 0)) return this.#release();
@@ -137,36 +137,37 @@ export class DiskReserve {
   }
 
   async #measure(): Promise<void> {
-    const { disk, path, borrowedBytes, writtenBytes, gate } = this.#options;
+    const { disk, path, compactionTempBytes, writtenBytes, gate } = this.#options;
     const before = writtenBytes();
     const left = await disk.spaceLeftBytes(path);
     this.freeBytes = left;
     const neededBytes = this.#options.neededBytes();
-    this.#spareBytes = Math.max(0, left + (this.#bytes ?? 0) + borrowedBytes() - neededBytes);
+    this.#spareBytes = Math.max(0, left + (this.#bytes ?? 0) + compactionTempBytes() - neededBytes);
     // The space that compaction uses temporarily is not free yet, so also throttle on actual free space.
-    const share = Math.min(this.#spareBytes / (SLOW_FACTOR * neededBytes), left / neededBytes);
+    const share = Math.min(this.#spareBytes / (THROTTLE_FACTOR * neededBytes), left / neededBytes);
     gate.pressure = this.#released ? 0 : Math.max(0, 1 - share);
-    const after = (share: number): number => before + Math.max(MIN_BETWEEN_BYTES, this.#spareBytes / share);
-    this.#measureAtBytes = after(MEASURE_SHARE);
-    this.#holdAtBytes = after(HOLD_SHARE);
+    const after = (share: number): number =>
+      before + Math.max(MIN_MEASURE_INTERVAL_BYTES, this.#spareBytes / share);
+    this.#measureAtBytes = after(REMEASURE_DIVISOR);
+    this.#holdAtBytes = after(BLOCK_DIVISOR);
   }
 
   /** Recovers the state that the previous process left, and returns the reserve file's size. */
-  async #look(): Promise<number> {
+  async #loadState(): Promise<number> {
     const { disk, path } = this.#options;
     if (await disk.exists(`${path}/${NEW_NAME}`)) await disk.remove(`${path}/${NEW_NAME}`);
     const size = await sizeOf(disk, path);
     if (size === 0) {
       await this.#measure();
       // Space may have been freed since, in which case no write should be rejected.
-      if (this.#hasRoom()) await this.#remove();
+      if (this.#canResume()) await this.#remove();
       else this.#setReleased(true);
     }
     this.#bytes = size ?? 0;
     return this.#bytes;
   }
 
-  #hasRoom(): boolean {
+  #canResume(): boolean {
     return this.#spareBytes >= (RESUME_FACTOR - 1) * this.#options.neededBytes();
   }
 
@@ -185,7 +186,7 @@ export class DiskReserve {
   }
 
   #target(): number {
-    return Math.min(this.#options.maxBytes, Math.floor(this.#options.dataBytes() / DATA_SHARE));
+    return Math.min(this.#options.maxBytes, Math.floor(this.#options.dataBytes() / DATA_SIZE_DIVISOR));
   }
 
   async #grow(): Promise<void> {
@@ -255,8 +256,8 @@ async function resize(disk: Disk, path: string, bytes: number): Promise<void> {
  * Checks a command while the disk is full.
  * @throws KvError NO_SPACE if the command could grow the store
  */
-export function assertMakesRoom(command: Command): void {
-  if (makesRoom(command)) return;
+export function assertCannotGrowStore(command: Command): void {
+  if (cannotGrowStore(command)) return;
   throw new KvError(
     'NO_SPACE',
     'the disk is full: until there is room, only deletes and compaction are taken; reads go on',

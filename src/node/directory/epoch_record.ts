@@ -11,15 +11,15 @@
  * - An epoch is announced only after it is durable.
  * - The number advances only after the previous epoch is confirmed, so repeated restarts cannot skip past the
  *   number that peers know.
- * - An epoch accepted by `take` is durable when the call resolves. On a full disk, changes instead stay in
- *   memory until a later write succeeds, because the node must be able to start and free space.
+ * - An epoch accepted by `acceptPeerEpoch` is durable when the call resolves. On a full disk, changes instead
+ *   stay in memory until a later write succeeds, because the node must be able to start and free space.
  */
 import * as z from 'zod';
 import { KvError, messageOf } from '../../errors.ts';
 import type { Random } from '../../ports.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
-import { checksumOf, checksumSchema, refuseNewer, writeSealedJson } from './checksummed_json.ts';
+import { checksumOf, checksumSchema, rejectNewerFormat, writeChecksummedJson } from './checksummed_json.ts';
 
 const FORMAT_VERSION = 1;
 const FILE = 'epochs.json';
@@ -40,10 +40,10 @@ const documentSchema = z.strictObject({
   peers: z.array(epochSchema.extend({ id: z.number().int().min(1) })),
 });
 type Document = z.infer<typeof documentSchema>;
-const sealSchema = z.looseObject({ checksum: checksumSchema });
+const checksummedSchema = z.looseObject({ checksum: checksumSchema });
 
 /** The fields of node.json that this module needs. */
-interface Founded {
+interface InitialIdentity {
   readonly nodeId: NodeId;
   readonly configuration: Configuration;
 }
@@ -53,22 +53,22 @@ interface Founded {
  * REQUIRES: node.json does not exist yet.
  * @throws DiskError
  */
-export async function writeFirstRecord(disk: Disk, path: string, founded: Founded): Promise<void> {
-  const { voters, members } = founded.configuration;
-  const founds = voters.includes(founded.nodeId);
-  if (founds && members.length === 1) return;
-  await writeSealedJson(disk, path, FILE, {
+export async function writeFirstRecord(disk: Disk, path: string, identity: InitialIdentity): Promise<void> {
+  const { voters, members } = identity.configuration;
+  const isFounder = voters.includes(identity.nodeId);
+  if (isFounder && members.length === 1) return;
+  await writeChecksummedJson(disk, path, FILE, {
     formatVersion: FORMAT_VERSION,
     own: { number: 0, mark: '' },
     confirmed: true,
-    founding: founds,
+    founding: isFounder,
     lost: '',
     peers: [],
   } satisfies Document);
 }
 
 /** Returns the default record for a directory that predates this file: every founding voter is at epoch 1. */
-function recordOfOlderDirectory({ nodeId, configuration }: Founded): Document {
+function legacyRecord({ nodeId, configuration }: InitialIdentity): Document {
   const first = { number: 1, mark: '' };
   const others = configuration.voters.filter((id) => id !== nodeId);
   return {
@@ -86,9 +86,9 @@ async function read(disk: Disk, path: string): Promise<Document | undefined> {
   if (!(await disk.exists(file))) return undefined;
   const text = new TextDecoder().decode(await disk.readFile(file));
   try {
-    const given: unknown = JSON.parse(text);
-    refuseNewer(file, given, FORMAT_VERSION);
-    const { checksum, ...document } = sealSchema.parse(given);
+    const parsed: unknown = JSON.parse(text);
+    rejectNewerFormat(file, parsed, FORMAT_VERSION);
+    const { checksum, ...document } = checksummedSchema.parse(parsed);
     if (checksum !== checksumOf(document)) throw new Error('the checksum is wrong');
     return documentSchema.parse(document);
   } catch (cause) {
@@ -107,7 +107,7 @@ export class EpochRecord {
   #document: Document;
   #own: Epoch;
   /** Tail of the promise chain that serializes writes. */
-  #written: Promise<void> = Promise.resolve();
+  #writeChain: Promise<void> = Promise.resolve();
 
   private constructor(disk: Disk, path: string, document: Document) {
     this.#disk = disk;
@@ -117,8 +117,8 @@ export class EpochRecord {
   }
 
   /** @throws KvError CORRUPT; DiskError */
-  static async open(disk: Disk, path: string, founded: Founded): Promise<EpochRecord> {
-    return new EpochRecord(disk, path, (await read(disk, path)) ?? recordOfOlderDirectory(founded));
+  static async open(disk: Disk, path: string, identity: InitialIdentity): Promise<EpochRecord> {
+    return new EpochRecord(disk, path, (await read(disk, path)) ?? legacyRecord(identity));
   }
 
   /** This node's latest durable epoch, which is safe to announce. */
@@ -168,7 +168,7 @@ export class EpochRecord {
    * Marks the directory as permanently unusable.
    * @throws DiskError
    */
-  async giveUp(why: string): Promise<void> {
+  async markUnusable(why: string): Promise<void> {
     this.#document = { ...this.#document, lost: why };
     await this.#save();
   }
@@ -178,13 +178,17 @@ export class EpochRecord {
    * with the known one, which means that the peer has lost state.
    * @throws DiskError
    */
-  async take(id: NodeId, { number, mark }: Epoch, { members, lastId }: Configuration): Promise<boolean> {
+  async acceptPeerEpoch(
+    id: NodeId,
+    { number, mark }: Epoch,
+    { members, lastId }: Configuration,
+  ): Promise<boolean> {
     const { peers } = this.#document;
     const known = peers.find((peer) => peer.id === id);
     if (known !== undefined && known.number >= number) {
       if (known.number !== number || known.mark !== mark) return false;
       // A duplicate request: wait for the first one's write, which may still be in flight.
-      await this.#written;
+      await this.#writeChain;
       return true;
     }
     const others = peers.filter(
@@ -197,14 +201,16 @@ export class EpochRecord {
 
   /** Resolves when all pending writes have finished. */
   idle(): Promise<void> {
-    return this.#written;
+    return this.#writeChain;
   }
 
   /** Persists the record. Returns false if the disk is full. */
   async #save(): Promise<boolean> {
-    const written = this.#written.then(() => writeSealedJson(this.#disk, this.#path, FILE, this.#document));
+    const written = this.#writeChain.then(() =>
+      writeChecksummedJson(this.#disk, this.#path, FILE, this.#document),
+    );
     // This caller receives the error below. Later writes must still run.
-    this.#written = written.catch(() => undefined);
+    this.#writeChain = written.catch(() => undefined);
     try {
       await written;
       return true;

@@ -6,10 +6,14 @@ import type { Configuration, Member } from '../../raft/types.ts';
 import type { Identity } from './identity.ts';
 
 /** Creates the identity for a single-node cluster with a random cluster ID. */
-export function foundAlone(random: Random, addresses: Omit<Member, 'id'>, tree: Identity['tree']): Identity {
+export function singleNodeIdentity(
+  random: Random,
+  addresses: Omit<Member, 'id'>,
+  tree: Identity['tree'],
+): Identity {
   const member = { id: 1, ...addresses };
   return {
-    clusterId: idOf(random.bytes(8)),
+    clusterId: clusterIdFrom(random.bytes(8)),
     nodeId: 1,
     tree,
     configuration: foundingConfiguration([member]),
@@ -21,13 +25,17 @@ export function foundAlone(random: Random, addresses: Omit<Member, 'id'>, tree: 
  * Creates the identity of one of several initial members. Each derives the same cluster ID from the same
  * member list.
  */
-export function foundTogether(nodeId: number, members: readonly Member[], tree: Identity['tree']): Identity {
+export function initialMemberIdentity(
+  nodeId: number,
+  members: readonly Member[],
+  tree: Identity['tree'],
+): Identity {
   const sorted = members.toSorted((a, b) => a.id - b.id);
   const digest = createHash('sha256')
     .update(JSON.stringify(sorted.map((m) => [m.id, m.peerAddress])))
     .digest();
   return {
-    clusterId: idOf(digest),
+    clusterId: clusterIdFrom(digest),
     nodeId,
     tree,
     configuration: foundingConfiguration(sorted),
@@ -39,7 +47,7 @@ export function foundTogether(nodeId: number, members: readonly Member[], tree: 
  * Creates the identity of an initial member of a cluster restored from a snapshot.
  * @param seed at least 8 bytes, equal on all initial members
  */
-export function foundRestored(
+export function restoredIdentity(
   nodeId: number,
   members: readonly Member[],
   tree: Identity['tree'],
@@ -49,7 +57,7 @@ export function foundRestored(
   if (!sorted.some(({ id }) => id === nodeId))
     throw new KvError('INVALID_ARGUMENT', `node ${nodeId} is none of the members`);
   return {
-    clusterId: idOf(seed),
+    clusterId: clusterIdFrom(seed),
     nodeId,
     tree,
     configuration: foundingConfiguration(sorted),
@@ -61,9 +69,9 @@ export function foundRestored(
  * Creates the identity for a surviving member that continues as a new single-node cluster.
  * @param lastId the old cluster's highest member ID, so that the IDs of lost members are not reused
  */
-export function foundRecovered(random: Random, member: Member, lastId: number): Identity {
+export function recoveredIdentity(random: Random, member: Member, lastId: number): Identity {
   return {
-    clusterId: idOf(random.bytes(8)),
+    clusterId: clusterIdFrom(random.bytes(8)),
     nodeId: member.id,
     tree: 'tables',
     configuration: { ...foundingConfiguration([member]), lastId },
@@ -82,7 +90,7 @@ function foundingConfiguration(members: readonly Member[]): Configuration {
 }
 
 /** Derives a non-zero 63-bit cluster ID from the first 8 bytes. */
-function idOf(bytes: Uint8Array): string {
+function clusterIdFrom(bytes: Uint8Array): string {
   const view = new DataView(bytes.buffer, bytes.byteOffset, 8);
   return String((view.getBigUint64(0) >> 1n) | 1n);
 }

@@ -15,13 +15,13 @@ import { type ErrorCode, KvError, messageOf } from '../../errors.ts';
 import { decodeConfiguration, encodeConfiguration } from '../../raft/configuration.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
-import { checksumOf, checksumSchema, refuseNewer, writeSealedJson } from './checksummed_json.ts';
+import { checksumOf, checksumSchema, rejectNewerFormat, writeChecksummedJson } from './checksummed_json.ts';
 import { writeFirstRecord } from './epoch_record.ts';
 
 const FORMAT_VERSION = 1;
 const FILE = 'node.json';
 /** Errors that mean incompatibility rather than corruption. */
-const PERMANENT: ReadonlySet<ErrorCode> = new Set(['TREE_UNAVAILABLE', 'UNSUPPORTED_VERSION']);
+const INCOMPATIBILITY_CODES: ReadonlySet<ErrorCode> = new Set(['TREE_UNAVAILABLE', 'UNSUPPORTED_VERSION']);
 
 export interface Identity {
   /** A 64-bit integer as a decimal string. */
@@ -44,12 +44,12 @@ const schema = z.strictObject({
 
 const treeSchema = z.looseObject({ tree: z.string().regex(/^[a-z]{1,20}$/) });
 /** Tree backends that are no longer supported. */
-const FORMER_TREES: readonly string[] = ['memory'];
+const REMOVED_TREE_BACKENDS: readonly string[] = ['memory'];
 
 /** @throws KvError TREE_UNAVAILABLE if the directory uses a tree backend that was removed */
-function refuseUnknownTree(file: string, path: string, document: unknown): void {
+function rejectRemovedTree(file: string, path: string, document: unknown): void {
   const { data } = treeSchema.safeParse(document);
-  if (data === undefined || !FORMER_TREES.includes(data.tree)) return;
+  if (data === undefined || !REMOVED_TREE_BACKENDS.includes(data.tree)) return;
   throw new KvError(
     'TREE_UNAVAILABLE',
     `${path} was made with the tree "${data.tree}", which this version does not have any more; its data was not touched. In a cluster, remove this node and let it ` +
@@ -75,16 +75,16 @@ export async function readIdentity(disk: Disk, path: string): Promise<Identity |
   }
   const text = new TextDecoder().decode(await disk.readFile(file));
   try {
-    const given: unknown = JSON.parse(text);
-    refuseNewer(file, given, FORMAT_VERSION);
-    refuseUnknownTree(file, path, given);
-    const { checksum, ...document } = schema.parse(given);
+    const parsed: unknown = JSON.parse(text);
+    rejectNewerFormat(file, parsed, FORMAT_VERSION);
+    rejectRemovedTree(file, path, parsed);
+    const { checksum, ...document } = schema.parse(parsed);
     if (checksum !== undefined && checksum !== checksumOf(document)) throw new Error('the checksum is wrong');
     const { clusterId, nodeId, tree, configuration, promote } = document;
     const bytes = new TextEncoder().encode(JSON.stringify(configuration));
     return { clusterId, nodeId, tree, promote, configuration: decodeConfiguration(bytes) };
   } catch (cause) {
-    if (cause instanceof KvError && PERMANENT.has(cause.code)) throw cause;
+    if (cause instanceof KvError && INCOMPATIBILITY_CODES.has(cause.code)) throw cause;
     const why = messageOf(cause);
     throw new KvError('CORRUPT', `${file} is damaged: ${why}`, {
       cause,
@@ -101,5 +101,5 @@ export async function writeIdentity(disk: Disk, path: string, identity: Identity
   // Write the epoch record first: node.json without it looks like a directory that predates epochs.
   await writeFirstRecord(disk, path, identity);
   const document = { formatVersion: FORMAT_VERSION, clusterId, nodeId, tree, configuration, promote };
-  await writeSealedJson(disk, path, FILE, document);
+  await writeChecksummedJson(disk, path, FILE, document);
 }

@@ -3,7 +3,7 @@ import { KvError } from '../../errors.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Ports } from '../../ports.ts';
 import type { Configuration } from '../../raft/types.ts';
-import { THE_CLUSTER } from '../../security/identity.ts';
+import { INTERNAL_IDENTITY } from '../../security/identity.ts';
 import type { MemberAddResponse } from '../../wire/messages/messages.ts';
 import type { KvorumNode } from '../node.ts';
 
@@ -23,22 +23,22 @@ export function joinedConfiguration(added: MemberAddResponse): Configuration {
 }
 
 /** Periodically requests this node's promotion until it is a voter. */
-export function keepPromoting(node: KvorumNode, ports: Ports, logger: Logger): { stop(): void } {
+export function startAutoPromotion(node: KvorumNode, ports: Ports, logger: Logger): { stop(): void } {
   const { nodeId, promote } = node.identity;
   if (!promote) return { stop: () => undefined };
-  let asking = false;
+  let inFlight = false;
   const timer = ports.timers.every(PROMOTE_RETRY_MS, () => {
     const { role } = node.service.status();
     if (role !== 'learner') return timer.cancel();
-    if (asking) return;
-    asking = true;
-    node.service.memberPromote(nodeId, { identity: THE_CLUSTER }).then(
+    if (inFlight) return;
+    inFlight = true;
+    node.service.memberPromote(nodeId, { identity: INTERNAL_IDENTITY }).then(
       () => {
-        asking = false;
+        inFlight = false;
         logger.info('caught up: now a voter');
       },
       (error) => {
-        asking = false;
+        inFlight = false;
         if (error instanceof KvError && error.retryable) logger.debug('not a voter yet', { error });
         else logger.warn('asking to become a voter failed; trying again', { error });
       },

@@ -13,8 +13,8 @@ import * as z from 'zod';
 import { KvError } from '../../errors.ts';
 import { VERSION } from '../../foundation/version.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
-import { KNOWN_LEVEL } from '../upgrade/features.ts';
-import { writeSealedJson } from './checksummed_json.ts';
+import { SUPPORTED_LEVEL } from '../upgrade/features.ts';
+import { writeChecksummedJson } from './checksummed_json.ts';
 
 const FILE = 'release.json';
 const schema = z.looseObject({
@@ -22,7 +22,7 @@ const schema = z.looseObject({
   firstLevel: z.number().int().min(0).default(0),
 });
 
-async function readNote(disk: Disk, path: string): Promise<z.infer<typeof schema> | undefined> {
+async function readReleaseFile(disk: Disk, path: string): Promise<z.infer<typeof schema> | undefined> {
   const file = `${path}/${FILE}`;
   if (!(await disk.exists(file))) return undefined;
   const text = new TextDecoder().decode(await disk.readFile(file));
@@ -45,12 +45,12 @@ function isLater(release: string, than: string): boolean {
  * it.
  * @throws DiskError
  */
-export async function noteRelease(disk: Disk, path: string, isNew: boolean): Promise<number> {
-  const last = await readNote(disk, path);
-  const firstLevel = isNew ? KNOWN_LEVEL : (last?.firstLevel ?? 0);
+export async function recordRelease(disk: Disk, path: string, isNew: boolean): Promise<number> {
+  const last = await readReleaseFile(disk, path);
+  const firstLevel = isNew ? SUPPORTED_LEVEL : (last?.firstLevel ?? 0);
   if (last !== undefined && !isLater(VERSION, last.release)) return firstLevel;
   try {
-    await writeSealedJson(disk, path, FILE, { release: VERSION, firstLevel });
+    await writeChecksummedJson(disk, path, FILE, { release: VERSION, firstLevel });
   } catch (error) {
     // A full disk must not prevent startup.
     if (!(error instanceof DiskError && error.code === 'NO_SPACE')) throw error;
@@ -62,9 +62,9 @@ export async function noteRelease(disk: Disk, path: string, isNew: boolean): Pro
  * Adds the release that can open the directory to an UNSUPPORTED_VERSION error. Returns other errors
  * unchanged.
  */
-export async function withRelease(error: unknown, disk: Disk, path: string): Promise<unknown> {
+export async function withReleaseHint(error: unknown, disk: Disk, path: string): Promise<unknown> {
   if (!(error instanceof KvError && error.code === 'UNSUPPORTED_VERSION')) return error;
-  const { release } = (await readNote(disk, path)) ?? {};
+  const { release } = (await readReleaseFile(disk, path)) ?? {};
   if (release === undefined || !isLater(release, VERSION)) return error;
   return new KvError(error.code, `${error.message}. Kvorum ${release} opens it`, {
     cause: error,

@@ -19,7 +19,7 @@
  */
 
 import type { Config } from '../../config.ts';
-import { isDamage, KvError } from '../../errors.ts';
+import { isCorruptionError, KvError } from '../../errors.ts';
 import { StateMachine } from '../../kv/state_machine.ts';
 import type { Ports } from '../../ports.ts';
 import type { Configuration } from '../../raft/types.ts';
@@ -35,11 +35,17 @@ import { SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
 import type { Tree } from '../../storage/tree.ts';
 import { decodeNodeState } from '../node_state.ts';
-import { withWayOut } from './damaged_log.ts';
-import { type KnownState, knownState, type Place, setTreeAside, withTreeSetAside } from './damaged_tree.ts';
+import { withRecoveryAdvice } from './damaged_log.ts';
+import {
+  findRecoveryState,
+  type KnownState,
+  setTreeAside,
+  type TreeRecoveryContext,
+  withTreeSetAside,
+} from './damaged_tree.ts';
 import { releaseDiskReserve } from './disk_reserve.ts';
 import { type Identity, readIdentity, writeIdentity } from './identity.ts';
-import { noteRelease, withRelease } from './last_release.ts';
+import { recordRelease, withReleaseHint } from './last_release.ts';
 import { asStorageError } from './storage_error.ts';
 
 /** Holds the new cluster's node.json while `kvorum recover` installs its files (recover.ts). */
@@ -100,7 +106,7 @@ async function open(options: OpenStorageOptions): Promise<NodeStorage> {
       throw error;
     }
   } catch (error) {
-    throw asStorageError(await withRelease(error, disk, path));
+    throw asStorageError(await withReleaseHint(error, disk, path));
   }
 }
 
@@ -122,13 +128,13 @@ async function openLocked(
       `storage.tree is "${config.storage.tree}", but ${path} was made with "${identity.tree}", and a directory keeps its tree: set storage.tree (--tree) to "${identity.tree}", or use an empty directory`,
     );
   }
-  await refuseLaterTree(disk, path, identity);
+  await checkTreeVersion(disk, path, identity);
   const log = await openLog(options, identity);
   opened.push(log);
   const snapshots = await SnapshotStore.open({ disk, path: `${path}/snapshots` });
   opened.push(snapshots);
-  const place: Place = { disk, path, identity, log, snapshots };
-  const { tree, damage } = await openTreeOrSetAside(place, options);
+  const context: TreeRecoveryContext = { disk, path, identity, log, snapshots };
+  const { tree, damage } = await openTreeOrSetAside(context, options);
   // A retained memtable acts as a cache, so skip it if the configured cache is smaller than a memtable.
   const { blockCacheBytes = Number.POSITIVE_INFINITY, memtableSizeBytes } = config.storage;
   const retainsFlushed = tree.getNow !== undefined && blockCacheBytes >= memtableSizeBytes;
@@ -142,13 +148,13 @@ async function openLocked(
   opened.push(engine);
 
   const stateMachine = new StateMachine({ engine, limits: config.limits });
-  const { known, lost } = await stateOf(place, engine.durable, damage);
+  const { known, lost } = await startupState(context, engine.durable, damage);
   if (known.state !== undefined) stateMachine.restore(known.state.kv);
   await alignLog(log, known);
   return {
     identity,
     // A directory that is still empty after an interrupted initialization also counts as new.
-    firstLevel: await noteRelease(disk, path, isNew || (known.index === 0 && log.lastIndex() === 0)),
+    firstLevel: await recordRelease(disk, path, isNew || (known.index === 0 && log.lastIndex() === 0)),
     log,
     engine,
     snapshots,
@@ -175,13 +181,13 @@ async function refuseInterruptedRecovery(disk: Disk, path: string): Promise<void
  * Checks the tree's format version. Runs before the log is opened, because opening may modify the log.
  * @throws KvError UNSUPPORTED_VERSION
  */
-async function refuseLaterTree(disk: Disk, path: string, { tree }: Identity): Promise<void> {
+async function checkTreeVersion(disk: Disk, path: string, { tree }: Identity): Promise<void> {
   if (tree !== 'tables') return;
   try {
     await readManifest(disk, `${path}/tree`);
   } catch (error) {
     // Corruption is detected again and handled when the tree is opened.
-    if (!isDamage(error)) throw error;
+    if (!isCorruptionError(error)) throw error;
   }
 }
 
@@ -192,7 +198,7 @@ async function openLog(
 ): Promise<SegmentedLog> {
   const { durability, relaxedFlushMs, segmentSizeBytes, preallocateBytes, logCacheBytes } = config.storage;
   try {
-    await assertLogThere(disk, path);
+    await assertLogExists(disk, path);
     return await SegmentedLog.open({
       disk,
       path: `${path}/log`,
@@ -204,7 +210,8 @@ async function openLog(
       ports,
     });
   } catch (error) {
-    if (error instanceof KvError && isDamage(error)) throw await withWayOut(error, disk, path, identity);
+    if (error instanceof KvError && isCorruptionError(error))
+      throw await withRecoveryAdvice(error, disk, path, identity);
     throw error;
   }
 }
@@ -213,7 +220,7 @@ async function openLog(
  * Returns a problem description if there is a tree but no log segment. The log is created first, so it must
  * have been lost, along with the term, vote and unflushed writes.
  */
-export async function lostLog(disk: Disk, path: string): Promise<string | undefined> {
+export async function detectMissingLog(disk: Disk, path: string): Promise<string | undefined> {
   const [log, tree] = await Promise.all([namesIn(disk, `${path}/log`), namesIn(disk, `${path}/tree`)]);
   if (tree.length === 0 || log.some((name) => parseSegmentName(name) !== undefined)) return undefined;
   return 'the log is gone, and with it what was written last, but the tree is there';
@@ -223,8 +230,8 @@ async function namesIn(disk: Disk, directory: string): Promise<string[]> {
   return (await disk.exists(directory)) ? disk.list(directory) : [];
 }
 
-async function assertLogThere(disk: Disk, path: string): Promise<void> {
-  const problem = await lostLog(disk, path);
+async function assertLogExists(disk: Disk, path: string): Promise<void> {
+  const problem = await detectMissingLog(disk, path);
   if (problem === undefined) return;
   const file = `${path}/log`;
   throw new KvError('CORRUPT', `${file}: ${problem}`, { details: { file, offset: 0, problem } });
@@ -232,17 +239,17 @@ async function assertLogThere(disk: Disk, path: string): Promise<void> {
 
 /** Opens the tree. If it is corrupt and peers have the data, sets it aside and opens an empty one. */
 async function openTreeOrSetAside(
-  place: Place,
+  context: TreeRecoveryContext,
   { config, ports }: OpenStorageOptions,
 ): Promise<{ readonly tree: Tree; readonly damage: KvError | undefined }> {
-  const { disk, path, identity } = place;
+  const { disk, path, identity } = context;
   const open = (): Promise<Tree> => openTree(identity.tree, disk, `${path}/tree`, ports, config.storage);
   try {
     return { tree: await open(), damage: undefined };
   } catch (error) {
-    if (!(error instanceof KvError && isDamage(error)) || identity.tree !== 'tables') throw error;
-    if ((await knownState(place)) === undefined) throw error;
-    const where = await setTreeAside(place);
+    if (!(error instanceof KvError && isCorruptionError(error)) || identity.tree !== 'tables') throw error;
+    if ((await findRecoveryState(context)) === undefined) throw error;
+    const where = await setTreeAside(context);
     await makeDurableDirectory(disk, `${path}/tree`);
     return { tree: await open(), damage: withTreeSetAside(error, where) };
   }
@@ -253,12 +260,12 @@ async function openTreeOrSetAside(
  * and log.
  * @throws KvError CORRUPT
  */
-async function stateOf(
-  place: Place,
+async function startupState(
+  context: TreeRecoveryContext,
   durable: AppliedState | undefined,
   damage: KvError | undefined,
 ): Promise<{ readonly known: KnownState; readonly lost: KvError | undefined }> {
-  const { log, path, identity } = place;
+  const { log, path, identity } = context;
   const index = durable?.index ?? 0;
   if (log.firstIndex() <= index + 1) {
     const state = durable === undefined ? undefined : decodeNodeState(durable.state);
@@ -267,7 +274,7 @@ async function stateOf(
   const file = `${path}/log`;
   const problem = `the log begins at entry ${log.firstIndex()}, but the tree holds entries only up to ${index}`;
   const gap = new KvError('CORRUPT', `${file}: ${problem}`, { details: { file, offset: 0, problem } });
-  const known = identity.tree === 'tables' ? await knownState(place) : undefined;
+  const known = identity.tree === 'tables' ? await findRecoveryState(context) : undefined;
   if (known === undefined) throw damage ?? gap;
   return { known, lost: damage ?? gap };
 }

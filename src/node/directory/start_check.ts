@@ -38,16 +38,16 @@ const ROUND_MS = 1_000;
  * A new epoch begins after this many rounds if the log has changed. That makes older copies of the directory
  * detectable.
  */
-const ROUNDS_OF_EPOCH = 60;
+const ROUNDS_PER_EPOCH = 60;
 
-const questionSchema = z.object({
+const epochRequestSchema = z.object({
   epoch: epochSchema.extend({
     id: z.number().int().min(1),
     /** The sender's last log index. Sent only if its durability mode can lose acknowledged entries. */
     lastIndex: z.number().int().min(0).optional(),
   }),
 });
-const answerSchema = z.object({
+const epochResponseSchema = z.object({
   /** Absent in responses from older releases, which ignore the epoch and return only their status. */
   epoch: z
     .object({
@@ -65,8 +65,8 @@ const answerSchema = z.object({
     })
     .optional(),
 });
-type Answer = NonNullable<z.infer<typeof answerSchema>['epoch']>;
-type Held = NonNullable<Answer['held']>;
+type EpochResponse = NonNullable<z.infer<typeof epochResponseSchema>['epoch']>;
+type DurablePosition = NonNullable<EpochResponse['held']>;
 
 export interface StartCheckOptions {
   readonly record: EpochRecord;
@@ -93,9 +93,9 @@ export class StartCheck {
   #passed = false;
   /** The epoch announced to peers. Undefined while there is none to announce. */
   #epoch: Epoch | undefined;
-  readonly #accepted = new Map<NodeId, Answer>();
+  readonly #accepted = new Map<NodeId, EpochResponse>();
   /** The highest term and index that each peer is known to have persisted. */
-  readonly #held = new Map<NodeId, Held>();
+  readonly #peerPositions = new Map<NodeId, DurablePosition>();
   #isConfirmed = false;
   #rounds = 0;
   #lastIndex = 0;
@@ -128,7 +128,7 @@ export class StartCheck {
   /** Whether to process a peer's frame. Raft frames are dropped until the check has passed. */
   admits(from: NodeId, payload: Uint8Array): boolean {
     // The peer has just connected to this node and can now respond, so repeat the request.
-    if (payload[0] === FRAME_INTRODUCTION) this.ask(from);
+    if (payload[0] === FRAME_INTRODUCTION) this.announceEpoch(from);
     return this.#passed || payload[0] !== FRAME_RAFT;
   }
 
@@ -136,15 +136,15 @@ export class StartCheck {
    * Asks a peer to accept the epoch. Until the check passes, even peers that accepted are asked again,
    * because the membership may have changed.
    */
-  ask(peer: NodeId): void {
+  announceEpoch(peer: NodeId): void {
     const epoch = this.#epoch;
     if (epoch === undefined || (this.#passed && this.#accepted.has(peer))) return;
     const { rpc, raft, logger, keepsAcknowledged } = this.#options;
     const { id, lastIndex } = raft.status();
-    const question = { id, ...epoch, ...(keepsAcknowledged ? {} : { lastIndex }) };
+    const request = { id, ...epoch, ...(keepsAcknowledged ? {} : { lastIndex }) };
     rpc
-      .call(peer, PEER_STATUS, encodeJson({ epoch: question }), ROUND_MS)
-      .then((body) => this.#answered(peer, epoch, answerSchema.parse(decodeJson(body)).epoch))
+      .call(peer, PEER_STATUS, encodeJson({ epoch: request }), ROUND_MS)
+      .then((body) => this.#onResponse(peer, epoch, epochResponseSchema.parse(decodeJson(body)).epoch))
       .catch((error) => logger.debug('a peer has not said whether it accepts this epoch', { peer, error }));
   }
 
@@ -155,9 +155,9 @@ export class StartCheck {
   observe(): void {
     const { id, role, leader, term, progress } = this.#options.raft.status();
     if (role === 'leader')
-      for (const peer of progress) if (peer.match > 0) this.#noteHeld(peer.id, term, peer.match);
+      for (const peer of progress) if (peer.match > 0) this.#recordPosition(peer.id, term, peer.match);
     // A leader persisted its term before it received any vote.
-    if (leader !== 0 && leader !== id) this.#noteHeld(leader, term, 0);
+    if (leader !== 0 && leader !== id) this.#recordPosition(leader, term, 0);
   }
 
   /**
@@ -165,20 +165,20 @@ export class StartCheck {
    * @throws KvError PROTOCOL, STORAGE_FAILED
    */
   async answer(body: Uint8Array): Promise<Uint8Array> {
-    const { success, data } = questionSchema.safeParse(decodeJson(body));
+    const { success, data } = epochRequestSchema.safeParse(decodeJson(body));
     if (!success) throw new KvError('PROTOCOL', 'a node wants its epoch accepted and does not name it');
     const { raft, record, onLogEnd } = this.#options;
     const { id, lastIndex, ...epoch } = data.epoch;
     if (lastIndex !== undefined) onLogEnd(id, lastIndex);
     const { configuration } = raft.status();
     this.observe();
-    const held = this.#held.get(id);
+    const held = this.#peerPositions.get(id);
     // Always accept learners: they do not vote, and one that never replicated may rejoin with a new directory
     // (membership.ts).
-    const counts = isVoter(configuration, id);
+    const isVoting = isVoter(configuration, id);
     try {
-      const answer: Answer = {
-        accepted: !counts || (await record.take(id, epoch, configuration)),
+      const answer: EpochResponse = {
+        accepted: !isVoting || (await record.acceptPeerEpoch(id, epoch, configuration)),
         remembers: !record.founding,
         others: othersNeeded(configuration, id),
         held,
@@ -214,10 +214,10 @@ export class StartCheck {
     return this.#options.record.idle();
   }
 
-  #noteHeld(id: NodeId, term: number, index: number): void {
-    const known = this.#held.get(id);
+  #recordPosition(id: NodeId, term: number, index: number): void {
+    const known = this.#peerPositions.get(id);
     if (known === undefined || known.term < term || (known.term === term && known.index < index))
-      this.#held.set(id, { term, index });
+      this.#peerPositions.set(id, { term, index });
   }
 
   #othersNeeded(): number {
@@ -245,46 +245,46 @@ export class StartCheck {
     const { raft, logger, onFailure } = this.#options;
     const { configuration, lastIndex } = raft.status();
     this.#rounds++;
-    if (this.#isConfirmed && this.#rounds >= ROUNDS_OF_EPOCH && lastIndex !== this.#lastIndex) {
+    if (this.#isConfirmed && this.#rounds >= ROUNDS_PER_EPOCH && lastIndex !== this.#lastIndex) {
       this.#beginEpoch().catch(onFailure);
       return;
     }
-    for (const { id } of configuration.members) if (id !== raft.id) this.ask(id);
+    for (const { id } of configuration.members) if (id !== raft.id) this.announceEpoch(id);
     const { waitingFor } = this;
     if (waitingFor !== '' && waitingFor !== this.#lastWaitingFor) logger.info(waitingFor);
     this.#lastWaitingFor = waitingFor;
   }
 
   /** @param answer undefined from an older release without epochs, which counts as acceptance */
-  #answered(peer: NodeId, epoch: Epoch, answer: Answer | undefined): void {
+  #onResponse(peer: NodeId, epoch: Epoch, answer: EpochResponse | undefined): void {
     // Ignore responses for an earlier epoch.
     if (this.#epoch !== epoch) return;
     const { raft, keepsAcknowledged } = this.#options;
     const { id, term, lastIndex } = raft.status();
     if (answer?.accepted === false) {
-      return this.#giveUp(
+      return this.#failStateLost(
         `this is not the data directory that node ${id} last ran with, as node ${peer} remembers: it was emptied, or copied back from a backup`,
       );
     }
     const held = answer?.held ?? { term: 0, index: 0 };
     const isBehind = term < held.term || (term === held.term && lastIndex < held.index);
     if (isBehind && keepsAcknowledged) {
-      return this.#giveUp(
+      return this.#failStateLost(
         `the log ends at entry ${lastIndex} in term ${term}, but node ${peer} knows that node ${id} was at entry ${held.index} in term ${held.term}: the directory was copied back from a backup, or the end of its log is damaged`,
       );
     }
     this.#accepted.set(peer, answer ?? { accepted: true, remembers: true, others: this.#othersNeeded() });
-    if (!this.#isConfirmed && this.#isEnough()) this.#confirm(epoch);
+    if (!this.#isConfirmed && this.#hasQuorum()) this.#confirm(epoch);
   }
 
-  #isEnough(): boolean {
-    const answers = [...this.#accepted.values()];
+  #hasQuorum(): boolean {
+    const responses = [...this.#accepted.values()];
     // The cluster may have shrunk while this node was down, so use the smallest reported quorum.
-    const needed = Math.max(1, Math.min(this.#othersNeeded(), ...answers.map(({ others }) => others)));
-    if (!this.#options.record.founding) return answers.length >= needed;
-    if (answers.filter(({ remembers }) => remembers).length >= needed) return true;
+    const needed = Math.max(1, Math.min(this.#othersNeeded(), ...responses.map(({ others }) => others)));
+    if (!this.#options.record.founding) return responses.length >= needed;
+    if (responses.filter(({ remembers }) => remembers).length >= needed) return true;
     const founders = this.#options.raft.status().configuration.voters.length;
-    return answers.length >= founders - Math.floor(founders / 2);
+    return responses.length >= founders - Math.floor(founders / 2);
   }
 
   #confirm(epoch: Epoch): void {
@@ -299,14 +299,14 @@ export class StartCheck {
     );
   }
 
-  #giveUp(problem: string): void {
+  #failStateLost(problem: string): void {
     const { record, raft, path, logger, onFailure } = this.#options;
     const message = `${path}: ${problem}. A member that has forgotten what it promised must not vote, or acknowledged writes could be lost. Remove it on a node that runs ("kvorum member remove ${raft.id}"), then start it with an empty data directory and --join HOST:PORT instead of --id and --cluster`;
     this.#epoch = undefined;
     this.#passed = false;
     this.#timer?.cancel();
     record
-      .giveUp(message)
+      .markUnusable(message)
       .catch((error) => logger.warn('could not note that this directory must not be used', { error }))
       .finally(() => {
         if (!this.#closed) onFailure(new KvError('MEMBER_STATE_LOST', message));

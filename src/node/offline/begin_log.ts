@@ -13,7 +13,7 @@ export interface NewLogOptions {
 }
 
 /** Creates an empty log that continues after the entry at `index` and `term`. */
-export async function beginLog(options: NewLogOptions, index: number, term: number): Promise<void> {
+export async function createLogAt(options: NewLogOptions, index: number, term: number): Promise<void> {
   const { disk, path, ports, config } = options;
   const { relaxedFlushMs, segmentSizeBytes, preallocateBytes, logCacheBytes: cacheBytes } = config;
   const durability = 'fsync';

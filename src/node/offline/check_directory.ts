@@ -5,7 +5,7 @@
  * - The check modifies nothing.
  * - It reports every corruption with its file and offset, not only the first.
  */
-import { isDamage, KvError, messageOf } from '../../errors.ts';
+import { isCorruptionError, KvError, messageOf } from '../../errors.ts';
 import type { KeyRange } from '../../record.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { verifyLog } from '../../storage/log/recovery/verify.ts';
@@ -13,12 +13,12 @@ import { openSnapshot, verifySnapshot } from '../../storage/snapshot/snapshot_re
 import { MANIFEST_NAME } from '../../storage/tables/format/manifest.ts';
 import { TABLES_DIRECTORY } from '../../storage/tables/table_store.ts';
 import { verifyTree } from '../../storage/tables/verify_tree.ts';
-import { LOG_ASIDE, wayOutOfDamagedLog } from '../directory/damaged_log.ts';
-import { isAside } from '../directory/damaged_tree.ts';
+import { DAMAGED_LOG_PATTERN, logRecoveryAdvice } from '../directory/damaged_log.ts';
+import { isDamagedTreeName } from '../directory/damaged_tree.ts';
 import { EpochRecord } from '../directory/epoch_record.ts';
 import { type Identity, readIdentity } from '../directory/identity.ts';
-import { withRelease } from '../directory/last_release.ts';
-import { lostLog } from '../directory/node_storage.ts';
+import { withReleaseHint } from '../directory/last_release.ts';
+import { detectMissingLog } from '../directory/node_storage.ts';
 import { decodeNodeState } from '../node_state.ts';
 
 const ASIDE_NOTE = 'it was damaged and set aside: nothing uses it any more';
@@ -54,7 +54,7 @@ export async function checkDirectory(
   if (!(await disk.exists(`${path}/node.json`))) {
     throw new KvError('NOT_FOUND', `${path} holds no node: there is no node.json in it`);
   }
-  const lock = await lockFor(disk, path);
+  const lock = await lockDirectory(disk, path);
   try {
     const identity = await readIdentity(disk, path);
     if (identity === undefined) throw new KvError('NOT_FOUND', `${path} holds no node`);
@@ -68,7 +68,7 @@ export async function checkDirectory(
     const notes: Damage[] = [];
     const logStart = await checkLog(disk, path, damages, notes);
     if (damages.length > 0) {
-      const problem = await wayOutOfDamagedLog(disk, path, identity);
+      const problem = await logRecoveryAdvice(disk, path, identity);
       notes.push({ file: `${path}/log`, offset: undefined, problem });
     }
     await checkEpochs(disk, path, identity, damages, notes);
@@ -83,7 +83,7 @@ export async function checkDirectory(
         progress(done + tablesDone, total),
       );
     for (const name of await disk.list(path))
-      if (isAside(name) || LOG_ASIDE.test(name))
+      if (isDamagedTreeName(name) || DAMAGED_LOG_PATTERN.test(name))
         notes.push({ file: `${path}/${name}`, offset: undefined, problem: ASIDE_NOTE });
     done += tables.length;
     for (const file of snapshots) {
@@ -95,7 +95,7 @@ export async function checkDirectory(
     progress(total, total);
     return { node: { nodeId, clusterId, tree }, files: total, damages, notes };
   } catch (error) {
-    throw await withRelease(error, disk, path);
+    throw await withReleaseHint(error, disk, path);
   } finally {
     await lock.release();
   }
@@ -113,14 +113,14 @@ async function checkEpochs(
     const { lost } = await EpochRecord.open(disk, path, identity);
     if (lost !== '') notes.push({ file, offset: undefined, problem: lost });
   } catch (error) {
-    if (!isDamage(error)) throw error;
+    if (!isCorruptionError(error)) throw error;
     damages.push({ file, offset: 0, problem: messageOf(error) });
   }
 }
 
 /** Verifies the log. Returns the index before its first entry, or 0 if there is no readable log. */
 async function checkLog(disk: Disk, path: string, damages: Damage[], notes: Damage[]): Promise<number> {
-  const lost = await lostLog(disk, path);
+  const lost = await detectMissingLog(disk, path);
   if (lost !== undefined) {
     damages.push({ file: `${path}/log`, offset: undefined, problem: lost });
     return 0;
@@ -153,21 +153,21 @@ async function checkTables(
   for (const item of report.damages) damages.push(item);
   for (const item of report.notes) notes.push(item);
   const manifest = `${path}/${MANIFEST_NAME}`;
-  const reached = report.applied?.index ?? 0;
-  if (reached < logStart && !report.damages.some(({ file }) => file === manifest)) {
-    const problem = `the tree is gone, or not this node's: it holds entries up to ${reached} only, and the log begins after entry ${logStart}`;
+  const appliedIndex = report.applied?.index ?? 0;
+  if (appliedIndex < logStart && !report.damages.some(({ file }) => file === manifest)) {
+    const problem = `the tree is gone, or not this node's: it holds entries up to ${appliedIndex} only, and the log begins after entry ${logStart}`;
     damages.push({ file: path, offset: undefined, problem });
   }
   if (report.applied === undefined) return;
   try {
     decodeNodeState(report.applied.state);
   } catch (error) {
-    damages.push({ file: manifest, offset: 0, problem: problemOfState(error) });
+    damages.push({ file: manifest, offset: 0, problem: stateErrorMessage(error) });
   }
 }
 
 /** @throws KvError UNSUPPORTED_VERSION */
-function problemOfState(error: unknown): string {
+function stateErrorMessage(error: unknown): string {
   if (error instanceof KvError && error.code === 'UNSUPPORTED_VERSION') throw error;
   return messageOf(error);
 }
@@ -179,7 +179,7 @@ async function verifyStateFile(disk: Disk, file: string): Promise<Damage[]> {
   try {
     decodeNodeState(reader.applied.state);
   } catch (error) {
-    damages.push({ file, offset: 0, problem: problemOfState(error) });
+    damages.push({ file, offset: 0, problem: stateErrorMessage(error) });
   } finally {
     await reader.close();
   }
@@ -187,7 +187,7 @@ async function verifyStateFile(disk: Disk, file: string): Promise<Damage[]> {
 }
 
 /** @throws KvError LOCKED, STORAGE_FAILED */
-export async function lockFor(disk: Disk, path: string): Promise<{ release(): Promise<void> }> {
+export async function lockDirectory(disk: Disk, path: string): Promise<{ release(): Promise<void> }> {
   try {
     return await disk.lock(path);
   } catch (error) {

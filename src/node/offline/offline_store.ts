@@ -26,7 +26,7 @@ import { EntryReader } from '../../wire/commands/entry_codec.ts';
 import { decodeNodeState, encodeNodeState } from '../node_state.ts';
 import { readsOf } from '../replication/entry_reads.ts';
 
-const ROOM_CHECK_MS = 200;
+const SPACE_CHECK_MS = 200;
 
 export interface OfflineStoreOptions {
   readonly disk: Disk;
@@ -39,7 +39,7 @@ export interface OfflineStoreOptions {
 }
 
 /** The start position of the new cluster's log. */
-export interface Begun {
+export interface LogStart {
   readonly index: number;
   readonly term: number;
   readonly revision: number;
@@ -63,7 +63,7 @@ export class OfflineStore {
       this.#failure ??= error;
     };
     engine.onDamage = engine.onFailure;
-    if (engine.durable !== undefined) this.#adopt(engine.durable);
+    if (engine.durable !== undefined) this.#restoreState(engine.durable);
   }
 
   /**
@@ -99,7 +99,7 @@ export class OfflineStore {
   /** Replaces the store's contents with a snapshot. */
   async install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void> {
     await this.#engine.install(applied, records);
-    this.#adopt(applied);
+    this.#restoreState(applied);
   }
 
   /**
@@ -111,7 +111,7 @@ export class OfflineStore {
     const { index, term, kind, data } = entry;
     if (index !== this.#index + 1)
       throw new KvError('CORRUPT', `entry ${index} follows entry ${this.#index}: those between are missing`);
-    if (this.#engine.behind) await this.#unlessFull(this.#caughtUp());
+    if (this.#engine.behind) await this.#failIfDiskFull(this.#caughtUp());
     if (kind === ENTRY_COMMAND) {
       const loading: MaybePromise<void> = this.#engine.load(readsOf(entry, this.#stateMachine));
       if (loading !== undefined) await loading;
@@ -133,11 +133,11 @@ export class OfflineStore {
     configuration: Configuration,
     term: number,
     change: (state: KvState) => KvState,
-  ): Promise<Begun> {
+  ): Promise<LogStart> {
     const state = change(this.#stateMachine.captureState());
     const index = this.#index + 1;
     this.#configuration = configuration;
-    await this.#unlessFull(this.#engine.checkpoint(index, term, () => this.#capture(state)));
+    await this.#failIfDiskFull(this.#engine.checkpoint(index, term, () => this.#capture(state)));
     await this.close();
     return { index, term, revision: state.revision };
   }
@@ -146,7 +146,7 @@ export class OfflineStore {
     return this.#engine.close();
   }
 
-  #adopt({ index, term, state }: AppliedState): void {
+  #restoreState({ index, term, state }: AppliedState): void {
     const { kv, configuration } = decodeNodeState(state);
     this.#stateMachine.restore(kv);
     this.#configuration = configuration;
@@ -176,11 +176,11 @@ export class OfflineStore {
    * Awaits `work`, but rejects on a full disk. The engine would wait forever, because nothing frees space
    * offline.
    */
-  async #unlessFull(work: Promise<void>): Promise<void> {
+  async #failIfDiskFull(work: Promise<void>): Promise<void> {
     const { ports, path } = this.#options;
     let timer: TimerHandle | undefined;
     const full = new Promise<never>((_resolve, reject) => {
-      timer = ports.timers.every(ROOM_CHECK_MS, () => {
+      timer = ports.timers.every(SPACE_CHECK_MS, () => {
         if (this.#engine.noSpace)
           reject(new KvError('NO_SPACE', `${path}: the disk has no room for the new directory`));
       });

@@ -3,7 +3,7 @@ import { prefixEnd, storedKey, USER_SPACE_END, userKey } from '../../kv/model/ke
 import { keyAfter } from '../../record.ts';
 import type { OfflineStore } from './offline_store.ts';
 
-const PAGE = {
+const SCAN_OPTIONS = {
   revision: Number.MAX_SAFE_INTEGER,
   reverse: false,
   keysOnly: false,
@@ -19,14 +19,14 @@ export interface PastEntry {
   readonly expiresAtMs: number | undefined;
 }
 
-export async function* entriesOfPrefix(
+export async function* scanPrefix(
   { engine }: OfflineStore,
   prefix: Uint8Array,
 ): AsyncGenerator<PastEntry, void, undefined> {
   const first = storedKey(prefix);
   const end = prefixEnd(first) ?? USER_SPACE_END;
   for (let start: Uint8Array | undefined = first; start !== undefined; ) {
-    const page = await engine.scan({ ...PAGE, start, end });
+    const page = await engine.scan({ ...SCAN_OPTIONS, start, end });
     for (const { key, value, lease, expiresAtMs } of page.records) {
       yield {
         key: userKey(key),

@@ -10,16 +10,16 @@ import type { Entry } from '../../raft/types.ts';
 import { saveSnapshot } from '../../storage/snapshot/save_snapshot.ts';
 import { openPortable } from '../../storage/snapshot/trailer.ts';
 import { OfflineStore, type OfflineStoreOptions } from './offline_store.ts';
-import { type Moment, type ReplayProgress, replayUntil } from './replay.ts';
+import { type ReplayProgress, type ReplayTarget, replayUntil } from './replay.ts';
 
-const NOBODY = { voters: [], votersOutgoing: [], learners: [], members: [], lastId: 0 };
+const EMPTY_CONFIGURATION = { voters: [], votersOutgoing: [], learners: [], members: [], lastId: 0 };
 
-export interface Past {
+export interface PointInTimeSource {
   /** A snapshot file, with or without a trailer (storage/snapshot/trailer.ts). */
   readonly snapshot: { readonly sizeBytes: number; readonly chunks: AsyncIterable<Uint8Array> };
   /** The log entries after the snapshot, in order, at least up to `moment`. */
   readonly entries: AsyncIterable<readonly Entry[]>;
-  readonly moment: Moment;
+  readonly moment: ReplayTarget;
   readonly onProgress?: ((progress: ReplayProgress) => void) | undefined;
 }
 
@@ -28,12 +28,12 @@ export interface Past {
  * saved next to it. The caller must close the store.
  * @throws KvError as `replayUntil`; CORRUPT, NO_SPACE
  */
-export async function openPast(
+export async function openAtPointInTime(
   options: Omit<OfflineStoreOptions, 'configuration'>,
-  { snapshot, entries, moment, onProgress }: Past,
+  { snapshot, entries, moment, onProgress }: PointInTimeSource,
 ): Promise<OfflineStore> {
   const { disk, path } = options;
-  const store = await OfflineStore.open({ ...options, configuration: NOBODY });
+  const store = await OfflineStore.open({ ...options, configuration: EMPTY_CONFIGURATION });
   try {
     const file = `${path}.snapshot`;
     const directory = path.slice(0, path.lastIndexOf('/'));

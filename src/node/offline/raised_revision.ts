@@ -25,9 +25,9 @@ export function withRaisedRevision(kv: KvState, bumpRevision: number): KvState {
   const { alarms: _alarms, times: _times, auth, quotas, ...rest } = kv;
   const users = auth === undefined ? undefined : { ...auth, sessions: [] };
   // Restart unfinished quota counts at the new revision, because older revisions are no longer readable.
-  const counting = quotas?.map((quota) =>
+  const restartedQuotas = quotas?.map((quota) =>
     quota.countingFrom === 0 ? quota : { ...quota, countingFrom: revision, bytes: 0, keys: 0 },
   );
   const restored = { ...rest, revision, compactRevision: revision, sessions: [], auth: users };
-  return counting === undefined ? restored : { ...restored, quotas: counting };
+  return restartedQuotas === undefined ? restored : { ...restored, quotas: restartedQuotas };
 }

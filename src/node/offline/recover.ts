@@ -22,20 +22,20 @@ import type { Disk } from '../../storage/disk/disk.ts';
 import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
 import { salvageEntries } from '../../storage/log/salvage.ts';
 import { markPath } from '../../storage/log/segments/durable_mark.ts';
-import { foundRecovered } from '../directory/founding.ts';
+import { recoveredIdentity } from '../directory/founding.ts';
 import { readIdentity, writeIdentity } from '../directory/identity.ts';
 import { RECOVERY_DIRECTORY } from '../directory/node_storage.ts';
 import { asStorageError } from '../directory/storage_error.ts';
-import { beginLog } from './begin_log.ts';
-import { lockFor } from './check_directory.ts';
+import { createLogAt } from './begin_log.ts';
+import { lockDirectory } from './check_directory.ts';
 import { linkTree } from './linked_tree.ts';
 import { OfflineStore } from './offline_store.ts';
 import { withRaisedRevision } from './raised_revision.ts';
-import { noNodeIn, type Survivor, surveySurvivor } from './survivor.ts';
+import { inspectSurvivor, nodeNotFoundError, type Survivor } from './survivor.ts';
 
-const ASIDE = /\.before-recovery-(\d{1,6})(?:\.durable)?$/;
+const BACKUP_SUFFIX_PATTERN = /\.before-recovery-(\d{1,6})(?:\.durable)?$/;
 /** Placeholders for a node whose addresses are unknown. The node records its real addresses at startup. */
-const NO_ADDRESSES = { peerAddress: '127.0.0.1:7401', clientAddress: '127.0.0.1:7400' };
+const PLACEHOLDER_ADDRESSES = { peerAddress: '127.0.0.1:7401', clientAddress: '127.0.0.1:7400' };
 
 export interface RecoverOptions {
   readonly disk: Disk;
@@ -50,7 +50,7 @@ export interface RecoverOptions {
   readonly onProgress?: ((done: number, total: number) => void) | undefined;
 }
 
-export interface Recovered {
+export interface RecoverResult {
   readonly clusterId: string;
   readonly nodeId: number;
   /** The suffix appended to the names of the old files. */
@@ -62,14 +62,14 @@ export interface Recovered {
  * @throws KvError LOCKED, NOT_FOUND, INVALID_ARGUMENT (already a single-node cluster), UNSUPPORTED, CORRUPT,
  * NO_SPACE, STORAGE_FAILED
  */
-export async function recoverDirectory(options: RecoverOptions): Promise<Recovered | undefined> {
+export async function recoverDirectory(options: RecoverOptions): Promise<RecoverResult | undefined> {
   const { disk, path, confirm } = options;
   const isBuilt = (): Promise<boolean> => disk.exists(`${path}/${RECOVERY_DIRECTORY}/node.json`);
-  if (!(await disk.exists(`${path}/node.json`)) && !(await isBuilt())) throw noNodeIn(path);
-  const lock = await lockFor(disk, path);
+  if (!(await disk.exists(`${path}/node.json`)) && !(await isBuilt())) throw nodeNotFoundError(path);
+  const lock = await lockDirectory(disk, path);
   try {
     if (!(await isBuilt())) {
-      const survivor = await surveySurvivor(disk, path);
+      const survivor = await inspectSurvivor(disk, path);
       refuseSingleNode(survivor);
       if (!(await confirm(survivor))) return undefined;
       await build(options, survivor);
@@ -106,25 +106,25 @@ async function build(options: RecoverOptions, survivor: Survivor): Promise<void>
       onProgress?.(store.index - first, lastIndex - first);
     });
     const member = configuration.members.find(({ id }) => id === identity.nodeId);
-    const self = member ?? { id: identity.nodeId, ...NO_ADDRESSES };
+    const self = member ?? { id: identity.nodeId, ...PLACEHOLDER_ADDRESSES };
     const lastId = Math.max(configuration.lastId, self.id);
-    const founded = foundRecovered(ports.random, self, lastId);
-    const begun = await store.finish(founded.configuration, term, (state) =>
+    const newIdentity = recoveredIdentity(ports.random, self, lastId);
+    const start = await store.finish(newIdentity.configuration, term, (state) =>
       withRaisedRevision(state, bumpRevision),
     );
-    await beginLog({ disk, path: log, ports, config: config.storage }, begun.index, begun.term);
+    await createLogAt({ disk, path: log, ports, config: config.storage }, start.index, start.term);
     // The next startup writes a new durable mark at the log's final path.
     await removeFile(disk, markPath(log));
     await makeDurableDirectory(disk, `${path}/${RECOVERY_DIRECTORY}`);
     await disk.syncDirectory(path);
-    await writeIdentity(disk, `${path}/${RECOVERY_DIRECTORY}`, founded);
+    await writeIdentity(disk, `${path}/${RECOVERY_DIRECTORY}`, newIdentity);
   } finally {
     await store.close();
   }
 }
 
 /** Moves the old files aside and the recovered files into place. Each step is synced before the next. */
-async function swap(disk: Disk, path: string): Promise<Recovered> {
+async function swap(disk: Disk, path: string): Promise<RecoverResult> {
   const recovered = await readIdentity(disk, `${path}/${RECOVERY_DIRECTORY}`);
   if (recovered === undefined) throw new KvError('INTERNAL', 'the recovered node has no identity');
   const move = async (from: string, to: string): Promise<void> => {
@@ -132,26 +132,26 @@ async function swap(disk: Disk, path: string): Promise<Recovered> {
     await disk.rename(`${path}/${from}`, `${path}/${to}`);
     await disk.syncDirectory(path);
   };
-  const numbers = (await disk.list(path)).map((name) => Number(ASIDE.exec(name)?.[1] ?? 0));
+  const numbers = (await disk.list(path)).map((name) => Number(BACKUP_SUFFIX_PATTERN.exec(name)?.[1] ?? 0));
   const newest = Math.max(0, ...numbers);
-  const isOldThere = await disk.exists(`${path}/node.json`);
-  const isDone = isOldThere && (await readIdentity(disk, path))?.clusterId === recovered.clusterId;
+  const hasIdentityFile = await disk.exists(`${path}/node.json`);
+  const isDone = hasIdentityFile && (await readIdentity(disk, path))?.clusterId === recovered.clusterId;
   // The old node.json is moved first. If it is already gone, reuse the number of the interrupted run.
-  const ending = `before-recovery-${isOldThere && !isDone ? newest + 1 : newest}`;
+  const suffix = `before-recovery-${hasIdentityFile && !isDone ? newest + 1 : newest}`;
   if (!isDone) {
     for (const name of ['node.json', 'epochs.json', 'applied.state', 'snapshots'])
-      await move(name, `${name}.${ending}`);
+      await move(name, `${name}.${suffix}`);
     for (const name of ['log', 'tree']) {
       if (!(await disk.exists(`${path}/${name}.recovered`))) continue;
-      await move(markPath(name), markPath(`${name}.${ending}`));
-      await move(name, `${name}.${ending}`);
+      await move(markPath(name), markPath(`${name}.${suffix}`));
+      await move(name, `${name}.${suffix}`);
       await move(`${name}.recovered`, name);
     }
     await writeIdentity(disk, path, recovered);
   }
   await disk.removeTree(`${path}/${RECOVERY_DIRECTORY}`);
   await disk.syncDirectory(path);
-  return { clusterId: recovered.clusterId, nodeId: recovered.nodeId, setAside: `.${ending}` };
+  return { clusterId: recovered.clusterId, nodeId: recovered.nodeId, setAside: `.${suffix}` };
 }
 
 async function removeFile(disk: Disk, path: string): Promise<void> {

@@ -12,7 +12,7 @@ import { EntryReader } from '../../wire/commands/entry_codec.ts';
 import type { OfflineStore } from './offline_store.ts';
 
 /** The replay target. Set at most one field. With neither, the replay runs through the last entry. */
-export interface Moment {
+export interface ReplayTarget {
   readonly revision?: number | undefined;
   /** Include all writes up to this time, measured by the store clock. */
   readonly timeMs?: number | undefined;
@@ -24,7 +24,7 @@ export interface ReplayProgress {
   readonly timeMs: number;
 }
 
-const ENTRIES_A_REPORT = 1_000;
+const ENTRIES_PER_REPORT = 1_000;
 
 /**
  * Applies entries until the store reaches the target, skipping those already applied. For a time target, the
@@ -35,7 +35,7 @@ const ENTRIES_A_REPORT = 1_000;
 export async function replayUntil(
   store: OfflineStore,
   entries: AsyncIterable<readonly Entry[]>,
-  { revision = Number.POSITIVE_INFINITY, timeMs = Number.POSITIVE_INFINITY }: Moment,
+  { revision = Number.POSITIVE_INFINITY, timeMs = Number.POSITIVE_INFINITY }: ReplayTarget,
   onProgress: (progress: ReplayProgress) => void = () => undefined,
 ): Promise<void> {
   if (store.revision > revision)
@@ -57,7 +57,7 @@ export async function replayUntil(
       if (entry.index <= store.index) continue;
       if (entry.kind === ENTRY_COMMAND && new EntryReader(entry.data).timeMs > timeMs) break pages;
       await store.apply(entry, revision);
-      if (++count % ENTRIES_A_REPORT === 0) report(count);
+      if (++count % ENTRIES_PER_REPORT === 0) report(count);
     }
   }
   report(count);

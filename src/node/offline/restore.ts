@@ -22,11 +22,11 @@ import type { Disk } from '../../storage/disk/disk.ts';
 import { makeDurableDirectory } from '../../storage/disk/durable_directory.ts';
 import type { SnapshotReader } from '../../storage/snapshot/snapshot_reader.ts';
 import { openPortable } from '../../storage/snapshot/trailer.ts';
-import { foundRestored } from '../directory/founding.ts';
+import { restoredIdentity } from '../directory/founding.ts';
 import { openStorage } from '../directory/node_storage.ts';
 import { asStorageError } from '../directory/storage_error.ts';
 import { decodeNodeState, encodeNodeState } from '../node_state.ts';
-import type { Begun } from './offline_store.ts';
+import type { LogStart } from './offline_store.ts';
 import { withRaisedRevision } from './raised_revision.ts';
 
 export interface NewDirectoryOptions {
@@ -46,7 +46,7 @@ export interface RestoreOptions extends NewDirectoryOptions {
   readonly file: string;
 }
 
-export interface Restored {
+export interface RestoreResult {
   readonly clusterId: string;
   /** The revision of the restored store. Equals its compaction revision. */
   readonly revision: number;
@@ -57,13 +57,13 @@ export interface Restored {
  * @throws KvError INVALID_ARGUMENT (non-empty directory or invalid number), CORRUPT, NOT_FOUND, NO_SPACE,
  * STORAGE_FAILED
  */
-export async function restoreDirectory(options: RestoreOptions): Promise<Restored> {
+export async function restoreDirectory(options: RestoreOptions): Promise<RestoreResult> {
   const { disk, file } = options;
-  return makeDirectory(options, async (building) => {
+  return buildDirectoryAtomically(options, async (tempPath) => {
     if (!(await disk.exists(file))) throw new KvError('NOT_FOUND', `there is no file ${file}`);
     const reader = await openPortable(disk, file);
     try {
-      return await build(options, building, reader);
+      return await build(options, tempPath, reader);
     } finally {
       await reader.close();
     }
@@ -71,23 +71,23 @@ export async function restoreDirectory(options: RestoreOptions): Promise<Restore
 }
 
 /** Runs `build` in a temporary directory and renames that to `path` on success. */
-export async function makeDirectory<T>(
+export async function buildDirectoryAtomically<T>(
   { disk, path }: Pick<NewDirectoryOptions, 'disk' | 'path'>,
-  build: (building: string) => Promise<T>,
+  build: (tempPath: string) => Promise<T>,
 ): Promise<T> {
-  const building = `${path}.restoring`;
+  const tempPath = `${path}.restoring`;
   try {
     if ((await disk.exists(path)) && (await disk.list(path)).length > 0)
       throw new KvError('INVALID_ARGUMENT', `${path} is not empty: a restore makes a new directory`);
     try {
-      await disk.removeTree(building);
-      const built = await build(building);
+      await disk.removeTree(tempPath);
+      const built = await build(tempPath);
       await disk.removeTree(path);
-      await disk.rename(building, path);
+      await disk.rename(tempPath, path);
       await disk.syncDirectory(parentOf(path));
       return built;
     } catch (error) {
-      await disk.removeTree(building);
+      await disk.removeTree(tempPath);
       throw error;
     }
   } catch (error) {
@@ -95,12 +95,12 @@ export async function makeDirectory<T>(
   }
 }
 
-async function build(options: RestoreOptions, path: string, reader: SnapshotReader): Promise<Restored> {
+async function build(options: RestoreOptions, path: string, reader: SnapshotReader): Promise<RestoreResult> {
   const { disk, ports, config, nodeId, members, bumpRevision } = options;
   const { index, term, state } = reader.applied;
   const kv = withRaisedRevision(decodeNodeState(state).kv, bumpRevision);
-  const seed = seedOf(options, { index, term, revision: kv.revision });
-  const identity = foundRestored(nodeId, members, config.storage.tree, seed);
+  const seed = clusterIdSeed(options, { index, term, revision: kv.revision });
+  const identity = restoredIdentity(nodeId, members, config.storage.tree, seed);
   const { configuration, clusterId } = identity;
   await makeDurableDirectory(disk, path);
   const storage = await openStorage({ disk, path, config, ports, create: async () => identity });
@@ -120,9 +120,9 @@ async function build(options: RestoreOptions, path: string, reader: SnapshotRead
  * Returns the seed of the new cluster id. It is deterministic, so that founding members agree without
  * communicating. A single-node cluster uses a random seed.
  */
-export function seedOf(
+export function clusterIdSeed(
   { members, ports }: Pick<NewDirectoryOptions, 'members' | 'ports'>,
-  { index, term, revision }: Begun,
+  { index, term, revision }: LogStart,
 ): Uint8Array {
   if (members.length === 1) return ports.random.bytes(8);
   return createHash('sha256')

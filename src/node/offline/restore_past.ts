@@ -3,14 +3,14 @@
  * or time (past_store.ts). The cluster gets a new id.
  */
 
-import { foundRestored } from '../directory/founding.ts';
+import { restoredIdentity } from '../directory/founding.ts';
 import { writeIdentity } from '../directory/identity.ts';
-import { beginLog } from './begin_log.ts';
-import { openPast, type Past } from './past_store.ts';
+import { createLogAt } from './begin_log.ts';
+import { openAtPointInTime, type PointInTimeSource } from './past_store.ts';
 import { withRaisedRevision } from './raised_revision.ts';
-import { makeDirectory, type NewDirectoryOptions, seedOf } from './restore.ts';
+import { buildDirectoryAtomically, clusterIdSeed, type NewDirectoryOptions } from './restore.ts';
 
-export interface RestoredPast {
+export interface PointInTimeRestoreResult {
   readonly clusterId: string;
   /** The revision of the restored store. Equals its compaction revision. */
   readonly revision: number;
@@ -22,25 +22,28 @@ export interface RestoredPast {
   readonly pastTimeMs: number;
 }
 
-/** @throws KvError as restoreDirectory and openPast */
-export function restorePast(options: NewDirectoryOptions, past: Past): Promise<RestoredPast> {
+/** @throws KvError as restoreDirectory and openAtPointInTime */
+export function restoreToPointInTime(
+  options: NewDirectoryOptions,
+  past: PointInTimeSource,
+): Promise<PointInTimeRestoreResult> {
   const { disk, ports, config, nodeId, members, bumpRevision } = options;
-  return makeDirectory(options, async (building) => {
-    const store = await openPast({ disk, path: `${building}/tree`, ports, config }, past);
+  return buildDirectoryAtomically(options, async (tempPath) => {
+    const store = await openAtPointInTime({ disk, path: `${tempPath}/tree`, ports, config }, past);
     try {
       const { index, term, revision: pastRevision, timeMs: pastTimeMs } = store;
-      const seed = seedOf(options, { index, term, revision: pastRevision });
-      const identity = foundRestored(nodeId, members, config.storage.tree, seed);
-      const begun = await store.finish(identity.configuration, term, (state) =>
+      const seed = clusterIdSeed(options, { index, term, revision: pastRevision });
+      const identity = restoredIdentity(nodeId, members, config.storage.tree, seed);
+      const start = await store.finish(identity.configuration, term, (state) =>
         withRaisedRevision(state, bumpRevision),
       );
-      await beginLog(
-        { disk, path: `${building}/log`, ports, config: config.storage },
-        begun.index,
-        begun.term,
+      await createLogAt(
+        { disk, path: `${tempPath}/log`, ports, config: config.storage },
+        start.index,
+        start.term,
       );
-      await writeIdentity(disk, building, identity);
-      return { clusterId: identity.clusterId, revision: begun.revision, pastRevision, pastTimeMs };
+      await writeIdentity(disk, tempPath, identity);
+      return { clusterId: identity.clusterId, revision: start.revision, pastRevision, pastTimeMs };
     } finally {
       await store.close();
     }

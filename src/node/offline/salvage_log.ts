@@ -22,11 +22,11 @@ import { salvageEntries } from '../../storage/log/salvage.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { markPath } from '../../storage/log/segments/durable_mark.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
-import { hasPeers, LOG_ASIDE, wayOutOfDamagedLog } from '../directory/damaged_log.ts';
+import { DAMAGED_LOG_PATTERN, hasPeers, logRecoveryAdvice } from '../directory/damaged_log.ts';
 import { readIdentity } from '../directory/identity.ts';
-import { lostLog } from '../directory/node_storage.ts';
+import { detectMissingLog } from '../directory/node_storage.ts';
 import { asStorageError } from '../directory/storage_error.ts';
-import { lockFor } from './check_directory.ts';
+import { lockDirectory } from './check_directory.ts';
 
 export interface SalvageOptions {
   readonly disk: Disk;
@@ -36,7 +36,7 @@ export interface SalvageOptions {
   readonly config: StorageConfig;
 }
 
-export interface Salvaged {
+export interface SalvageResult {
   /** The index of the last log entry after the salvage. */
   readonly lastIndex: number;
   /** The path that the damaged log was moved to. */
@@ -47,15 +47,15 @@ export interface Salvaged {
  * @throws KvError INVALID_ARGUMENT (the log is intact, or the node has peers), LOCKED, NOT_FOUND, CORRUPT
  * (damage outside the log), NO_SPACE, STORAGE_FAILED
  */
-export async function salvageLog(options: SalvageOptions): Promise<Salvaged> {
+export async function salvageLog(options: SalvageOptions): Promise<SalvageResult> {
   const { disk, path } = options;
   if (!(await disk.exists(`${path}/node.json`))) throw new KvError('NOT_FOUND', `${path} holds no node`);
-  const lock = await lockFor(disk, path);
+  const lock = await lockDirectory(disk, path);
   try {
     const isBuilt = !(await disk.exists(`${path}/log`)) && (await disk.exists(`${path}/log.salvaged`));
     if (!isBuilt) {
       await disk.removeTree(`${path}/log.salvaged`);
-      await checkUse(options);
+      await checkSalvageable(options);
       await build(options);
     }
     return { setAside: await swap(disk, path), lastIndex: await lastIndexOf(options) };
@@ -66,19 +66,19 @@ export async function salvageLog(options: SalvageOptions): Promise<Salvaged> {
   }
 }
 
-async function checkUse({ disk, path }: SalvageOptions): Promise<void> {
+async function checkSalvageable({ disk, path }: SalvageOptions): Promise<void> {
   // Treat a missing log directory as an empty log.
   if (!(await disk.exists(`${path}/log`))) await disk.makeDirectory(`${path}/log`);
   const identity = await readIdentity(disk, path);
   if (identity === undefined) throw new KvError('NOT_FOUND', `${path} holds no node`);
   if (await hasPeers(disk, path, identity)) {
-    const wayOut = await wayOutOfDamagedLog(disk, path, identity);
-    throw new KvError('INVALID_ARGUMENT', `${path} belongs to a member of a cluster: ${wayOut}`);
+    const advice = await logRecoveryAdvice(disk, path, identity);
+    throw new KvError('INVALID_ARGUMENT', `${path} belongs to a member of a cluster: ${advice}`);
   }
   if (identity.tree !== 'tables')
     throw new KvError('UNSUPPORTED', `a log beside a tree of the kind "${identity.tree}" cannot be salvaged`);
   const damages = (await verifyLog(disk, `${path}/log`)).filter(({ severity }) => severity === 'damage');
-  if (damages.length === 0 && (await lostLog(disk, path)) === undefined)
+  if (damages.length === 0 && (await detectMissingLog(disk, path)) === undefined)
     throw new KvError('INVALID_ARGUMENT', `the log of ${path} is sound: there is nothing to salvage`);
 }
 
@@ -100,11 +100,11 @@ function openLog({ disk, ports, config }: SalvageOptions, path: string): Promise
 /** Writes the new log, beside the old one. */
 async function build(options: SalvageOptions): Promise<void> {
   const { disk, path } = options;
-  const building = `${path}/log.salvaging`;
-  await disk.removeTree(building);
-  await removeMark(disk, building);
+  const tempPath = `${path}/log.salvaging`;
+  await disk.removeTree(tempPath);
+  await removeMark(disk, tempPath);
   const { index, term } = (await readManifest(disk, `${path}/tree`))?.applied ?? { index: 0, term: 0 };
-  const log = await openLog(options, building);
+  const log = await openLog(options, tempPath);
   try {
     if (index > 0) await log.reset(index, term);
     const state = await salvageEntries(disk, `${path}/log`, index, (entries) => append(log, entries));
@@ -115,16 +115,16 @@ async function build(options: SalvageOptions): Promise<void> {
     await log.close();
   }
   // The next startup writes a new durable mark at the log's final path.
-  await removeMark(disk, building);
-  await disk.rename(building, `${path}/log.salvaged`);
+  await removeMark(disk, tempPath);
+  await disk.rename(tempPath, `${path}/log.salvaged`);
   await disk.syncDirectory(path);
 }
 
 async function append(log: SegmentedLog, entries: readonly Entry[]): Promise<void> {
   const bytes = entries.reduce((sum, { data }) => sum + data.byteLength, 0);
-  while (!log.hasRoom(bytes, entries.length)) {
+  while (!log.hasSpace(bytes, entries.length)) {
     if (log.diskFull) throw new KvError('NO_SPACE', 'the disk has no room for a second copy of the log');
-    await log.roomMade();
+    await log.waitForSpace();
   }
   await log.append(undefined, entries, true);
 }
@@ -134,11 +134,11 @@ async function append(log: SegmentedLog, entries: readonly Entry[]): Promise<voi
  * path.
  */
 async function swap(disk: Disk, path: string): Promise<string> {
-  const numbers = (await disk.list(path)).map((name) => Number(LOG_ASIDE.exec(name)?.[1] ?? 0));
+  const numbers = (await disk.list(path)).map((name) => Number(DAMAGED_LOG_PATTERN.exec(name)?.[1] ?? 0));
   const newest = Math.max(0, ...numbers);
-  const isAside = !(await disk.exists(`${path}/log`));
-  const setAside = `${path}/log.damaged-${isAside ? newest : newest + 1}`;
-  if (!isAside) {
+  const isOldLogMoved = !(await disk.exists(`${path}/log`));
+  const setAside = `${path}/log.damaged-${isOldLogMoved ? newest : newest + 1}`;
+  if (!isOldLogMoved) {
     await disk.rename(`${path}/log`, setAside);
     await disk.syncDirectory(path);
   }

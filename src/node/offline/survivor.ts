@@ -19,10 +19,10 @@ import { salvageEntries } from '../../storage/log/salvage.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
 import { EntryReader } from '../../wire/commands/entry_codec.ts';
 import { type Identity, readIdentity } from '../directory/identity.ts';
-import { lostLog } from '../directory/node_storage.ts';
+import { detectMissingLog } from '../directory/node_storage.ts';
 import { asStorageError } from '../directory/storage_error.ts';
 import { decodeNodeState } from '../node_state.ts';
-import { lockFor } from './check_directory.ts';
+import { lockDirectory } from './check_directory.ts';
 
 export interface Survivor {
   /** The data directory. */
@@ -47,14 +47,14 @@ export interface Survivor {
 }
 
 /**
- * Locks the directory and runs `surveySurvivor`.
+ * Locks the directory and runs `inspectSurvivor`.
  * @throws KvError LOCKED if the node is running
  */
-export async function surveyDirectory(disk: Disk, path: string): Promise<Survivor> {
-  if (!(await disk.exists(`${path}/node.json`))) throw noNodeIn(path);
-  const lock = await lockFor(disk, path);
+export async function lockAndInspectSurvivor(disk: Disk, path: string): Promise<Survivor> {
+  if (!(await disk.exists(`${path}/node.json`))) throw nodeNotFoundError(path);
+  const lock = await lockDirectory(disk, path);
   try {
-    return await surveySurvivor(disk, path);
+    return await inspectSurvivor(disk, path);
   } catch (error) {
     throw asStorageError(error);
   } finally {
@@ -62,17 +62,17 @@ export async function surveyDirectory(disk: Disk, path: string): Promise<Survivo
   }
 }
 
-export const noNodeIn = (path: string): KvError =>
+export const nodeNotFoundError = (path: string): KvError =>
   new KvError('NOT_FOUND', `${path} holds no node: there is no node.json in it`);
 
 /**
  * REQUIRES: the directory is locked.
  * @throws KvError NOT_FOUND, UNSUPPORTED, CORRUPT (the data itself is lost), UNSUPPORTED_VERSION; DiskError
  */
-export async function surveySurvivor(disk: Disk, path: string): Promise<Survivor> {
-  if (!(await disk.exists(`${path}/node.json`))) throw noNodeIn(path);
-  const isLogThere = await disk.exists(`${path}/log`);
-  const identity = isLogThere ? await readIdentity(disk, path) : undefined;
+export async function inspectSurvivor(disk: Disk, path: string): Promise<Survivor> {
+  if (!(await disk.exists(`${path}/node.json`))) throw nodeNotFoundError(path);
+  const hasLog = await disk.exists(`${path}/log`);
+  const identity = hasLog ? await readIdentity(disk, path) : undefined;
   if (identity === undefined) throw new KvError('CORRUPT', `${path}/log is missing`);
   if (identity.tree !== 'tables') {
     throw new KvError(
@@ -81,11 +81,11 @@ export async function surveySurvivor(disk: Disk, path: string): Promise<Survivor
     );
   }
   const applied = (await readManifest(disk, `${path}/tree`))?.applied;
-  const held = applied === undefined ? undefined : decodeNodeState(applied.state);
-  const known = applied ?? { index: 0, term: 0 };
-  const damages = await damagesOf(disk, path, known.index);
-  const end = new LogEnd(known.index, known.term, held?.configuration ?? identity.configuration);
-  const hardState = await salvageEntries(disk, `${path}/log`, known.index, async (entries) => {
+  const flushedState = applied === undefined ? undefined : decodeNodeState(applied.state);
+  const flushed = applied ?? { index: 0, term: 0 };
+  const damages = await findLogDamage(disk, path, flushed.index);
+  const end = new LogEnd(flushed.index, flushed.term, flushedState?.configuration ?? identity.configuration);
+  const hardState = await salvageEntries(disk, `${path}/log`, flushed.index, async (entries) => {
     for (const entry of entries) end.add(entry);
   });
   if (end.index === 0)
@@ -96,9 +96,9 @@ export async function surveySurvivor(disk: Disk, path: string): Promise<Survivor
     configuration: end.configuration,
     lastTerm: end.term,
     lastIndex: end.index,
-    committedIndex: Math.min(end.index, Math.max(known.index, hardState?.commit ?? 0)),
+    committedIndex: Math.min(end.index, Math.max(flushed.index, hardState?.commit ?? 0)),
     term: termOf(hardState, end),
-    timeMs: Math.max(held?.kv.timeMs ?? 0, end.timeMs),
+    timeMs: Math.max(flushedState?.kv.timeMs ?? 0, end.timeMs),
     damages,
   };
 }
@@ -132,8 +132,8 @@ const termOf = (hardState: HardState | undefined, { term }: LogEnd): number =>
   Math.max(term, hardState?.term ?? 0);
 
 /** @throws KvError CORRUPT if there is a gap between the tree's applied index and the start of the log */
-async function damagesOf(disk: Disk, path: string, treeIndex: number): Promise<string[]> {
-  const lost = await lostLog(disk, path);
+async function findLogDamage(disk: Disk, path: string, treeIndex: number): Promise<string[]> {
+  const lost = await detectMissingLog(disk, path);
   if (lost !== undefined) return [lost];
   let start = 0;
   const findings = await verifyLog(disk, `${path}/log`, (startIndex) => {

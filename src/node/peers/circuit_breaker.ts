@@ -1,6 +1,6 @@
 /**
- * Fails calls fast when a peer is connected but unresponsive. After `TIMEOUTS_IN_A_ROW` timeouts the circuit
- * opens and allows one probe call per second until the peer responds.
+ * Fails calls fast when a peer is connected but unresponsive. After `MAX_CONSECUTIVE_TIMEOUTS` timeouts the
+ * circuit opens and allows one probe call per second until the peer responds.
  *
  * A disconnected peer needs no breaker, because the transport fails the send immediately
  * (docs/decisions/0018_a_circuit_breaker_of_our_own.md).
@@ -12,7 +12,7 @@
  */
 import type { NodeId } from '../../raft/types.ts';
 
-const TIMEOUTS_IN_A_ROW = 5;
+const MAX_CONSECUTIVE_TIMEOUTS = 5;
 const OPEN_MS = 1_000;
 
 interface Circuit {
@@ -31,9 +31,9 @@ export class CircuitBreaker {
   }
 
   /** Whether a call to the peer may be sent now. */
-  admits(peer: NodeId): boolean {
+  allowsCall(peer: NodeId): boolean {
     const circuit = this.#circuits.get(peer);
-    if (circuit === undefined || circuit.timeouts < TIMEOUTS_IN_A_ROW) return true;
+    if (circuit === undefined || circuit.timeouts < MAX_CONSECUTIVE_TIMEOUTS) return true;
     const nowMs = this.#nowMs();
     if (nowMs < circuit.openUntilMs) return false;
     // This call is the probe. Its timeout may be long, so allow another probe after `OPEN_MS` without a
@@ -43,11 +43,11 @@ export class CircuitBreaker {
   }
 
   /** Records that a call to the peer timed out. */
-  timedOut(peer: NodeId): void {
+  recordTimeout(peer: NodeId): void {
     const circuit = this.#circuits.get(peer) ?? { timeouts: 0, openUntilMs: 0 };
     circuit.timeouts++;
     // Open only once: earlier calls keep timing out and must not postpone the probe.
-    if (circuit.timeouts === TIMEOUTS_IN_A_ROW) circuit.openUntilMs = this.#nowMs() + OPEN_MS;
+    if (circuit.timeouts === MAX_CONSECUTIVE_TIMEOUTS) circuit.openUntilMs = this.#nowMs() + OPEN_MS;
     this.#circuits.set(peer, circuit);
   }
 
@@ -55,7 +55,7 @@ export class CircuitBreaker {
    * Closes the circuit. Called on any response, however late, and on disconnect, which the next call detects
    * itself.
    */
-  answered(peer: NodeId): void {
+  reset(peer: NodeId): void {
     if (this.#circuits.size > 0) this.#circuits.delete(peer);
   }
 }

@@ -19,11 +19,11 @@ import type { Random } from '../../ports.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { asKvError } from '../../wire/error_codec.ts';
 import {
-  decodeAnswer,
   decodeJson,
   decodeRequest,
-  encodeAnswer,
+  decodeResponse,
   encodeRequest,
+  encodeResponse,
   PEER_HASH,
   PEER_LEASE_RENEW,
   PEER_MEMBERS,
@@ -40,11 +40,11 @@ const MAX_INCOMING = 65_536;
 const ID_BYTES = 6;
 
 const STATUS_TIMEOUT_MS = 1_000;
-const NOTHING = new Uint8Array(0);
+const EMPTY_BODY = new Uint8Array(0);
 const tracesSchema = z.object({ traces: z.literal(true) });
 
 /** Operations that are safe to repeat, so their failures never carry `maybeApplied`. */
-const READS: ReadonlySet<PeerOperation> = new Set([
+const IDEMPOTENT_OPERATIONS: ReadonlySet<PeerOperation> = new Set([
   PEER_STATUS,
   PEER_MEMBERS,
   PEER_SNAPSHOT,
@@ -53,7 +53,7 @@ const READS: ReadonlySet<PeerOperation> = new Set([
   PEER_LEASE_RENEW,
 ]);
 
-interface Pending {
+interface PendingCall {
   readonly peer: NodeId;
   readonly operation: PeerOperation;
   readonly deadlineMs: number;
@@ -72,8 +72,8 @@ export class PeerRpc {
   readonly #nowMs: () => number;
   readonly #handle: PeerRequestHandler;
   readonly #breaker: CircuitBreaker;
-  readonly #pending = new PendingMap<number, Pending>();
-  readonly #tracing = new Set<NodeId>();
+  readonly #pending = new PendingMap<number, PendingCall>();
+  readonly #tracingPeers = new Set<NodeId>();
   #lastId: number;
   #incoming = 0;
   #closed = false;
@@ -91,7 +91,7 @@ export class PeerRpc {
    * error
    */
   call(peer: NodeId, operation: PeerOperation, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
-    if (!this.#breaker.admits(peer))
+    if (!this.#breaker.allowsCall(peer))
       return Promise.reject(new KvError('UNAVAILABLE', `node ${peer} does not answer at the moment`));
     const id = ++this.#lastId;
     const sent = this.#transport.send(
@@ -113,18 +113,18 @@ export class PeerRpc {
     this.#incoming++;
     if (this.#incoming > MAX_INCOMING) {
       const error = new KvError('OVERLOADED', 'too many requests from other nodes');
-      return answer(encodeAnswer({ id: request.id, ok: false, error }));
+      return answer(encodeResponse({ id: request.id, ok: false, error }));
     }
     this.#handle(request.operation, request.body, request.timeoutMs).then(
-      (body) => answer(encodeAnswer({ id: request.id, ok: true, body })),
-      (error) => answer(encodeAnswer({ id: request.id, ok: false, error: asKvError(error) })),
+      (body) => answer(encodeResponse({ id: request.id, ok: true, body })),
+      (error) => answer(encodeResponse({ id: request.id, ok: false, error: asKvError(error) })),
     );
   }
 
-  onAnswer(from: NodeId, payload: Uint8Array): void {
-    const answer = decodeAnswer(payload);
+  onResponse(from: NodeId, payload: Uint8Array): void {
+    const answer = decodeResponse(payload);
     // Even a response to a timed-out call shows that the peer is responsive.
-    this.#breaker.answered(from);
+    this.#breaker.reset(from);
     const pending = this.#pending.get(answer.id);
     if (pending === undefined || pending.peer !== from) return;
     this.#pending.delete(answer.id);
@@ -136,10 +136,10 @@ export class PeerRpc {
    * Asks a newly connected peer whether it has tracing enabled. Only such peers may be sent
    * PEER_TRACED_WRITE.
    */
-  askWhetherTracing(peer: NodeId): void {
-    this.call(peer, PEER_STATUS, NOTHING, STATUS_TIMEOUT_MS).then(
+  probeTracing(peer: NodeId): void {
+    this.call(peer, PEER_STATUS, EMPTY_BODY, STATUS_TIMEOUT_MS).then(
       (body) => {
-        if (tracesSchema.safeParse(decodeJson(body)).success) this.#tracing.add(peer);
+        if (tracesSchema.safeParse(decodeJson(body)).success) this.#tracingPeers.add(peer);
       },
       // On failure, writes are forwarded to this peer without trace context.
       () => undefined,
@@ -147,13 +147,13 @@ export class PeerRpc {
   }
 
   isTracing(peer: NodeId): boolean {
-    return this.#tracing.has(peer);
+    return this.#tracingPeers.has(peer);
   }
 
-  disconnected(peer: NodeId): void {
+  onDisconnect(peer: NodeId): void {
     // The peer may reconnect running an older release.
-    this.#tracing.delete(peer);
-    this.#breaker.answered(peer);
+    this.#tracingPeers.delete(peer);
+    this.#breaker.reset(peer);
     for (const [id, pending] of this.#pending) {
       if (pending.peer === peer)
         this.#fail(id, pending, 'UNAVAILABLE', `the connection to node ${peer} was lost`);
@@ -164,7 +164,7 @@ export class PeerRpc {
     const nowMs = this.#nowMs();
     for (const [id, pending] of this.#pending) {
       if (pending.deadlineMs > nowMs) continue;
-      this.#breaker.timedOut(pending.peer);
+      this.#breaker.recordTimeout(pending.peer);
       this.#fail(id, pending, 'TIMEOUT', `node ${pending.peer} did not answer in time`);
     }
   }
@@ -174,9 +174,9 @@ export class PeerRpc {
     for (const [id, pending] of this.#pending) this.#fail(id, pending, 'UNAVAILABLE', 'the node is stopping');
   }
 
-  #fail(id: number, pending: Pending, code: 'UNAVAILABLE' | 'TIMEOUT', message: string): void {
+  #fail(id: number, pending: PendingCall, code: 'UNAVAILABLE' | 'TIMEOUT', message: string): void {
     this.#pending.delete(id);
-    const reads = READS.has(pending.operation);
-    pending.reject(new KvError(code, message, { maybeApplied: !reads }));
+    const isIdempotent = IDEMPOTENT_OPERATIONS.has(pending.operation);
+    pending.reject(new KvError(code, message, { maybeApplied: !isIdempotent }));
   }
 }

@@ -9,7 +9,7 @@
  * - Entries are applied in index order with no gap.
  * - An entry cannot be skipped, so corrupt data pauses the applier and any other failure stops the node.
  */
-import { isDamage } from '../../errors.ts';
+import { isCorruptionError } from '../../errors.ts';
 import type { ApplyContext, Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
@@ -104,7 +104,7 @@ export class Applier {
     if (!this.#busy) this.#run();
   }
 
-  /** True when an entry may be given to `applyAtOnce`. */
+  /** True when an entry may be given to `applySync`. */
   get idle(): boolean {
     return (
       !this.#busy &&
@@ -123,7 +123,7 @@ export class Applier {
    * are loaded, and its results go to `Proposals`.
    * REQUIRES: `idle`; the entry is the next in the log and carries `limits`.
    */
-  applyAtOnce(
+  applySync(
     entry: Entry,
     command: Command,
     timeMs: number,
@@ -137,7 +137,7 @@ export class Applier {
           const owned: Entry = { ...entry, data: new Uint8Array(entry.data) };
           this.#queue.push(owned);
           this.#backlogBytes += owned.data.length;
-          this.#waitFor(loading.then(() => this.#finish(owned)));
+          this.#waitFor(loading.then(() => this.#applyEntry(owned)));
           return undefined;
         }
       }
@@ -149,7 +149,7 @@ export class Applier {
       engine.afterEntry(index, term, this.#capture);
       return result;
     } catch (error) {
-      this.#stop(error);
+      this.#handleApplyError(error);
       throw error;
     }
   }
@@ -184,7 +184,7 @@ export class Applier {
     try {
       this.#applySlice();
     } catch (error) {
-      this.#stop(error);
+      this.#handleApplyError(error);
       return;
     }
     if (this.#head === this.#queue.length) {
@@ -200,8 +200,8 @@ export class Applier {
   }
 
   /** Pauses on corrupt data, which peers may be able to repair. Any other error stops the node. */
-  #stop(error: unknown): void {
-    if (isDamage(error)) {
+  #handleApplyError(error: unknown): void {
+    if (isCorruptionError(error)) {
       this.#paused = true;
       this.#options.onDamage(error);
       return;
@@ -224,9 +224,9 @@ export class Applier {
       if (engine.behind) return this.#waitFor(engine.caughtUp());
       if (entry.kind === ENTRY_COMMAND) {
         const loading = engine.synchronous ? undefined : this.#load(entry);
-        if (loading !== undefined) return this.#waitFor(loading.then(() => this.#finish(entry)));
+        if (loading !== undefined) return this.#waitFor(loading.then(() => this.#applyEntry(entry)));
       }
-      this.#finish(entry);
+      this.#applyEntry(entry);
       if (count % ENTRIES_BETWEEN_CLOCK_READS === 0) {
         const nowMs = clock.monotonicMs();
         if (startedMs === 0) startedMs = nowMs;
@@ -243,8 +243,8 @@ export class Applier {
       () => {
         this.#busy = false;
         for (const resolve of this.#idleWaiters.splice(0)) resolve();
-        // `#finish` may have advanced the index inside the promise. Report it now: `#run` reports only its
-        // own progress.
+        // `#applyEntry` may have advanced the index inside the promise. Report it now: `#run` reports only
+        // its own progress.
         this.#options.onApplied(this.#index);
         this.#run();
       },
@@ -252,7 +252,7 @@ export class Applier {
         this.#busy = false;
         // Resolve pending `pause` calls on failure too, or they would hang.
         for (const resolve of this.#idleWaiters.splice(0)) resolve();
-        this.#stop(error);
+        this.#handleApplyError(error);
       },
     );
   }
@@ -262,14 +262,14 @@ export class Applier {
     return engine.load(readsOf(entry, stateMachine, proposals.commandsOf(entry))) ?? undefined;
   }
 
-  #finish(entry: Entry): void {
+  #applyEntry(entry: Entry): void {
     const { engine, proposals, onConfiguration } = this.#options;
     if (entry.index !== this.#index + 1) {
       throw new Error(`entry ${entry.index} follows applied index ${this.#index}`);
     }
     this.#shift(entry);
     const before = this.#configuration;
-    const expected = proposals.expects(entry.index, entry.term);
+    const expected = proposals.hasWaiters(entry.index, entry.term);
     const results: CommandResult[] | undefined = expected ? [] : undefined;
     if (entry.kind === ENTRY_COMMAND) this.#applyCommands(entry, results);
     else if (entry.kind === ENTRY_CONFIGURATION) this.#configuration = decodeConfiguration(entry.data);
@@ -277,7 +277,7 @@ export class Applier {
     this.#term = entry.term;
     this.#appliedBytes += entry.data.length;
     engine.afterEntry(entry.index, entry.term, this.#capture);
-    if (results !== undefined) proposals.applied(entry.index, results);
+    if (results !== undefined) proposals.resolveApplied(entry.index, results);
     if (entry.kind === ENTRY_CONFIGURATION) onConfiguration(this.#configuration, before);
   }
 

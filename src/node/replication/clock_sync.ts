@@ -24,7 +24,7 @@ export class ClockSync {
    * that followers learn the leader's time before its first entry.
    * REQUIRES: this node is the leader.
    */
-  tellAll(): void {
+  broadcast(): void {
     const raft = this.#raft;
     this.#clock.adjust();
     const frame = encodeStoreTime({ term: raft.term, timeMs: this.#clock.nowMs() });
@@ -33,18 +33,18 @@ export class ClockSync {
   }
 
   /** Sends the store time, if known, to a newly connected peer. */
-  tell(to: NodeId): void {
+  sendTo(to: NodeId): void {
     if (!this.#clock.known) return;
     const term = this.#raft.role === 'leader' ? this.#raft.term : 0;
     this.#transport.send(to, [encodeStoreTime({ term, timeMs: this.#clock.estimateMs() })]);
   }
 
   /** @throws KvError PROTOCOL */
-  told(from: NodeId, payload: Uint8Array): void {
+  onTimeFrame(from: NodeId, payload: Uint8Array): void {
     const { term, timeMs } = decodeStoreTime(payload);
     const raft = this.#raft;
     if (raft.role === 'leader') return;
     if (term === 0) this.#clock.hint(timeMs);
-    else if (term === raft.term && from === raft.leader) this.#clock.heard(timeMs, term);
+    else if (term === raft.term && from === raft.leader) this.#clock.onLeaderTime(timeMs, term);
   }
 }

@@ -4,7 +4,7 @@
 import type { Command } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Entry } from '../../raft/types.ts';
-import type { KeyVersion, LoadRange, LoadRequest, NamingRows } from '../../storage/engine/engine_port.ts';
+import type { IndexRange, KeyVersion, LoadRange, LoadRequest } from '../../storage/engine/engine_port.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import { EntryReader } from '../../wire/commands/entry_codec.ts';
 
@@ -17,7 +17,7 @@ export function readsOf(
   const keys: Uint8Array[] = [];
   const ranges: LoadRange[] = [];
   const older: KeyVersion[] = [];
-  const naming: NamingRows[] = [];
+  const naming: IndexRange[] = [];
   const reader = new EntryReader(entry.data);
   for (let i = 0; reader.next(); i++) {
     const reads = stateMachine.reads(proposed[i]?.decoded ?? decodeCommand(reader.command()), reader.limits);

@@ -3,16 +3,16 @@
  *
  * The store truncates, flushes and compacts in these whole units. Reclaiming space on a full disk takes free
  * space for a few of them (docs/decisions/0019_room_to_work_free.md), so a small disk needs small units. The
- * configured sizes are upper bounds and apply unchanged if the disk can hold `PIECES` units.
+ * configured sizes are upper bounds and apply unchanged if the disk can hold `MIN_UNITS_PER_DISK` units.
  *
- * Invariant: no unit is larger than configured, or smaller than `MIN_PIECE_BYTES` unless configured so.
+ * Invariant: no unit is larger than configured, or smaller than `MIN_UNIT_BYTES` unless configured so.
  */
 import type { Config, StorageConfig } from '../../config.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 
 const MIB = 1024 * 1024;
-const PIECES = 32;
-const MIN_PIECE_BYTES = MIB;
+const MIN_UNITS_PER_DISK = 32;
+const MIN_UNIT_BYTES = MIB;
 const DATA_DIRECTORIES = ['log', 'tree/tables', 'snapshots'];
 
 /**
@@ -20,32 +20,32 @@ const DATA_DIRECTORIES = ['log', 'tree/tables', 'snapshots'];
  */
 export async function fitToDisk(disk: Disk, path: string, config: Config): Promise<Config> {
   const { storage } = config;
-  const enoughBytes = PIECES * largestPiece(storage);
-  let bytes = await spaceAt(disk, path);
-  if (bytes < enoughBytes) bytes += await bytesIn(disk, path, enoughBytes - bytes);
+  const enoughBytes = MIN_UNITS_PER_DISK * largestUnitBytes(storage);
+  let bytes = await freeBytesAt(disk, path);
+  if (bytes < enoughBytes) bytes += await storeSizeBytes(disk, path, enoughBytes - bytes);
   return bytes >= enoughBytes ? config : { ...config, storage: fitSizes(storage, bytes) };
 }
 
 /** @param diskBytes The maximum disk space available to the store. */
 export function fitSizes(storage: StorageConfig, diskBytes: number): StorageConfig {
-  const piece = Math.max(MIN_PIECE_BYTES, Math.floor(diskBytes / PIECES));
+  const unitBytes = Math.max(MIN_UNIT_BYTES, Math.floor(diskBytes / MIN_UNITS_PER_DISK));
   return {
     ...storage,
-    memtableSizeBytes: Math.min(storage.memtableSizeBytes, piece),
-    tableSizeBytes: Math.min(storage.tableSizeBytes, piece),
-    segmentSizeBytes: Math.min(storage.segmentSizeBytes, piece),
-    preallocateBytes: Math.min(storage.preallocateBytes, Math.floor(piece / 8)),
-    checkpointLogBytes: Math.min(storage.checkpointLogBytes, 2 * piece),
-    logRetainBytes: Math.min(storage.logRetainBytes, piece),
+    memtableSizeBytes: Math.min(storage.memtableSizeBytes, unitBytes),
+    tableSizeBytes: Math.min(storage.tableSizeBytes, unitBytes),
+    segmentSizeBytes: Math.min(storage.segmentSizeBytes, unitBytes),
+    preallocateBytes: Math.min(storage.preallocateBytes, Math.floor(unitBytes / 8)),
+    checkpointLogBytes: Math.min(storage.checkpointLogBytes, 2 * unitBytes),
+    logRetainBytes: Math.min(storage.logRetainBytes, unitBytes),
   };
 }
 
-export function largestPiece(storage: StorageConfig): number {
+export function largestUnitBytes(storage: StorageConfig): number {
   return Math.max(storage.memtableSizeBytes, storage.tableSizeBytes, storage.segmentSizeBytes);
 }
 
 /** Returns the free bytes on the file system of `path`, which need not exist yet. */
-async function spaceAt(disk: Disk, path: string): Promise<number> {
+async function freeBytesAt(disk: Disk, path: string): Promise<number> {
   for (let at = path; ; at = parentOf(at)) {
     try {
       return await disk.spaceLeftBytes(at);
@@ -63,14 +63,14 @@ function parentOf(path: string): string {
 }
 
 /** Returns the total size of the store's files. Stops counting at `enoughBytes`. */
-async function bytesIn(disk: Disk, path: string, enoughBytes: number): Promise<number> {
+async function storeSizeBytes(disk: Disk, path: string, enoughBytes: number): Promise<number> {
   let bytes = await fileBytes(disk, `${path}/reserve`);
   for (const directory of DATA_DIRECTORIES) {
-    const place = `${path}/${directory}`;
-    if (!(await disk.exists(place))) continue;
-    for (const name of await disk.list(place)) {
+    const directoryPath = `${path}/${directory}`;
+    if (!(await disk.exists(directoryPath))) continue;
+    for (const name of await disk.list(directoryPath)) {
       if (bytes >= enoughBytes) return bytes;
-      bytes += await fileBytes(disk, `${place}/${name}`);
+      bytes += await fileBytes(disk, `${directoryPath}/${name}`);
     }
   }
   return bytes;

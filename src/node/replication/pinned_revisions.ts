@@ -10,7 +10,7 @@ const MAX_PINS = 10_000;
 
 export class PinnedRevisions {
   /** Maps each pinned revision to its expiry time, least recently used first. */
-  readonly #lapses = new Map<number, number>();
+  readonly #expiries = new Map<number, number>();
   readonly #nowMs: () => number;
 
   constructor(nowMs: () => number) {
@@ -19,11 +19,11 @@ export class PinnedRevisions {
 
   /** Marks a revision as in use from now for PIN_MS. */
   touch(revision: number): void {
-    this.#lapses.delete(revision);
-    this.#lapses.set(revision, this.#nowMs() + PIN_MS);
-    if (this.#lapses.size > MAX_PINS) {
-      for (const oldest of this.#lapses.keys()) {
-        this.#lapses.delete(oldest);
+    this.#expiries.delete(revision);
+    this.#expiries.set(revision, this.#nowMs() + PIN_MS);
+    if (this.#expiries.size > MAX_PINS) {
+      for (const oldest of this.#expiries.keys()) {
+        this.#expiries.delete(oldest);
         break;
       }
     }
@@ -33,8 +33,8 @@ export class PinnedRevisions {
   lowest(): number {
     const nowMs = this.#nowMs();
     let lowest = Number.POSITIVE_INFINITY;
-    for (const [revision, lapseMs] of this.#lapses) {
-      if (lapseMs <= nowMs) this.#lapses.delete(revision);
+    for (const [revision, lapseMs] of this.#expiries) {
+      if (lapseMs <= nowMs) this.#expiries.delete(revision);
       else if (revision < lowest) lowest = revision;
     }
     return lowest;

@@ -9,7 +9,7 @@
  */
 
 import { keyAfter, type MaybePromise, type ScanPage } from '../../record.ts';
-import type { Engine, LoadRequest, NamingRows } from '../../storage/engine/engine_port.ts';
+import type { Engine, IndexRange, LoadRequest } from '../../storage/engine/engine_port.ts';
 
 const PAGE_RECORDS = 1_024;
 const PAGE_BYTES = 1024 * 1024;
@@ -27,9 +27,9 @@ export function checkReadable(
   const { keys, ranges, older, naming } = request;
   if (keys.length === 1 && ranges.length === 0 && older === undefined && naming === undefined)
     return engine.checkReadable(keys[0]!) ?? undefined;
-  const waits: Promise<unknown>[] = [];
+  const pendingReads: Promise<unknown>[] = [];
   const wait = (answer: unknown): void => {
-    if (answer instanceof Promise) waits.push(answer);
+    if (answer instanceof Promise) pendingReads.push(answer);
   };
   try {
     for (const key of keys) wait(engine.checkReadable(key));
@@ -39,13 +39,13 @@ export function checkReadable(
       const [start, end] = [new Uint8Array(range.start), range.end && new Uint8Array(range.end)];
       wait(checkRange(engine, start, end, range.revision === 0 ? revision : range.revision));
     }
-    for (const rows of naming ?? []) wait(checkNamed(engine, rows, revision));
+    for (const rows of naming ?? []) wait(checkIndexedKeys(engine, rows, revision));
   } catch (error) {
     // Only the first error is reported. Prevent unhandled rejections from the remaining reads.
-    for (const answer of waits) answer.catch(() => undefined);
+    for (const answer of pendingReads) answer.catch(() => undefined);
     throw error;
   }
-  return waits.length === 0 ? undefined : Promise.all(waits).then(() => undefined);
+  return pendingReads.length === 0 ? undefined : Promise.all(pendingReads).then(() => undefined);
 }
 
 /** Reads a range page by page. Stays synchronous as long as the engine returns pages synchronously. */
@@ -68,8 +68,8 @@ function checkRange(
       tombstones: true,
     });
     if (page instanceof Promise) {
-      return page.then((later) => {
-        const next = nextStart(later);
+      return page.then((loadedPage) => {
+        const next = nextStart(loadedPage);
         return next === undefined ? undefined : checkRange(engine, next, end, revision);
       });
     }
@@ -80,7 +80,7 @@ function checkRange(
 }
 
 /** Reads index rows and the keys that they refer to. */
-async function checkNamed(engine: Engine, rows: NamingRows, revision: number): Promise<void> {
+async function checkIndexedKeys(engine: Engine, rows: IndexRange, revision: number): Promise<void> {
   let start: Uint8Array | undefined = rows.start;
   while (start !== undefined) {
     const page: ScanPage = await engine.scan({
@@ -94,8 +94,8 @@ async function checkNamed(engine: Engine, rows: NamingRows, revision: number): P
     });
     start = nextStart(page);
     const keys = page.records.flatMap(({ key }) => {
-      const named = rows.keyOf(key);
-      return named === undefined ? [] : [new Uint8Array(named)];
+      const indexedKey = rows.keyOf(key);
+      return indexedKey === undefined ? [] : [new Uint8Array(indexedKey)];
     });
     for (const key of keys) await engine.checkReadable(key);
   }

@@ -59,12 +59,12 @@ export interface ProposalsOptions {
   /** Puts entries into the Raft log. */
   readonly propose: (entries: readonly Uint8Array[]) => ProposeResult;
   /** Returns whether the log can take this many bytes without allocating disk space. */
-  readonly hasRoom: (bytes: number) => boolean;
+  readonly hasCapacity: (bytes: number) => boolean;
   /**
    * Returns true while the engine stalls writes or the log is still allocating space for this many bytes.
    * Commands stay queued meanwhile.
    */
-  readonly held: (bytes: number) => boolean;
+  readonly isStalled: (bytes: number) => boolean;
   /** Reads the monotonic clock. */
   readonly nowMs: () => number;
   readonly slowWrites: SlowWrites;
@@ -174,12 +174,12 @@ export class Proposals {
    */
   flush(timeMs: number): void {
     this.#turnMs = 0;
-    if (this.#queue.length === 0 || this.#options.held(this.#queuedBytes)) return;
+    if (this.#queue.length === 0 || this.#options.isStalled(this.#queuedBytes)) return;
     const queue = this.#queue;
     this.#queue = [];
     this.#queuedBytes = 0;
     let from = 0;
-    while (from < queue.length) from = this.#proposeSome(queue, from, timeMs);
+    while (from < queue.length) from = this.#proposeBatch(queue, from, timeMs);
     this.#tracedQueued = false;
   }
 
@@ -187,16 +187,16 @@ export class Proposals {
    * Proposes one entry with the commands starting at `queue[from]`. Returns the position of the first command
    * left over.
    */
-  #proposeSome(queue: Waiter[], from: number, timeMs: number): number {
-    const { maxEntryBytes, hasRoom, propose } = this.#options;
+  #proposeBatch(queue: Waiter[], from: number, timeMs: number): number {
+    const { maxEntryBytes, hasCapacity, propose } = this.#options;
     let to = from;
     let bytes = 0;
-    let limited = false;
+    let hasLimits = false;
     do {
       const { command } = queue[to]!;
-      if (!limited && dependsOnLimits(command)) {
+      if (!hasLimits && dependsOnLimits(command)) {
         this.#builder.add(this.encodedLimits);
-        limited = true;
+        hasLimits = true;
       }
       this.#builder.add(command);
       bytes += command.length;
@@ -204,8 +204,8 @@ export class Proposals {
     } while (to < queue.length && bytes + queue[to]!.command.length <= maxEntryBytes);
     const waiters = from === 0 && to === queue.length ? queue : queue.slice(from, to);
     const entry = this.#builder.finish(timeMs);
-    if (!hasRoom(entry.length)) {
-      this.#refuse(
+    if (!hasCapacity(entry.length)) {
+      this.#rejectAll(
         waiters,
         new KvError('NO_SPACE', 'the disk is full: no writes until there is room; reads go on'),
       );
@@ -213,10 +213,10 @@ export class Proposals {
     }
     const result = propose([entry]);
     if (!result.ok) {
-      this.#refuse(waiters, refusal(result));
+      this.#rejectAll(waiters, proposeError(result));
       return to;
     }
-    this.#replaced(result.index);
+    this.#rejectOverwritten(result.index);
     this.#inFlight.set(result.index, {
       term: result.term,
       waiters,
@@ -232,7 +232,7 @@ export class Proposals {
   }
 
   /** Records the time at which these entries became durable in the local log. */
-  logged(entries: readonly Entry[]): void {
+  noteLogged(entries: readonly Entry[]): void {
     if (this.#inFlight.size === 0) return;
     const nowMs = this.#options.nowMs();
     for (const { index } of entries) {
@@ -264,12 +264,12 @@ export class Proposals {
    * Returns whether local callers wait for this entry's results. Rejects waiters whose entry was overwritten
    * by one from another term.
    */
-  expects(index: number, term: number): boolean {
+  hasWaiters(index: number, term: number): boolean {
     const batch = this.#inFlight.get(index);
     if (batch === undefined) return false;
     if (batch.term === term) return true;
-    this.#take(index, batch);
-    this.#refuse(
+    this.#removeBatch(index, batch);
+    this.#rejectAll(
       batch.waiters,
       new KvError('UNAVAILABLE', 'the leader changed before the write was committed; it did not take effect'),
     );
@@ -283,21 +283,21 @@ export class Proposals {
   }
 
   /** Resolves the waiters of an applied entry. `results` is in command order. */
-  applied(index: number, results: readonly CommandResult[]): void {
+  resolveApplied(index: number, results: readonly CommandResult[]): void {
     const batch = this.#inFlight.get(index);
     if (batch === undefined) return;
-    this.#take(index, batch);
+    this.#removeBatch(index, batch);
     const { waiters } = batch;
     this.committed += waiters.length;
     const nowMs = this.#options.nowMs();
     for (let i = 0; i < waiters.length; i++) {
       const waiter = waiters[i]!;
-      if (!waiter.overdue) this.#ended(waiter, nowMs, nowMs, batch, index);
+      if (!waiter.overdue) this.#reportTimings(waiter, nowMs, nowMs, batch, index);
       waiter.resolve(results[i]!);
     }
   }
 
-  #ended(
+  #reportTimings(
     { call, queuedMs }: Waiter,
     endedMs: number,
     appliedMs: number,
@@ -305,22 +305,22 @@ export class Proposals {
     index: number,
   ): void {
     const { slowWrites } = this.#options;
-    if (!slowWrites.wants(call, queuedMs, endedMs)) return;
+    if (!slowWrites.needsTimings(call, queuedMs, endedMs)) return;
     const { proposedMs = 0, loggedMs = 0, committedMs = 0, acknowledged } = batch ?? {};
     const stages = { queuedMs, proposedMs, loggedMs, committedMs, appliedMs, index, acknowledged };
-    slowWrites.ended(call, stages, endedMs);
+    slowWrites.report(call, stages, endedMs);
   }
 
   /**
    * Called after a snapshot up to `index` is installed. Rejects the proposals it covers, because their
    * outcome is unknown.
    */
-  skippedTo(index: number): void {
+  rejectUpToSnapshot(index: number): void {
     for (const [at, batch] of this.#inFlight) {
       // The map is not sorted by index: overwritten batches keep their position in it.
       if (at > index) continue;
-      this.#take(at, batch);
-      this.#refuse(
+      this.#removeBatch(at, batch);
+      this.#rejectAll(
         batch.waiters,
         new KvError('UNAVAILABLE', 'the outcome of the write is not known', { maybeApplied: true }),
       );
@@ -329,18 +329,18 @@ export class Proposals {
 
   /** Rejects waiters whose deadline has passed. An entry already proposed may still be applied. */
   sweep(nowMs: number): void {
-    let kept: Waiter[] | undefined;
+    let remaining: Waiter[] | undefined;
     for (let i = 0; i < this.#queue.length; i++) {
       const waiter = this.#queue[i]!;
       if (waiter.deadlineMs <= nowMs) {
-        kept ??= this.#queue.slice(0, i);
+        remaining ??= this.#queue.slice(0, i);
         this.#queuedBytes -= waiter.command.length;
         this.failed++;
-        this.#ended(waiter, nowMs, 0, undefined, 0);
+        this.#reportTimings(waiter, nowMs, 0, undefined, 0);
         waiter.reject(new KvError('TIMEOUT', 'the write waited too long and was not proposed'));
-      } else kept?.push(waiter);
+      } else remaining?.push(waiter);
     }
-    if (kept !== undefined) this.#queue = kept;
+    if (remaining !== undefined) this.#queue = remaining;
     for (const [index, batch] of this.#inFlight) {
       for (const waiter of batch.waiters) {
         // Keep the waiter in the batch, because results are matched by position. Settling it twice is a
@@ -348,7 +348,7 @@ export class Proposals {
         if (waiter.deadlineMs <= nowMs && !waiter.overdue) {
           waiter.overdue = true;
           this.failed++;
-          this.#ended(waiter, nowMs, 0, batch, index);
+          this.#reportTimings(waiter, nowMs, 0, batch, index);
           waiter.reject(
             new KvError('TIMEOUT', 'the write was not committed in time', { maybeApplied: true }),
           );
@@ -358,19 +358,19 @@ export class Proposals {
   }
 
   /** Rejects the commands that have not been proposed yet. They definitely have no effect. */
-  refuseQueued(error: KvError): void {
+  rejectQueued(error: KvError): void {
     const queue = this.#queue;
     this.#queue = [];
     this.#queuedBytes = 0;
-    this.#refuse(queue, error);
+    this.#rejectAll(queue, error);
   }
 
   /** Rejects all queued and in-flight commands when the node stops. */
   close(reason = STOPPING): void {
-    this.refuseQueued(reason(false));
+    this.rejectQueued(reason(false));
     for (const [index, batch] of this.#inFlight) {
-      this.#take(index, batch);
-      this.#refuse(batch.waiters, reason(true));
+      this.#removeBatch(index, batch);
+      this.#rejectAll(batch.waiters, reason(true));
     }
   }
 
@@ -378,28 +378,28 @@ export class Proposals {
    * Rejects a batch that this node proposed at `index` in an earlier term. Its entry was overwritten locally,
    * but another node may still commit it.
    */
-  #replaced(index: number): void {
+  #rejectOverwritten(index: number): void {
     const batch = this.#inFlight.get(index);
     if (batch === undefined) return;
-    this.#take(index, batch);
-    this.#refuse(batch.waiters, new KvError('UNAVAILABLE', 'the leader changed', { maybeApplied: true }));
+    this.#removeBatch(index, batch);
+    this.#rejectAll(batch.waiters, new KvError('UNAVAILABLE', 'the leader changed', { maybeApplied: true }));
   }
 
-  #refuse(waiters: readonly Waiter[], error: KvError): void {
+  #rejectAll(waiters: readonly Waiter[], error: KvError): void {
     for (const waiter of waiters) {
       if (!waiter.overdue) this.failed++;
       waiter.reject(error);
     }
   }
 
-  #take(index: number, batch: Batch): void {
+  #removeBatch(index: number, batch: Batch): void {
     this.#inFlight.delete(index);
     this.#inFlightBytes -= batch.bytes;
     if (batch.acknowledged !== undefined) this.#tracedBatches--;
   }
 }
 
-function refusal(result: Extract<ProposeResult, { ok: false }>): KvError {
+function proposeError(result: Extract<ProposeResult, { ok: false }>): KvError {
   switch (result.reason) {
     case 'overloaded':
       return new KvError('OVERLOADED', 'too many uncommitted writes; try again');

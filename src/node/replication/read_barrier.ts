@@ -37,11 +37,11 @@ export interface ReadBarrierOptions {
 
 export class ReadBarrier {
   readonly #options: ReadBarrierOptions;
-  #collecting: Round | undefined;
-  readonly #asked = new Map<number, Round>();
+  #nextRound: Round | undefined;
+  readonly #inFlight = new Map<number, Round>();
   readonly #confirmed: Round[] = [];
   /** Rounds whose request was lost and that now wait for a later round. Each keeps its own deadline. */
-  readonly #joined = new Set<Round>();
+  readonly #retrying = new Set<Round>();
   #lastContext = 0;
 
   constructor(options: ReadBarrierOptions) {
@@ -53,31 +53,31 @@ export class ReadBarrier {
    * turn share one promise.
    */
   wait(): Promise<void> {
-    this.#collecting ??= newRound(this.#options.nowMs() + this.#options.timeoutMs);
-    return this.#collecting.promise;
+    this.#nextRound ??= newRound(this.#options.nowMs() + this.#options.timeoutMs);
+    return this.#nextRound.promise;
   }
 
-  get waiting(): boolean {
-    return this.#collecting !== undefined && this.#asked.size < MAX_ROUNDS;
+  get canStartRound(): boolean {
+    return this.#nextRound !== undefined && this.#inFlight.size < MAX_ROUNDS;
   }
 
   /** Starts a round for the waiting reads, unless too many rounds are in flight or there is no leader. */
   poll(): void {
-    if (!this.waiting) return;
-    const round = this.#collecting!;
+    if (!this.canStartRound) return;
+    const round = this.#nextRound!;
     const context = ++this.#lastContext;
     if (!this.#options.readIndex(context)) return;
-    this.#collecting = undefined;
+    this.#nextRound = undefined;
     round.askedMs = this.#options.nowMs();
-    this.#asked.set(context, round);
+    this.#inFlight.set(context, round);
   }
 
-  confirmed(states: readonly ReadState[], appliedIndex: number): void {
+  onReadStates(states: readonly ReadState[], appliedIndex: number): void {
     for (const state of states) {
-      const round = this.#asked.get(state.context);
+      const round = this.#inFlight.get(state.context);
       if (round === undefined) continue;
-      this.#asked.delete(state.context);
-      if (state.index === 0) this.#askAgain(round);
+      this.#inFlight.delete(state.context);
+      if (state.index === 0) this.#retry(round);
       else if (state.index <= appliedIndex) round.resolve();
       else {
         round.index = state.index;
@@ -86,7 +86,7 @@ export class ReadBarrier {
     }
   }
 
-  applied(index: number): void {
+  onApplied(index: number): void {
     if (this.#confirmed.length === 0) return;
     for (let i = this.#confirmed.length - 1; i >= 0; i--) {
       const round = this.#confirmed[i]!;
@@ -100,59 +100,59 @@ export class ReadBarrier {
   sweep(): void {
     const nowMs = this.#options.nowMs();
     // Create the error lazily: most sweeps find no expired round.
-    const late = (): KvError => new KvError('TIMEOUT', 'no quorum confirmed the read in time');
-    if (this.#collecting !== undefined && this.#collecting.deadlineMs <= nowMs) {
-      this.#collecting.reject(new KvError('NO_LEADER', 'no leader was found in time to confirm the read'));
-      this.#collecting = undefined;
+    const timeoutError = (): KvError => new KvError('TIMEOUT', 'no quorum confirmed the read in time');
+    if (this.#nextRound !== undefined && this.#nextRound.deadlineMs <= nowMs) {
+      this.#nextRound.reject(new KvError('NO_LEADER', 'no leader was found in time to confirm the read'));
+      this.#nextRound = undefined;
     }
-    for (const [context, round] of this.#asked) {
+    for (const [context, round] of this.#inFlight) {
       if (round.deadlineMs <= nowMs) {
-        this.#asked.delete(context);
-        round.reject(late());
+        this.#inFlight.delete(context);
+        round.reject(timeoutError());
       } else if (nowMs - round.askedMs >= this.#options.retryMs) {
-        this.#asked.delete(context);
-        this.#askAgain(round);
+        this.#inFlight.delete(context);
+        this.#retry(round);
       }
     }
-    for (const round of this.#joined) {
+    for (const round of this.#retrying) {
       if (round.deadlineMs > nowMs) continue;
-      this.#joined.delete(round);
-      round.reject(late());
+      this.#retrying.delete(round);
+      round.reject(timeoutError());
     }
     for (let i = this.#confirmed.length - 1; i >= 0; i--) {
       if (this.#confirmed[i]!.deadlineMs > nowMs) continue;
-      this.#confirmed.splice(i, 1)[0]!.reject(late());
+      this.#confirmed.splice(i, 1)[0]!.reject(timeoutError());
     }
   }
 
   close(reason = STOPPING): void {
     const error = reason(false);
-    this.#collecting?.reject(error);
-    for (const round of this.#asked.values()) round.reject(error);
+    this.#nextRound?.reject(error);
+    for (const round of this.#inFlight.values()) round.reject(error);
     for (const round of this.#confirmed) round.reject(error);
-    for (const round of this.#joined) round.reject(error);
-    this.#collecting = undefined;
-    this.#joined.clear();
-    this.#asked.clear();
+    for (const round of this.#retrying) round.reject(error);
+    this.#nextRound = undefined;
+    this.#retrying.clear();
+    this.#inFlight.clear();
     this.#confirmed.length = 0;
   }
 
   /** Retries a lost round by attaching its reads to the next round. They keep their original deadline. */
-  #askAgain(round: Round): void {
-    const next = this.#collecting;
+  #retry(round: Round): void {
+    const next = this.#nextRound;
     if (next === undefined) {
-      this.#collecting = round;
+      this.#nextRound = round;
       round.askedMs = 0;
       return;
     }
-    this.#joined.add(round);
+    this.#retrying.add(round);
     next.promise.then(
       () => {
-        this.#joined.delete(round);
+        this.#retrying.delete(round);
         round.resolve();
       },
       (error) => {
-        this.#joined.delete(round);
+        this.#retrying.delete(round);
         round.reject(error);
       },
     );

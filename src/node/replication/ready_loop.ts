@@ -30,7 +30,7 @@ import { RAFT_PREFIX } from '../../wire/peer_codec.ts';
 import { decodeMessage, encodeMessage } from '../../wire/raft_codec.ts';
 import { asStorageError } from '../directory/storage_error.ts';
 import type { NodeState } from '../node_state.ts';
-import { withFile } from '../stop_reason.ts';
+import { withFileDetails } from '../stop_reason.ts';
 import type { Applier } from './applier.ts';
 import type { Proposals } from './proposals.ts';
 import { RaftOutbox } from './raft_outbox.ts';
@@ -47,7 +47,7 @@ const TURNS_BETWEEN_IO = 64;
 const READS_BETWEEN_IO = 512;
 const FORGET_PEER_MS = 5_000;
 /** The maximum number of peers known only from their introduction, not from the configuration. */
-const MAX_STRANGERS = 64;
+const MAX_UNLISTED_PEERS = 64;
 /** Appends from the leader are dropped while more committed bytes than this wait to be applied. */
 const MAX_BACKLOG_BYTES = 64 * 1024 * 1024;
 /** An upper bound on the size of a log record excluding its data. */
@@ -81,10 +81,10 @@ export class ReadyLoop {
   readonly #raft: RaftCore;
   #scheduled = false;
   #running = false;
-  #waitsForRoom = false;
+  #isStalled = false;
   #turns = 0;
   #reads = 0;
-  #appendsUnderWay = 0;
+  #appendsInFlight = 0;
   #lastAppend: Promise<void> = Promise.resolve();
   #failed = false;
   #stopped = false;
@@ -94,7 +94,7 @@ export class ReadyLoop {
   leaderChanges = 0;
   readonly #knownPeers = new Map<NodeId, string>();
   /** Peers that have introduced themselves but are not yet in the local configuration. */
-  readonly #strangers = new Set<NodeId>();
+  readonly #unlistedPeers = new Set<NodeId>();
   #lastTickMs: number;
 
   constructor(options: ReadyLoopOptions) {
@@ -102,7 +102,7 @@ export class ReadyLoop {
     this.#raft = options.raft;
     this.outbox = new RaftOutbox((message) => this.#transmit(message), options.clock, options.timers);
     this.#lastTickMs = options.clock.monotonicMs();
-    this.usePeersOf(this.#raft.status().configuration);
+    this.syncPeers(this.#raft.status().configuration);
   }
 
   /** Milliseconds since the last Raft tick. Large after the process was suspended. */
@@ -130,8 +130,8 @@ export class ReadyLoop {
    * Returns true, and counts a turn, if the loop is idle and a write may take the synchronous fast path
    * (single_node_writer.ts).
    */
-  beginTurn(): boolean {
-    if (this.#running || this.#failed || this.#stopped || this.#appendsUnderWay > 0) return false;
+  tryBeginTurn(): boolean {
+    if (this.#running || this.#failed || this.#stopped || this.#appendsInFlight > 0) return false;
     // At the turn limit, fall back to the normal path, which yields to I/O.
     if (this.#options.batching !== 'turn' || this.#turns >= TURNS_BETWEEN_IO) return false;
     this.#turns++;
@@ -139,15 +139,15 @@ export class ReadyLoop {
   }
 
   /** Returns true if the next read should yield to I/O first. Otherwise counts the read. */
-  owesTurn(): boolean {
+  shouldYield(): boolean {
     if (this.#reads >= READS_BETWEEN_IO && this.#options.batching === 'turn') return true;
     this.#reads++;
     return false;
   }
 
   /** If a read must yield, returns a promise that resolves after pending I/O. Otherwise returns undefined. */
-  turnOwed(): Promise<void> | undefined {
-    if (!this.owesTurn()) return undefined;
+  yieldIfNeeded(): Promise<void> | undefined {
+    if (!this.shouldYield()) return undefined;
     this.#reads = 0;
     return new Promise((resolve) => this.#options.timers.afterIo(resolve));
   }
@@ -184,7 +184,7 @@ export class ReadyLoop {
     if (snapshots.installing || applier.backlogBytes > MAX_BACKLOG_BYTES) return true;
     let bytes = 0;
     for (const entry of message.entries) bytes += entry.data.length + RECORD_OVERHEAD_BYTES;
-    return !log.hasRoom(bytes);
+    return !log.hasSpace(bytes);
   }
 
   /** Schedules a turn only if there is work. Most ticks and many peer responses produce none. */
@@ -192,9 +192,9 @@ export class ReadyLoop {
     if (this.#scheduled || this.#running || this.#failed || this.#stopped) return;
     const { proposals, reads } = this.#options;
     const raft = this.#raft;
-    const roleMoved = raft.role !== this.#role || raft.leader !== this.#leader;
-    const proposes = proposals.queued && raft.role === 'leader';
-    if (proposes || reads.waiting || roleMoved || raft.hasReady()) this.schedule();
+    const roleChanged = raft.role !== this.#role || raft.leader !== this.#leader;
+    const hasProposals = proposals.queued && raft.role === 'leader';
+    if (hasProposals || reads.canStartRound || roleChanged || raft.hasReady()) this.schedule();
   }
 
   /** Schedules a turn of the ready loop. */
@@ -216,11 +216,11 @@ export class ReadyLoop {
     this.#scheduled = false;
     if (this.#failed || this.#stopped) return;
     this.#running = true;
-    this.#guard(this.#workOff);
+    this.#guard(this.#processPending);
     this.#running = false;
   };
 
-  readonly #workOff = (): void => {
+  readonly #processPending = (): void => {
     const { proposals, reads, storeClock, transport } = this.#options;
     if (proposals.queued && this.#raft.role === 'leader') {
       proposals.flush(storeClock.nowMs());
@@ -229,22 +229,22 @@ export class ReadyLoop {
     reads.poll();
     while (this.#raft.hasReady() && !this.#failed) this.#process(this.#raft.ready());
     // Reads that were blocked by the limit on in-flight rounds can start their round now.
-    if (reads.waiting) {
+    if (reads.canStartRound) {
       reads.poll();
       while (this.#raft.hasReady() && !this.#failed) this.#process(this.#raft.ready());
     }
     transport.flush();
-    this.#noticeRole();
+    this.#checkRoleChange();
   };
 
   /** Schedules a turn once the engine has caught up with its flushes or the log has allocated space. */
   #scheduleWhenWritable(): void {
-    if (this.#waitsForRoom) return;
-    this.#waitsForRoom = true;
+    if (this.#isStalled) return;
+    this.#isStalled = true;
     const { engine, log } = this.#options;
-    (engine.behind ? engine.caughtUp() : log.roomMade()).then(
+    (engine.behind ? engine.caughtUp() : log.waitForSpace()).then(
       () => {
-        this.#waitsForRoom = false;
+        this.#isStalled = false;
         this.schedule();
       },
       (error) => this.fail(error),
@@ -257,7 +257,7 @@ export class ReadyLoop {
     // Send before appending, so that followers write the entries in parallel with the leader.
     if (ready.entries.length > 0) this.#options.transport.flush();
     this.#append(ready);
-    if (ready.snapshotWanted > 0) snapshots.want(applier);
+    if (ready.snapshotWanted > 0) snapshots.createInBackground(applier);
     if (ready.snapshotChunks.length > 0) {
       snapshots.receive(ready.snapshotChunks, this.#raft, applier, this.restore);
     }
@@ -265,42 +265,42 @@ export class ReadyLoop {
       proposals.noteCommitted(ready.committed);
       applier.enqueue(ready.committed);
     }
-    if (ready.readStates.length > 0) reads.confirmed(ready.readStates, applier.appliedIndex);
+    if (ready.readStates.length > 0) reads.onReadStates(ready.readStates, applier.appliedIndex);
   }
 
   #append(ready: Ready): void {
     const { entries, hardState } = ready;
     if (hardState === undefined && entries.length === 0) {
       if (ready.messagesAfterAppend.length === 0) return;
-      if (this.#appendsUnderWay === 0) return this.#sendAll(ready.messagesAfterAppend);
+      if (this.#appendsInFlight === 0) return this.#sendAll(ready.messagesAfterAppend);
       this.#afterAppend(this.#lastAppend, ready);
       return;
     }
     const done = this.#options.log.append(hardState, entries, ready.mustSync);
     if (entries.some((entry) => entry.kind === ENTRY_CONFIGURATION))
-      this.usePeersOf(this.#raft.status().configuration);
-    if (done === undefined && this.#appendsUnderWay === 0) this.#appended(ready);
+      this.syncPeers(this.#raft.status().configuration);
+    if (done === undefined && this.#appendsInFlight === 0) this.#onAppended(ready);
     else this.#afterAppend(done ?? this.#lastAppend, ready);
   }
 
   #afterAppend(done: Promise<void>, ready: Ready): void {
-    this.#appendsUnderWay++;
+    this.#appendsInFlight++;
     // Chain on the previous append, so that acknowledgements stay in `Ready` order.
     this.#lastAppend = Promise.all([this.#lastAppend, done]).then(
       () => {
-        this.#appendsUnderWay--;
+        this.#appendsInFlight--;
         if (this.#failed || this.#stopped) return;
-        this.#guard(() => this.#appended(ready));
+        this.#guard(() => this.#onAppended(ready));
         this.scheduleIfNeeded();
       },
       (error) => this.fail(error),
     );
   }
 
-  #appended(ready: Ready): void {
+  #onAppended(ready: Ready): void {
     const last = ready.entries.at(-1);
     if (last !== undefined) {
-      this.#options.proposals.logged(ready.entries);
+      this.#options.proposals.noteLogged(ready.entries);
       this.#raft.appended(ready.appendTerm, last.index);
     }
     this.#sendAll(ready.messagesAfterAppend);
@@ -318,36 +318,36 @@ export class ReadyLoop {
   onApplied(index: number): void {
     this.#guard(() => this.#raft.applied(index));
     this.#options.log.releaseCached(Math.min(index, this.#raft.replicatedIndex));
-    this.#options.reads.applied(index);
+    this.#options.reads.onApplied(index);
     this.scheduleIfNeeded();
   }
 
   /** Restores the state machine from a snapshot's state. */
   readonly restore = (state: NodeState): void => {
     this.#options.restore(state);
-    this.usePeersOf(this.#raft.status().configuration);
+    this.syncPeers(this.#raft.status().configuration);
     this.schedule();
   };
 
   /** Updates the transport's peers to match a configuration. */
-  usePeersOf(configuration: Configuration): void {
+  syncPeers(configuration: Configuration): void {
     const { transport } = this.#options;
     const present = new Set<NodeId>();
-    for (const id of this.#strangers) {
+    for (const id of this.#unlistedPeers) {
       // Ids are sequential and never reused, so a non-member id up to `lastId` belongs to a removed member.
       if (id > configuration.lastId || configuration.members.some((member) => member.id === id)) continue;
-      this.#strangers.delete(id);
+      this.#unlistedPeers.delete(id);
       transport.removePeer(id);
     }
     for (const member of configuration.members) {
       if (member.id === this.#raft.id) continue;
       present.add(member.id);
-      this.#strangers.delete(member.id);
+      this.#unlistedPeers.delete(member.id);
       if (this.#knownPeers.get(member.id) === member.peerAddress) continue;
       this.#knownPeers.set(member.id, member.peerAddress);
       transport.setPeer(member.id, member.peerAddress);
     }
-    for (const id of this.#knownPeers.keys()) if (!present.has(id)) this.#forgetLater(id);
+    for (const id of this.#knownPeers.keys()) if (!present.has(id)) this.#removePeerLater(id);
   }
 
   /** This node's peer address in the current configuration, or undefined if it is not a member. */
@@ -360,16 +360,16 @@ export class ReadyLoop {
    * Registers the address that a peer announces. The peer may have joined, and even become leader, while this
    * node was offline. Without an address to respond to, this node would never catch up.
    */
-  introduced(id: NodeId, address: string): void {
+  onIntroduction(id: NodeId, address: string): void {
     // An address from the configuration takes precedence.
     if (this.#stopped || id === this.#raft.id || this.#knownPeers.has(id)) return;
-    if (!this.#strangers.has(id) && this.#strangers.size >= MAX_STRANGERS) return;
-    this.#strangers.add(id);
+    if (!this.#unlistedPeers.has(id) && this.#unlistedPeers.size >= MAX_UNLISTED_PEERS) return;
+    this.#unlistedPeers.add(id);
     this.#options.transport.setPeer(id, address);
   }
 
   /** Drops a removed member from the transport after a delay, so that it can still learn of its removal. */
-  #forgetLater(id: NodeId): void {
+  #removePeerLater(id: NodeId): void {
     const { timers, transport } = this.#options;
     timers.after(FORGET_PEER_MS, () => {
       const { members } = this.#raft.status().configuration;
@@ -378,7 +378,7 @@ export class ReadyLoop {
     });
   }
 
-  #noticeRole(): void {
+  #checkRoleChange(): void {
     if (this.#raft.role === this.#role && this.#raft.leader === this.#leader) return;
     if (this.#raft.leader !== this.#leader && this.#raft.leader !== 0) this.leaderChanges++;
     this.#role = this.#raft.role;
@@ -402,12 +402,12 @@ export class ReadyLoop {
     if (this.#failed) return;
     this.#failed = true;
     this.outbox.close();
-    const known = asStorageError(error);
+    const storageError = asStorageError(error);
     const failure =
-      known instanceof KvError
-        ? known
+      storageError instanceof KvError
+        ? storageError
         : new KvError('INTERNAL', `the node failed: ${messageOf(error)}`, { cause: error });
-    this.#options.onFailure(withFile(failure));
+    this.#options.onFailure(withFileDetails(failure));
   }
 
   /** Stops the loop immediately and suppresses further failure reports. */

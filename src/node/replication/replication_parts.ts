@@ -33,11 +33,14 @@ export interface ReplicationHooks {
   readonly roleChanged: () => void;
   /** Called just before the state machine is restored from a snapshot. */
   readonly beforeRestore: () => void;
-  readonly failed: (error: KvError) => void;
-  /** Called when corrupt data is found. `stuck` is true if it prevents the next entry from being applied. */
-  readonly damaged: (error: unknown, stuck: boolean) => void;
+  readonly onFailure: (error: KvError) => void;
+  /**
+   * Called when corrupt data is found. `blocksApply` is true if it prevents the next entry from being
+   * applied.
+   */
+  readonly onDamage: (error: unknown, blocksApply: boolean) => void;
   /** Returns false while corruption leaves the local state incomplete (repair.ts). */
-  readonly isWhole: () => boolean;
+  readonly isIntact: () => boolean;
 }
 
 export class ReplicationParts {
@@ -60,7 +63,7 @@ export class ReplicationParts {
     const tickMs = config.raft.tickMs;
     const fail = (error: unknown): void => this.readyLoop.fail(error);
     engine.onFailure = fail;
-    engine.onDamage = (error) => hooks.damaged(error, false);
+    engine.onDamage = (error) => hooks.onDamage(error, false);
     log.onFailure = fail;
 
     this.transport = new GuardedTransport(options.transport(identity), ports.timers);
@@ -71,12 +74,12 @@ export class ReplicationParts {
       log,
       timers: ports.timers,
       onInstalled: (index) => {
-        this.proposals.skippedTo(index);
-        this.readyLoop.usePeersOf(this.raft.status().configuration);
+        this.proposals.rejectUpToSnapshot(index);
+        this.readyLoop.syncPeers(this.raft.status().configuration);
       },
       onFailure: fail,
-      onDamage: (error) => hooks.damaged(error, false),
-      isWhole: hooks.isWhole,
+      onDamage: (error) => hooks.onDamage(error, false),
+      isIntact: hooks.isIntact,
       info: (message, facts) => logger.info(message, facts),
       warn: (message, error) => logger.warn(message, { error }),
     });
@@ -108,11 +111,11 @@ export class ReplicationParts {
       maxPendingBytes: config.node.maxPendingBytes,
       limits: config.limits,
       propose: (entries) => this.raft.propose(entries),
-      hasRoom: (bytes) => this.health.hasRoom(bytes),
-      held: (bytes) =>
+      hasCapacity: (bytes) => this.health.hasSpace(bytes),
+      isStalled: (bytes) =>
         // On a full disk, proposals are rejected instead of stalled.
         (engine.behind && !engine.noSpace) ||
-        (!log.diskFull && !log.hasRoom(Math.min(bytes, largestEntry) + ENTRY_OVERHEAD_BYTES)),
+        (!log.diskFull && !log.hasSpace(Math.min(bytes, largestEntry) + ENTRY_OVERHEAD_BYTES)),
       nowMs,
       slowWrites: new SlowWrites(config.log.slowCallMs, new BoundedWarnings(logger, ports.clock)),
     });
@@ -132,7 +135,7 @@ export class ReplicationParts {
       },
       onConfiguration: hooks.configurationApplied,
       onFailure: fail,
-      onDamage: (error) => hooks.damaged(error, true),
+      onDamage: (error) => hooks.onDamage(error, true),
     });
     this.reads = new ReadBarrier({
       readIndex: (context) => this.raft.readIndex(context),
@@ -159,7 +162,7 @@ export class ReplicationParts {
         stateMachine.restore(state.kv);
       },
       onRoleChange: hooks.roleChanged,
-      onFailure: hooks.failed,
+      onFailure: hooks.onFailure,
     });
   }
 }

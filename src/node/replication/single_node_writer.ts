@@ -20,8 +20,8 @@ import type { MaybePromise } from '../../record.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { varintBytes } from '../../wire/bytes/varint.ts';
-import { plainPutBytes, putPlainPut, textBytes } from '../../wire/commands/command_codec.ts';
-import { SingleEntry } from '../../wire/commands/entry_codec.ts';
+import { plainPutBytes, textBytes, writePlainPut } from '../../wire/commands/command_codec.ts';
+import { SingleCommandEntry } from '../../wire/commands/entry_codec.ts';
 import { dependsOnLimits } from '../../wire/commands/entry_limits.ts';
 import { NO_WRITE_ID } from '../../wire/commands/write_id.ts';
 import type { Health } from '../health.ts';
@@ -52,21 +52,21 @@ type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 
 export class SingleNodeWriter {
   readonly #options: SingleNodeWriterOptions;
-  readonly #entry = new SingleEntry(MAX_ENTRY_BYTES);
+  readonly #entry = new SingleCommandEntry(MAX_ENTRY_BYTES);
   /** The operation object, reused for every put. */
   readonly #operation: Mutable<PutOp>;
   readonly #command: WriteCommand;
-  #keyAt = 0;
-  #valueAt = 0;
+  #keyOffset = 0;
+  #valueOffset = 0;
   /** Disables the fast path: permanently if appends must wait for the disk, otherwise during a write. */
-  #closed: boolean;
+  #disabled: boolean;
 
   constructor(options: SingleNodeWriterOptions) {
     this.#options = options;
-    this.#closed = !options.log.appendsAtOnce;
-    const nothing = this.#entry.bytes.subarray(0, 0);
+    this.#disabled = !options.log.supportsSyncAppend;
+    const empty = this.#entry.bytes.subarray(0, 0);
     const fixed = { type: 'put', lease: 0n, prevKv: false, ignoreValue: false, ignoreLease: false } as const;
-    this.#operation = { ...fixed, key: nothing, value: nothing, ttlMs: 0 };
+    this.#operation = { ...fixed, key: empty, value: empty, ttlMs: 0 };
     this.#command = { type: 'write', id: NO_WRITE_ID, operation: this.#operation };
   }
 
@@ -82,31 +82,31 @@ export class SingleNodeWriter {
     ttlMs: number,
     timeoutMs: number,
   ): MaybePromise<CommandResult> | undefined {
-    if (!this.#ready()) return undefined;
+    if (!this.#canUseFastPath()) return undefined;
     const keyBytes = textBytes(key) + 1;
     const valueBytes = textBytes(value);
     const timeMs = this.#options.storeClock.nowMs();
     const entry = this.#entry;
     const start = entry.begin(plainPutBytes(keyBytes, valueBytes, ttlMs), timeMs);
     if (start === 0) return undefined;
-    const end = putPlainPut(entry.bytes, start, key, keyBytes, value, valueBytes, ttlMs);
+    const end = writePlainPut(entry.bytes, start, key, keyBytes, value, valueBytes, ttlMs);
     const operation = this.#operation;
-    const keyAt = start + 5 + varintBytes(keyBytes);
-    const valueAt = end - valueBytes;
+    const keyOffset = start + 5 + varintBytes(keyBytes);
+    const valueOffset = end - valueBytes;
     // Consecutive puts with the same key and value sizes reuse the buffer views.
-    if (operation.key.length !== keyBytes || this.#keyAt !== keyAt) {
-      operation.key = entry.viewOf(keyAt, keyBytes);
-      this.#keyAt = keyAt;
+    if (operation.key.length !== keyBytes || this.#keyOffset !== keyOffset) {
+      operation.key = entry.viewOf(keyOffset, keyBytes);
+      this.#keyOffset = keyOffset;
     }
-    if (operation.value.length !== valueBytes || this.#valueAt !== valueAt) {
-      operation.value = entry.viewOf(valueAt, valueBytes);
-      this.#valueAt = valueAt;
+    if (operation.value.length !== valueBytes || this.#valueOffset !== valueOffset) {
+      operation.value = entry.viewOf(valueOffset, valueBytes);
+      this.#valueOffset = valueOffset;
     }
     operation.ttlMs = ttlMs;
-    const waits = this.#options.engine.checkReadable(operation.key);
-    if (waits !== undefined) {
+    const pendingRead = this.#options.engine.checkReadable(operation.key);
+    if (pendingRead !== undefined) {
       // The normal path awaits the same read and reports any error.
-      waits.catch(() => undefined);
+      pendingRead.catch(() => undefined);
       return undefined;
     }
     return this.#write(entry.end(end), timeMs, this.#command, undefined, timeoutMs);
@@ -117,22 +117,26 @@ export class SingleNodeWriter {
    * @throws as `put`
    */
   write(encoded: Uint8Array, command: Command, timeoutMs: number): MaybePromise<CommandResult> | undefined {
-    if (!this.#ready()) return undefined;
+    if (!this.#canUseFastPath()) return undefined;
     const timeMs = this.#options.storeClock.nowMs();
     const entry = this.#entry;
     const { limits, encodedLimits } = this.#options.proposals;
-    const limited = dependsOnLimits(encoded);
-    const start = entry.begin(encoded.length, timeMs, limited ? encodedLimits : undefined);
+    const needsLimits = dependsOnLimits(encoded);
+    const start = entry.begin(encoded.length, timeMs, needsLimits ? encodedLimits : undefined);
     if (start === 0) return undefined;
     entry.bytes.set(encoded, start);
     const data = entry.end(start + encoded.length);
-    return this.#write(data, timeMs, command, limited ? limits : undefined, timeoutMs);
+    return this.#write(data, timeMs, command, needsLimits ? limits : undefined, timeoutMs);
   }
 
-  #ready(): boolean {
+  #canUseFastPath(): boolean {
     const { applier, proposals, health, readyLoop } = this.#options;
     return (
-      !this.#closed && !proposals.pending && applier.idle && health.state === 'ok' && readyLoop.beginTurn()
+      !this.#disabled &&
+      !proposals.pending &&
+      applier.idle &&
+      health.state === 'ok' &&
+      readyLoop.tryBeginTurn()
     );
   }
 
@@ -147,9 +151,9 @@ export class SingleNodeWriter {
     const entry = raft.appendSingleNode(data);
     if (entry === undefined) return undefined;
     // Block re-entry: applying notifies watchers, which may issue another write.
-    this.#closed = true;
+    this.#disabled = true;
     try {
-      if (!log.appendAtOnce(entry)) return undefined;
+      if (!log.tryAppendSync(entry)) return undefined;
       raft.commitSingleNode(entry);
       return this.#apply(entry, timeMs, command, limits, timeoutMs);
     } catch (error) {
@@ -157,7 +161,7 @@ export class SingleNodeWriter {
       // Throw the same error as for any other write interrupted by a node failure.
       throw this.#options.health.endReason(true);
     } finally {
-      this.#closed = false;
+      this.#disabled = false;
     }
   }
 
@@ -169,7 +173,7 @@ export class SingleNodeWriter {
     timeoutMs: number,
   ): MaybePromise<CommandResult> {
     const { applier, proposals, waiters, clock } = this.#options;
-    const result = applier.applyAtOnce(entry, command, timeMs, limits);
+    const result = applier.applySync(entry, command, timeMs, limits);
     if (result === undefined) {
       const { index, term, data } = entry;
       return proposals.resultOf(index, term, data.length, clock.monotonicMs() + timeoutMs);

@@ -20,11 +20,11 @@ export class SlowWrites {
   }
 
   /** Returns whether a finished write was slow or traced, so that its stage timings are needed. */
-  wants(call: CallOptions | undefined, queuedMs: number, endedMs: number): boolean {
+  needsTimings(call: CallOptions | undefined, queuedMs: number, endedMs: number): boolean {
     return endedMs - queuedMs >= this.#slowMs || call?.request?.span !== undefined;
   }
 
-  ended(call: CallOptions | undefined, stages: WriteStages, endedMs: number): void {
+  report(call: CallOptions | undefined, stages: WriteStages, endedMs: number): void {
     // Options without a caller or request context may be shared by many calls, so do not mutate them.
     if (call?.caller !== undefined || call?.request !== undefined) call.stages = stages;
     if (call?.caller !== undefined || endedMs - stages.queuedMs < this.#slowMs) return;

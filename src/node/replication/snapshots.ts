@@ -15,9 +15,9 @@
  * - At most one snapshot is being created, and at most one installed, at a time.
  * - During an install, no entry is applied and no append is accepted.
  * - Reads are blocked while the engine has switched to the new contents and the state machine has not
- *   (`replaced`).
+ *   (`switchover`).
  */
-import { isDamage, KvError } from '../../errors.ts';
+import { isCorruptionError, KvError } from '../../errors.ts';
 import type { TimerHandle, Timers } from '../../ports.ts';
 import type { RaftCore, SnapshotChunk, SnapshotMeta, SnapshotSource } from '../../raft/types.ts';
 import type { StoredRecord } from '../../record.ts';
@@ -41,19 +41,19 @@ export interface SnapshotsOptions {
   /** Called when snapshot creation fails because of corrupt data on disk. */
   readonly onDamage: (error: unknown) => void;
   /** Returns false while the local state is incomplete and must not be snapshotted. */
-  readonly isWhole: () => boolean;
+  readonly isIntact: () => boolean;
   readonly info: (message: string, facts: Record<string, number>) => void;
   readonly warn: (message: string, error: unknown) => void;
 }
 
 export class Snapshots implements SnapshotSource {
   readonly #options: SnapshotsOptions;
-  #making: Promise<void> | undefined;
+  #creating: Promise<void> | undefined;
   #installing = false;
   /** The number of snapshots installed since startup. */
-  installed = 0;
+  installedCount = 0;
   #meta: SnapshotMeta | undefined;
-  #replaced: { readonly over: Promise<void>; readonly end: () => void } | undefined;
+  #pendingInstall: { readonly over: Promise<void>; readonly end: () => void } | undefined;
   #retry: TimerHandle | undefined;
   #closed = false;
   /** Interrupts the wait for disk space in `#resetLog`. Set only during that wait. */
@@ -61,7 +61,7 @@ export class Snapshots implements SnapshotSource {
 
   constructor(options: SnapshotsOptions) {
     this.#options = options;
-    options.store.onThrownAway = (error) =>
+    options.store.onDiscarded = (error) =>
       options.warn('a snapshot to be sent is damaged and was thrown away; another one is made', error);
   }
 
@@ -74,8 +74,8 @@ export class Snapshots implements SnapshotSource {
    * Set while the engine and the state machine may be inconsistent. Resolves when they agree again or the
    * node fails.
    */
-  get replaced(): Promise<void> | undefined {
-    return this.#replaced?.over;
+  get pendingInstall(): Promise<void> | undefined {
+    return this.#pendingInstall?.over;
   }
 
   /** Cancels pending retries. */
@@ -105,22 +105,22 @@ export class Snapshots implements SnapshotSource {
   }
 
   /** Deletes snapshots that are no longer being read. Called once a second. */
-  sweep(roomIsShort: boolean): void {
-    this.#options.store.sweep(roomIsShort);
+  sweep(isLowOnSpace: boolean): void {
+    this.#options.store.sweep(isLowOnSpace);
   }
 
   /** Starts creating a snapshot of the current state for a follower, unless one is already in progress. */
-  want(applier: Applier): void {
-    if (this.#making !== undefined || this.#installing || !this.#options.isWhole()) return;
-    this.#making = this.#make(applier).then(
+  createInBackground(applier: Applier): void {
+    if (this.#creating !== undefined || this.#installing || !this.#options.isIntact()) return;
+    this.#creating = this.#createFile(applier).then(
       () => {
-        this.#making = undefined;
+        this.#creating = undefined;
       },
       (error) => {
-        this.#making = undefined;
+        this.#creating = undefined;
         // On a full disk the follower has to wait. The next snapshot request retries.
         if (error instanceof KvError && error.code === 'NO_SPACE') return;
-        if (isDamage(error)) this.#options.onDamage(error);
+        if (isCorruptionError(error)) this.#options.onDamage(error);
         else this.#options.onFailure(error);
       },
     );
@@ -131,26 +131,26 @@ export class Snapshots implements SnapshotSource {
    * @throws KvError UNAVAILABLE while the local state is incomplete; NO_SPACE, CORRUPT
    */
   async create(applier: Applier): Promise<SnapshotFile> {
-    const { store, isWhole, onDamage } = this.#options;
-    if (this.#making === undefined) {
-      if (this.#installing || !isWhole())
+    const { store, isIntact, onDamage } = this.#options;
+    if (this.#creating === undefined) {
+      if (this.#installing || !isIntact())
         throw new KvError('UNAVAILABLE', 'this node is being given a snapshot itself; ask another one');
-      const making = this.#make(applier);
+      const creating = this.#createFile(applier);
       const over = (): void => {
-        this.#making = undefined;
+        this.#creating = undefined;
       };
-      this.#making = making.then(over, over);
-      await making.catch((error: unknown) => {
-        if (isDamage(error)) onDamage(error);
+      this.#creating = creating.then(over, over);
+      await creating.catch((error: unknown) => {
+        if (isCorruptionError(error)) onDamage(error);
         throw error;
       });
-    } else await this.#making;
+    } else await this.#creating;
     const file = store.latest();
     if (file === undefined) throw new KvError('UNAVAILABLE', 'no snapshot could be made; try again');
     return file;
   }
 
-  async #make(applier: Applier): Promise<void> {
+  async #createFile(applier: Applier): Promise<void> {
     const { engine, store, info } = this.#options;
     await engine.checkpoint(applier.appliedIndex, applier.appliedTerm, applier.capture);
     const view = await engine.snapshot();
@@ -175,7 +175,7 @@ export class Snapshots implements SnapshotSource {
       const { index, term, sizeBytes } = chunk.snapshot;
       if (this.#installing) {
         // A repair is installing a snapshot. Respond anyway: Raft accepts no other chunk until then.
-        this.#askAgainLater(index, raft);
+        this.#restartTransferLater(index, raft);
         return;
       }
       let next: number;
@@ -183,7 +183,7 @@ export class Snapshots implements SnapshotSource {
         next = this.#options.store.receive({ index, term, sizeBytes }, chunk.offset, chunk.data);
       } catch (error) {
         if (!(error instanceof KvError && error.code === 'NO_SPACE')) throw error;
-        this.#askAgainLater(index, raft);
+        this.#restartTransferLater(index, raft);
         return;
       }
       if (next < sizeBytes) raft.snapshotChunkStored(index, next);
@@ -192,7 +192,7 @@ export class Snapshots implements SnapshotSource {
   }
 
   /** Asks the leader, after a delay, to restart the transfer. Until then Raft accepts no other chunk. */
-  #askAgainLater(index: number, raft: RaftCore): void {
+  #restartTransferLater(index: number, raft: RaftCore): void {
     this.#retry?.cancel();
     this.#retry = this.#options.timers.after(RETRY_MS, () => raft.snapshotChunkStored(index, 0));
   }
@@ -207,16 +207,17 @@ export class Snapshots implements SnapshotSource {
     this.#install(snapshot, raft, applier, restore).then(
       () => {
         this.#installing = false;
-        this.#endReplaced();
+        this.#endSwitchover();
       },
       (error) => {
         this.#installing = false;
-        const again = canBeRepeated(error);
-        if (!again) this.#options.onFailure(error instanceof HalfInstalled ? error.cause : error);
-        this.#endReplaced();
-        if (!again) return;
+        const retryable = isRetryable(error);
+        if (!retryable) this.#options.onFailure(error instanceof PartialInstallError ? error.cause : error);
+        this.#endSwitchover();
+        if (!retryable) return;
         this.#resume(applier);
-        if (error instanceof KvError && error.code === 'NO_SPACE') this.#askAgainLater(snapshot.index, raft);
+        if (error instanceof KvError && error.code === 'NO_SPACE')
+          this.#restartTransferLater(snapshot.index, raft);
         else raft.snapshotChunkStored(snapshot.index, 0);
       },
     );
@@ -224,29 +225,29 @@ export class Snapshots implements SnapshotSource {
 
   /** Resumes applying on the previous state, provided that it is intact (repair.ts). */
   #resume(applier: Applier): void {
-    if (this.#options.isWhole()) applier.resume();
+    if (this.#options.isIntact()) applier.resume();
   }
 
-  #beginReplaced(): void {
+  #beginSwitchover(): void {
     let end: () => void = () => undefined;
     const over = new Promise<void>((resolve) => {
       end = resolve;
     });
-    this.#replaced = { over, end };
+    this.#pendingInstall = { over, end };
   }
 
-  #endReplaced(): void {
-    this.#replaced?.end();
-    this.#replaced = undefined;
+  #endSwitchover(): void {
+    this.#pendingInstall?.end();
+    this.#pendingInstall = undefined;
   }
 
   /**
    * Yields the records and blocks reads after the last one, because the engine may then switch to the new
    * contents.
    */
-  async *#lastNoted(records: AsyncIterable<StoredRecord[]>): AsyncGenerator<StoredRecord[]> {
+  async *#withSwitchoverAtEnd(records: AsyncIterable<StoredRecord[]>): AsyncGenerator<StoredRecord[]> {
     yield* records;
-    this.#beginReplaced();
+    this.#beginSwitchover();
   }
 
   async #install(
@@ -300,11 +301,11 @@ export class Snapshots implements SnapshotSource {
       });
       info('repaired the store from a snapshot', { index, sizeBytes });
     } catch (error) {
-      if (!canBeRepeated(error)) onFailure(error instanceof HalfInstalled ? error.cause : error);
+      if (!isRetryable(error)) onFailure(error instanceof PartialInstallError ? error.cause : error);
       throw error;
     } finally {
       this.#installing = false;
-      this.#endReplaced();
+      this.#endSwitchover();
     }
   }
 
@@ -343,16 +344,16 @@ export class Snapshots implements SnapshotSource {
     const state = decodeNodeState(file.state);
     const reader = await store.open(file.index);
     const applied = { index: file.index, term: file.term, state: file.state };
-    await engine.install(applied, this.#lastNoted(reader.records()));
-    let tellRaft: () => void;
+    await engine.install(applied, this.#withSwitchoverAtEnd(reader.records()));
+    let notifyRaft: () => void;
     try {
-      tellRaft = await moveLog();
+      notifyRaft = await moveLog();
     } catch (error) {
-      throw new HalfInstalled(error);
+      throw new PartialInstallError(error);
     }
     restore(state);
-    tellRaft();
-    this.installed++;
+    notifyRaft();
+    this.installedCount++;
     this.#options.onInstalled(file.index);
     applier.resume({ index: file.index, term: file.term, configuration: state.configuration });
   }
@@ -362,12 +363,12 @@ export class Snapshots implements SnapshotSource {
  * Returns whether a failed install changed nothing and can be retried. Once the engine has switched there is
  * no rollback: the next startup continues from the new contents.
  */
-function canBeRepeated(error: unknown): boolean {
+function isRetryable(error: unknown): boolean {
   return error instanceof KvError && (error.code === 'CORRUPT' || error.code === 'NO_SPACE');
 }
 
 /** The engine installed the snapshot, but resetting the log failed. */
-class HalfInstalled extends Error {
+class PartialInstallError extends Error {
   constructor(cause: unknown) {
     super('the log could not be begun anew after a snapshot', { cause });
   }

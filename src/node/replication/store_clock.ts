@@ -41,14 +41,14 @@ export class StoreClock {
   #errorMs = 0;
   #lastMs = 0;
   /**
-   * The start of the current sampling window. `#best` and `#bestBefore` hold the largest offsets of this
-   * window and the previous one, aged as if the leader had run at its slowest rate since.
+   * The start of the current sampling window. `#maxOffsetMs` and `#previousMaxOffsetMs` hold the largest
+   * offsets of this window and the previous one, aged as if the leader had run at its slowest rate since.
    */
-  #windowMs = 0;
-  #heardMs = 0;
-  #heardTerm = 0;
-  #best = Number.NEGATIVE_INFINITY;
-  #bestBefore = Number.NEGATIVE_INFINITY;
+  #windowStartMs = 0;
+  #lastSampleMs = 0;
+  #sampleTerm = 0;
+  #maxOffsetMs = Number.NEGATIVE_INFINITY;
+  #previousMaxOffsetMs = Number.NEGATIVE_INFINITY;
 
   /** @param appliedMs Returns the store time as of this node's applied index. */
   constructor(clock: Clock, appliedMs: () => number) {
@@ -65,7 +65,7 @@ export class StoreClock {
   nowMs(): number {
     const monotonicMs = this.#clock.monotonicMs();
     if (!this.#known) this.#set(Math.max(this.#clock.wallMs(), this.#appliedMs()), monotonicMs);
-    const nowMs = Math.floor(this.#at(monotonicMs));
+    const nowMs = Math.floor(this.#timeAt(monotonicMs));
     const appliedMs = this.#appliedMs();
     if (appliedMs > nowMs) {
       // Jump forward. The applied entries came from a leader whose time this node never received, or from a
@@ -78,7 +78,7 @@ export class StoreClock {
 
   /** Estimates the store time without side effects. Unlike `nowMs`, it does not mark the time as known. */
   estimateMs(): number {
-    const nowMs = this.#known ? this.#at(this.#clock.monotonicMs()) : this.#clock.wallMs();
+    const nowMs = this.#known ? this.#timeAt(this.#clock.monotonicMs()) : this.#clock.wallMs();
     return Math.floor(Math.max(nowMs, this.#appliedMs()));
   }
 
@@ -86,22 +86,22 @@ export class StoreClock {
    * Records a time sample from the leader of `term`. Samples from earlier terms are discarded: the new leader
    * may be behind them, and it grants TTLs by its own time.
    */
-  heard(timeMs: number, term: number): void {
+  onLeaderTime(timeMs: number, term: number): void {
     const monotonicMs = this.#clock.monotonicMs();
-    if (term !== this.#heardTerm) this.#forgetHeard();
-    this.#heardTerm = term;
-    if (monotonicMs - this.#windowMs > WINDOW_MS) {
-      this.#bestBefore = this.#best;
-      this.#best = Number.NEGATIVE_INFINITY;
-      this.#windowMs = monotonicMs;
+    if (term !== this.#sampleTerm) this.#clearSamples();
+    this.#sampleTerm = term;
+    if (monotonicMs - this.#windowStartMs > WINDOW_MS) {
+      this.#previousMaxOffsetMs = this.#maxOffsetMs;
+      this.#maxOffsetMs = Number.NEGATIVE_INFINITY;
+      this.#windowStartMs = monotonicMs;
     }
     // Age older samples, because the leader may be slowing its clock. Otherwise this node could take over
     // with a time that is ahead and expire leases early.
-    const agedMs = SLEW * (monotonicMs - this.#heardMs);
-    this.#best = Math.max(this.#best - agedMs, timeMs - monotonicMs);
-    this.#bestBefore -= agedMs;
-    this.#offsetMs = Math.max(this.#best, this.#bestBefore);
-    this.#heardMs = monotonicMs;
+    const agedMs = SLEW * (monotonicMs - this.#lastSampleMs);
+    this.#maxOffsetMs = Math.max(this.#maxOffsetMs - agedMs, timeMs - monotonicMs);
+    this.#previousMaxOffsetMs -= agedMs;
+    this.#offsetMs = Math.max(this.#maxOffsetMs, this.#previousMaxOffsetMs);
+    this.#lastSampleMs = monotonicMs;
     this.#sinceMs = monotonicMs;
     this.#rate = 1;
     this.#lastMs = 0;
@@ -118,28 +118,28 @@ export class StoreClock {
     const nowMs = this.nowMs();
     const monotonicMs = this.#clock.monotonicMs();
     const errorMs = this.#clock.wallMs() - nowMs;
-    this.#offsetMs = this.#at(monotonicMs) - monotonicMs;
+    this.#offsetMs = this.#timeAt(monotonicMs) - monotonicMs;
     this.#sinceMs = monotonicMs;
     this.#rate = 1 + Math.max(-SLEW, Math.min(SLEW, errorMs / SETTLE_MS));
     this.#errorMs = errorMs;
-    this.#forgetHeard();
+    this.#clearSamples();
   }
 
-  #at(monotonicMs: number): number {
-    const leanMs = (monotonicMs - this.#sinceMs) * (this.#rate - 1);
+  #timeAt(monotonicMs: number): number {
+    const slewMs = (monotonicMs - this.#sinceMs) * (this.#rate - 1);
     const { abs, sign } = Math;
-    return monotonicMs + this.#offsetMs + sign(leanMs) * Math.min(abs(leanMs), abs(this.#errorMs));
+    return monotonicMs + this.#offsetMs + sign(slewMs) * Math.min(abs(slewMs), abs(this.#errorMs));
   }
 
   #set(timeMs: number, monotonicMs: number): void {
     this.#offsetMs = timeMs - monotonicMs;
     this.#sinceMs = monotonicMs;
     this.#known = true;
-    this.#forgetHeard();
+    this.#clearSamples();
   }
 
-  #forgetHeard(): void {
-    this.#best = Number.NEGATIVE_INFINITY;
-    this.#bestBefore = Number.NEGATIVE_INFINITY;
+  #clearSamples(): void {
+    this.#maxOffsetMs = Number.NEGATIVE_INFINITY;
+    this.#previousMaxOffsetMs = Number.NEGATIVE_INFINITY;
   }
 }

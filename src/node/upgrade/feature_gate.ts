@@ -23,24 +23,24 @@ import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts'
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import type { Waiters } from '../waiters.ts';
-import { FEATURES, type Feature, KNOWN_LEVEL, rowOf } from './features.ts';
+import { FEATURES, type Feature, featureSpec, SUPPORTED_LEVEL } from './features.ts';
 import type { GuardedTransport } from './guarded_transport.ts';
 import { levelCommand, readLevel } from './level_record.ts';
-import { type MemberRelease, MemberReleases, type ReleaseFacts } from './member_releases.ts';
+import { type MemberRelease, MemberReleases, type ReleaseInfo } from './member_releases.ts';
 
-const FINISH = 'run "kvorum upgrade finish"';
+const FINISH_HINT = 'run "kvorum upgrade finish"';
 
-const whole = z.number().int().min(0);
+const levelSchema = z.number().int().min(0);
 /**
  * Without `raise`, the peer only queries this node's release. `firstUse` describes the feature that triggers
  * the raise, and is absent when an operator finishes the upgrade.
  */
-const questionSchema = z.object({
-  upgrade: z.object({ raise: whole.optional(), firstUse: z.string().max(200).optional() }),
+const querySchema = z.object({
+  upgrade: z.object({ raise: levelSchema.optional(), firstUse: z.string().max(200).optional() }),
 });
-const raisedSchema = z.object({
+const raiseResponseSchema = z.object({
   version: z.string().optional(),
-  upgrade: z.object({ inForce: whole }).optional(),
+  upgrade: z.object({ inForce: levelSchema }).optional(),
 });
 
 export interface FeatureGateOptions {
@@ -52,11 +52,11 @@ export interface FeatureGateOptions {
   readonly waiters: Waiters;
   readonly clock: Clock;
   readonly logger: Logger;
-  readonly own: ReleaseFacts;
+  readonly own: ReleaseInfo;
   readonly finish: 'automatic' | 'manual';
   readonly requestTimeoutMs: number;
   /** While a snapshot is being installed, returns a promise that resolves when the install ends. */
-  readonly replaced: () => Promise<void> | undefined;
+  readonly pendingInstall: () => Promise<void> | undefined;
   /**
    * Proposes an internal command.
    * REQUIRES: this node is the leader.
@@ -74,7 +74,7 @@ export class FeatureGate {
   #level = 0;
   #lastRaise: Promise<unknown> = Promise.resolve();
   /** Peers whose release has been queried since they connected. */
-  readonly #asked = new Set<NodeId>();
+  readonly #queriedPeers = new Set<NodeId>();
 
   constructor(options: FeatureGateOptions) {
     this.#options = options;
@@ -88,10 +88,10 @@ export class FeatureGate {
    * NO_LEADER, UNAVAILABLE, TIMEOUT
    */
   async require(feature: Feature): Promise<void> {
-    const { since, what, isStored } = rowOf(feature);
-    if (this.#level >= since || (await this.#inForce()) >= since) return;
+    const { since, what, isStored } = featureSpec(feature);
+    if (this.#level >= since || (await this.#activeLevel()) >= since) return;
     if (isStored) await this.#raiseOnLeader(since, what);
-    else refuseOlder(await this.#releases.all(), since, what, false);
+    else checkMemberLevels(await this.#releases.queryAll(), since, what, false);
   }
 
   /**
@@ -99,23 +99,25 @@ export class FeatureGate {
    * @throws KvError as `require`
    */
   async finish(): Promise<number> {
-    return (await this.#inForce()) >= KNOWN_LEVEL ? this.#level : this.#raiseOnLeader(KNOWN_LEVEL, undefined);
+    return (await this.#activeLevel()) >= SUPPORTED_LEVEL
+      ? this.#level
+      : this.#raiseOnLeader(SUPPORTED_LEVEL, undefined);
   }
 
   async status(): Promise<UpgradeStatus> {
-    const level = await this.#inForce();
-    const members = await this.#releases.all();
+    const level = await this.#activeLevel();
+    const members = await this.#releases.queryAll();
     return {
       level,
-      knownLevel: KNOWN_LEVEL,
+      knownLevel: SUPPORTED_LEVEL,
       members: members.map(({ id, peerAddress, facts, problem }) => ({
         ...{ id, peerAddress, problem },
         ...{ release: facts?.release ?? '', level: facts?.level ?? 0 },
       })),
-      heldBack: this.#isAutomatic(members, KNOWN_LEVEL)
+      heldBack: this.#isAutomatic(members, SUPPORTED_LEVEL)
         ? []
         : Object.values(FEATURES).flatMap(({ since, what }) => (since > level ? [what] : [])),
-      waitingFor: level >= KNOWN_LEVEL ? '' : this.#waitingFor(members),
+      waitingFor: level >= SUPPORTED_LEVEL ? '' : this.#waitingFor(members),
     };
   }
 
@@ -124,7 +126,7 @@ export class FeatureGate {
    * @throws KvError PROTOCOL, and as `require`
    */
   async answer(body: Uint8Array): Promise<Uint8Array> {
-    const { success, data } = questionSchema.safeParse(decodeJson(body));
+    const { success, data } = querySchema.safeParse(decodeJson(body));
     if (!success) throw new KvError('PROTOCOL', 'a node asks about an upgrade what no release asks');
     const { raise, firstUse } = data.upgrade;
     if (raise === undefined) return encodeJson({ upgrade: this.#options.own });
@@ -132,8 +134,8 @@ export class FeatureGate {
   }
 
   /** Marks a disconnected peer for another check, because it may reconnect with a different release. */
-  disconnected(peer: NodeId): void {
-    this.#asked.delete(peer);
+  onDisconnect(peer: NodeId): void {
+    this.#queriedPeers.delete(peer);
   }
 
   /**
@@ -143,30 +145,30 @@ export class FeatureGate {
   run(): void {
     const { raft, logger } = this.#options;
     for (const { id } of raft.status().configuration.members) {
-      if (id === raft.id || this.#asked.has(id)) continue;
-      this.#asked.add(id);
-      this.#admit(id).catch((error: unknown) => {
-        this.#asked.delete(id);
+      if (id === raft.id || this.#queriedPeers.has(id)) continue;
+      this.#queriedPeers.add(id);
+      this.#checkPeer(id).catch((error: unknown) => {
+        this.#queriedPeers.delete(id);
         logger.debug('a peer has not told its release', { peer: id, error });
       });
     }
   }
 
-  async #admit(peer: NodeId): Promise<void> {
+  async #checkPeer(peer: NodeId): Promise<void> {
     const { transport, logger } = this.#options;
-    const { release, level } = await this.#releases.ask(peer);
-    const inForce = await this.#inForce();
+    const { release, level } = await this.#releases.query(peer);
+    const inForce = await this.#activeLevel();
     if (level >= inForce) return transport.admit(peer);
     const message = `this cluster uses what release ${release} does not know (level ${inForce}): its upgrade is finished, and node ${peer} needs a newer release`;
     // Query the peer again next time: it may be upgraded at any moment.
-    this.#asked.delete(peer);
+    this.#queriedPeers.delete(peer);
     if (transport.refuse(peer, { code: 'UNSUPPORTED_VERSION', message }))
       logger.warn(`node ${peer} is kept out: ${message}`, { peer, release });
   }
 
-  async #inForce(): Promise<number> {
-    const { engine, stateMachine, replaced } = this.#options;
-    for (let wait = replaced(); wait !== undefined; wait = replaced()) await wait;
+  async #activeLevel(): Promise<number> {
+    const { engine, stateMachine, pendingInstall } = this.#options;
+    for (let wait = pendingInstall(); wait !== undefined; wait = pendingInstall()) await wait;
     this.#level = Math.max(this.#level, await readLevel(engine, stateMachine.revision));
     return this.#level;
   }
@@ -179,11 +181,11 @@ export class FeatureGate {
     const { leader } = raft;
     if (leader === raft.id) return this.#raise(level, firstUse);
     const question = encodeJson({ upgrade: { raise: level, firstUse } });
-    const answer = raisedSchema.parse(
+    const answer = raiseResponseSchema.parse(
       decodeJson(await rpc.call(leader, PEER_STATUS, question, requestTimeoutMs)),
     );
     if (answer.upgrade === undefined) {
-      refuseOlder(await this.#releases.all(), level, firstUse, true);
+      checkMemberLevels(await this.#releases.queryAll(), level, firstUse, true);
       throw new KvError('UNAVAILABLE', 'the leader was just upgraded; try again');
     }
     this.#level = Math.max(this.#level, answer.upgrade.inForce);
@@ -205,13 +207,13 @@ export class FeatureGate {
   async #raiseNow(level: number, firstUse: string | undefined): Promise<number> {
     const { raft, clock, requestTimeoutMs, propose, logger } = this.#options;
     if (raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node does not lead');
-    if ((await this.#inForce()) >= level) return this.#level;
-    const members = await this.#releases.all();
-    refuseOlder(members, level, firstUse, firstUse === undefined);
+    if ((await this.#activeLevel()) >= level) return this.#level;
+    const members = await this.#releases.queryAll();
+    checkMemberLevels(members, level, firstUse, firstUse === undefined);
     if (firstUse !== undefined && !this.#isAutomatic(members, level))
       throw new KvError(
         'UNSUPPORTED',
-        `${firstUse} can be used when the upgrade of this cluster is finished: ${FINISH}, after which earlier releases cannot take part any more`,
+        `${firstUse} can be used when the upgrade of this cluster is finished: ${FINISH_HINT}, after which earlier releases cannot take part any more`,
       );
     const result = await propose(levelCommand(level), clock.monotonicMs() + requestTimeoutMs);
     if (result.type === 'failed') throw new KvError(result.code, result.message);
@@ -235,13 +237,13 @@ export class FeatureGate {
 
   #waitingFor(members: readonly MemberRelease[]): string {
     try {
-      refuseOlder(members, KNOWN_LEVEL, undefined, true);
+      checkMemberLevels(members, SUPPORTED_LEVEL, undefined, true);
     } catch (error) {
       return messageOf(error);
     }
-    return this.#isAutomatic(members, KNOWN_LEVEL)
+    return this.#isAutomatic(members, SUPPORTED_LEVEL)
       ? ''
-      : `every member knows level ${KNOWN_LEVEL}: ${FINISH}`;
+      : `every member knows level ${SUPPORTED_LEVEL}: ${FINISH_HINT}`;
   }
 }
 
@@ -250,7 +252,7 @@ export class FeatureGate {
  * @param isStrict Also fail if a member is unreachable now, regardless of what it reported earlier.
  * @throws KvError UNSUPPORTED, UNAVAILABLE
  */
-function refuseOlder(
+function checkMemberLevels(
   members: readonly MemberRelease[],
   level: number,
   what = 'finishing the upgrade',
@@ -263,13 +265,15 @@ function refuseOlder(
     );
     throw new KvError(
       'UNSUPPORTED',
-      `${what} needs every member to know level ${level}, and ${names.join(', ')}: upgrade it, then ${FINISH}`,
+      `${what} needs every member to know level ${level}, and ${names.join(', ')}: upgrade it, then ${FINISH_HINT}`,
       { details: { members: tooOld.map(({ id }) => id).join(',') } },
     );
   }
-  const away = members.filter(({ facts, problem }) => facts === undefined || (isStrict && problem !== ''));
-  if (away.length === 0) return;
-  const names = away.map(({ id, peerAddress }) => `node ${id} (${peerAddress})`).join(', ');
+  const unreachable = members.filter(
+    ({ facts, problem }) => facts === undefined || (isStrict && problem !== ''),
+  );
+  if (unreachable.length === 0) return;
+  const names = unreachable.map(({ id, peerAddress }) => `node ${id} (${peerAddress})`).join(', ');
   throw new KvError(
     'UNAVAILABLE',
     `${what} needs every member to know level ${level}, and ${names} does not say: start it, or remove it with "kvorum member remove ID"`,

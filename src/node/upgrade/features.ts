@@ -2,15 +2,15 @@
  * The features that older releases cannot handle, each with the feature level that introduced it.
  *
  * Levels are integers. Release 0.1.0 reports none and counts as level 0. Every release that adds a feature
- * here increments `KNOWN_LEVEL`. feature_gate.ts blocks a feature until all members support it.
+ * here increments `SUPPORTED_LEVEL`. feature_gate.ts blocks a feature until all members support it.
  *
  * Invariant: a feature is never removed from the table, and its level never changes.
  */
 
 /** The highest feature level that this release supports. */
-export const KNOWN_LEVEL = 1;
+export const SUPPORTED_LEVEL = 1;
 
-interface Row {
+interface FeatureSpec {
   /** The first level that supports the feature. */
   readonly since: number;
   /** A description of the feature, used as the subject of error messages. */
@@ -30,8 +30,8 @@ export const FEATURES = {
     what: 'a member that others reach over NATS, or at several addresses',
     isStored: true,
   },
-} as const satisfies Record<string, Row>;
+} as const satisfies Record<string, FeatureSpec>;
 
 export type Feature = keyof typeof FEATURES;
 
-export const rowOf = (feature: Feature): Row => FEATURES[feature];
+export const featureSpec = (feature: Feature): FeatureSpec => FEATURES[feature];

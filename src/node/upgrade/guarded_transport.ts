@@ -6,8 +6,8 @@
  * Raft traffic, to report its release. It is admitted once it has been upgraded.
  */
 import type {
-  PeerObjection,
-  TrafficWithPeer,
+  PeerRejection,
+  PeerTrafficStats,
   Transport,
   TransportEvents,
   TransportStats,
@@ -22,8 +22,8 @@ export class GuardedTransport implements Transport {
   readonly #inner: Transport;
   readonly #timers: Timers;
   readonly #addresses = new Map<NodeId, string>();
-  readonly #refused = new Map<NodeId, PeerObjection>();
-  readonly #withoutRaft = new Set<NodeId>();
+  readonly #refused = new Map<NodeId, PeerRejection>();
+  readonly #raftBlockedPeers = new Set<NodeId>();
   #closed = false;
 
   constructor(inner: Transport, timers: Timers) {
@@ -32,30 +32,30 @@ export class GuardedTransport implements Transport {
   }
 
   /** Blocks a peer. Returns true if it was not already excluded from Raft traffic. */
-  refuse(peer: NodeId, objection: PeerObjection): boolean {
+  refuse(peer: NodeId, objection: PeerRejection): boolean {
     const address = this.#addresses.get(peer);
     if (this.#closed || address === undefined || this.#refused.has(peer)) return false;
-    const tookPart = !this.#withoutRaft.has(peer);
+    const wasAdmitted = !this.#raftBlockedPeers.has(peer);
     this.#refused.set(peer, objection);
-    this.#withoutRaft.add(peer);
+    this.#raftBlockedPeers.add(peer);
     this.#timers.after(REFUSED_MS, () => this.#refused.delete(peer));
     // Removing the peer also closes its inbound connection.
     this.#inner.removePeer(peer);
     this.#inner.setPeer(peer, address);
-    return tookPart;
+    return wasAdmitted;
   }
 
   admit(peer: NodeId): void {
-    this.#withoutRaft.delete(peer);
+    this.#raftBlockedPeers.delete(peer);
   }
 
   start(events: TransportEvents): Promise<string> {
     return this.#inner.start({
       ...events,
       frame: (frame) => {
-        if (!this.#isWithheld(frame.from, frame.payload)) events.frame(frame);
+        if (!this.#isBlocked(frame.from, frame.payload)) events.frame(frame);
       },
-      objectionTo: (peer) => this.#refused.get(peer),
+      verifyClaim: (peer) => this.#refused.get(peer),
     });
   }
 
@@ -66,12 +66,12 @@ export class GuardedTransport implements Transport {
 
   removePeer(id: NodeId): void {
     this.#addresses.delete(id);
-    this.#withoutRaft.delete(id);
+    this.#raftBlockedPeers.delete(id);
     this.#inner.removePeer(id);
   }
 
   send(to: NodeId, parts: readonly Uint8Array[]): boolean {
-    return !this.#isWithheld(to, parts[0]) && this.#inner.send(to, parts);
+    return !this.#isBlocked(to, parts[0]) && this.#inner.send(to, parts);
   }
 
   flush(): void {
@@ -82,7 +82,7 @@ export class GuardedTransport implements Transport {
     return this.#inner.stats();
   }
 
-  traffic(): Iterable<TrafficWithPeer> {
+  traffic(): Iterable<PeerTrafficStats> {
     return this.#inner.traffic?.() ?? [];
   }
 
@@ -91,7 +91,7 @@ export class GuardedTransport implements Transport {
     return this.#inner.close();
   }
 
-  #isWithheld(peer: NodeId, frame: Uint8Array | undefined): boolean {
-    return this.#withoutRaft.size > 0 && this.#withoutRaft.has(peer) && frame?.[0] === FRAME_RAFT;
+  #isBlocked(peer: NodeId, frame: Uint8Array | undefined): boolean {
+    return this.#raftBlockedPeers.size > 0 && this.#raftBlockedPeers.has(peer) && frame?.[0] === FRAME_RAFT;
   }
 }

@@ -1,6 +1,6 @@
 /**
  * Queries each member's release and supported feature level (features.ts). Remembers the last response of
- * members that are unreachable. The format follows status_questions.ts:
+ * members that are unreachable. The format follows status_queries.ts:
  *
  *     question := { "upgrade": {} }
  *     answer   := { "upgrade": { "release", "level", "firstLevel" } }
@@ -18,13 +18,13 @@ const MAX_RELEASE_LENGTH = 64;
 
 const level = z.number().int().min(0);
 const release = z.string().max(MAX_RELEASE_LENGTH);
-const answerSchema = z.object({
+const responseSchema = z.object({
   version: release.optional(),
   upgrade: z.object({ release, level, firstLevel: level }).optional(),
 });
 
 /** The release information that a node reports about itself. */
-export interface ReleaseFacts {
+export interface ReleaseInfo {
   readonly release: string;
   /** The highest feature level that the release supports. */
   readonly level: number;
@@ -39,41 +39,41 @@ export interface MemberRelease {
   readonly id: NodeId;
   readonly peerAddress: string;
   /** Undefined if the member has not responded since this node started. */
-  readonly facts: ReleaseFacts | undefined;
+  readonly facts: ReleaseInfo | undefined;
   /** The error message of this query, or empty if the member responded. */
   readonly problem: string;
 }
 
 export interface MemberReleasesOptions {
-  readonly own: ReleaseFacts;
+  readonly own: ReleaseInfo;
   readonly raft: RaftCore;
   readonly rpc: PeerRpc;
 }
 
 export class MemberReleases {
   readonly #options: MemberReleasesOptions;
-  readonly #known = new Map<NodeId, ReleaseFacts>();
+  readonly #lastKnown = new Map<NodeId, ReleaseInfo>();
 
   constructor(options: MemberReleasesOptions) {
     this.#options = options;
   }
 
   /** Queries every member, including learners. */
-  all(): Promise<MemberRelease[]> {
+  queryAll(): Promise<MemberRelease[]> {
     const { raft, own } = this.#options;
     const { members } = raft.status().configuration;
-    for (const id of this.#known.keys())
-      if (!members.some((member) => member.id === id)) this.#known.delete(id);
+    for (const id of this.#lastKnown.keys())
+      if (!members.some((member) => member.id === id)) this.#lastKnown.delete(id);
     return Promise.all(
       members.map(async ({ id, peerAddress }): Promise<MemberRelease> => {
         if (id === raft.id) return { id, peerAddress, facts: own, problem: '' };
         try {
-          return { id, peerAddress, facts: await this.ask(id), problem: '' };
+          return { id, peerAddress, facts: await this.query(id), problem: '' };
         } catch (error) {
           return {
             id,
             peerAddress,
-            facts: this.#known.get(id),
+            facts: this.#lastKnown.get(id),
             problem: messageOf(error),
           };
         }
@@ -82,11 +82,11 @@ export class MemberReleases {
   }
 
   /** @throws KvError UNAVAILABLE, TIMEOUT, PROTOCOL */
-  async ask(peer: NodeId): Promise<ReleaseFacts> {
+  async query(peer: NodeId): Promise<ReleaseInfo> {
     const body = await this.#options.rpc.call(peer, PEER_STATUS, encodeJson({ upgrade: {} }), TIMEOUT_MS);
-    const { version = '0.1.0', upgrade } = answerSchema.parse(decodeJson(body));
+    const { version = '0.1.0', upgrade } = responseSchema.parse(decodeJson(body));
     const facts = upgrade ?? { release: version, level: 0, firstLevel: 0 };
-    this.#known.set(peer, facts);
+    this.#lastKnown.set(peer, facts);
     return facts;
   }
 }

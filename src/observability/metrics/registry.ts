@@ -63,22 +63,22 @@ interface Definition {
   readonly read: () => Reading<number | Histogram>;
 }
 
-const NAME = /^[a-z][a-z0-9_]*$/;
+const NAME_PATTERN = /^[a-z][a-z0-9_]*$/;
 /** A family is truncated to this many samples. */
 const MAX_SAMPLES = 1_000;
 const NO_LABELS: Labels = {};
 
 export class MetricsRegistry implements Metrics {
   readonly #definitions = new Map<string, Definition>();
-  readonly #failed: (name: string, error: unknown) => void;
-  #unreadable = 0;
-  #scrape = 0;
+  readonly #onReadError: (name: string, error: unknown) => void;
+  #readErrors = 0;
+  #scrapeCount = 0;
 
-  /** @param failed Called when reading a family throws, so that the error can be logged. */
-  constructor(failed: (name: string, error: unknown) => void = () => undefined) {
-    this.#failed = failed;
+  /** @param onReadError Called when reading a family throws, so that the error can be logged. */
+  constructor(onReadError: (name: string, error: unknown) => void = () => undefined) {
+    this.#onReadError = onReadError;
     const help = 'Metrics that were left out of a scrape because reading them failed.';
-    this.counter('kvorum_metrics_unreadable_total', help, () => this.#unreadable);
+    this.counter('kvorum_metrics_unreadable_total', help, () => this.#readErrors);
   }
 
   gauge(name: string, help: string, read: () => Reading<number>): void {
@@ -104,9 +104,9 @@ export class MetricsRegistry implements Metrics {
     let scrape = -1;
     let value: Value;
     return () => {
-      if (scrape !== this.#scrape) {
+      if (scrape !== this.#scrapeCount) {
         value = make();
-        scrape = this.#scrape;
+        scrape = this.#scrapeCount;
       }
       return value;
     };
@@ -114,15 +114,15 @@ export class MetricsRegistry implements Metrics {
 
   /** Reads all families, sorted by name. */
   collect(): Family[] {
-    this.#scrape++;
+    this.#scrapeCount++;
     const definitions = [...this.#definitions.values()].toSorted((a, b) => (a.name < b.name ? -1 : 1));
     const families: Family[] = [];
     for (const { name, help, type, read } of definitions) {
       try {
         families.push({ name, help, type, samples: samplesOf(read()) });
       } catch (error) {
-        this.#unreadable++;
-        this.#failed(name, error);
+        this.#readErrors++;
+        this.#onReadError(name, error);
       }
     }
     return families;
@@ -130,7 +130,7 @@ export class MetricsRegistry implements Metrics {
 
   #define(definition: Definition): void {
     const { name, help } = definition;
-    if (!NAME.test(name)) throw new TypeError(`${name} is no name for a metric`);
+    if (!NAME_PATTERN.test(name)) throw new TypeError(`${name} is no name for a metric`);
     if (help === '') throw new TypeError(`the metric ${name} has no help text`);
     if (this.#definitions.has(name)) throw new TypeError(`the metric ${name} is there already`);
     this.#definitions.set(name, definition);

@@ -15,7 +15,7 @@ export function prometheusText(families: readonly Family[]): string {
   for (const { name, help, type, samples } of families) {
     lines.push(`# HELP ${name} ${escapeHelp(help)}`, `# TYPE ${name} ${type}`);
     for (const { labels, value } of samples) {
-      if (typeof value === 'number') lines.push(`${name}${labelsText(labels)} ${numberText(value)}`);
+      if (typeof value === 'number') lines.push(`${name}${formatLabels(labels)} ${formatNumber(value)}`);
       else pushHistogram(lines, name, labels, value);
     }
   }
@@ -28,25 +28,25 @@ function pushHistogram(
   labels: Labels,
   { bounds, counts, sum }: Histogram,
 ): void {
-  let below = 0;
+  let cumulativeCount = 0;
   for (const [at, count] of counts.entries()) {
-    below += count;
+    cumulativeCount += count;
     const bound = bounds[at];
     const le = bound === undefined ? '+Inf' : String(bound);
-    lines.push(`${name}_bucket${labelsText({ ...labels, le })} ${below}`);
+    lines.push(`${name}_bucket${formatLabels({ ...labels, le })} ${cumulativeCount}`);
   }
   lines.push(
-    `${name}_sum${labelsText(labels)} ${numberText(sum)}`,
-    `${name}_count${labelsText(labels)} ${below}`,
+    `${name}_sum${formatLabels(labels)} ${formatNumber(sum)}`,
+    `${name}_count${formatLabels(labels)} ${cumulativeCount}`,
   );
 }
 
-function labelsText(labels: Labels): string {
+function formatLabels(labels: Labels): string {
   const pairs = Object.entries(labels).map(([name, value]) => `${name}="${escapeLabel(String(value))}"`);
   return pairs.length === 0 ? '' : `{${pairs.join(',')}}`;
 }
 
-function numberText(value: number): string {
+function formatNumber(value: number): string {
   if (Number.isFinite(value)) return String(value);
   if (Number.isNaN(value)) return 'NaN';
   return value > 0 ? '+Inf' : '-Inf';

@@ -24,7 +24,7 @@ const SAMPLED = 1;
  * How often the clock offset is measured again. The wall clock can be stepped, and drifts from the monotonic
  * clock.
  */
-const COMPARE_EVERY_MS = 10_000;
+const CLOCK_RESYNC_MS = 10_000;
 
 export interface OtelTracerOptions {
   /** The provider that receives the spans. Default: the globally registered OpenTelemetry provider. */
@@ -46,8 +46,9 @@ export function otelTracer(
     start(name, { kind, parent, startMs, attributes }: SpanOptions) {
       const options: Api.SpanOptions = { kind: KINDS[kind], startTime: clock.wallMs(startMs) };
       if (attributes !== undefined) options.attributes = { ...attributes };
-      const within = parent === undefined ? api.context.active() : contextOf(api, parent, kind === 'server');
-      const span = tracer.startSpan(name, options, within);
+      const parentContext =
+        parent === undefined ? api.context.active() : contextOf(api, parent, kind === 'server');
+      const span = tracer.startSpan(name, options, parentContext);
       const context = span.spanContext();
       const isSampled = (context.traceFlags & SAMPLED) !== 0 && api.isSpanContextValid(context);
       return isSampled ? new OtelSpan(span, context, clock) : undefined;
@@ -59,7 +60,7 @@ export function otelTracer(
 class SpanClock {
   readonly #clock: Clock;
   #offsetMs = 0;
-  #comparedMs = Number.NEGATIVE_INFINITY;
+  #lastSyncMs = Number.NEGATIVE_INFINITY;
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -68,8 +69,8 @@ class SpanClock {
   /** @param monotonicMs default: now */
   wallMs(monotonicMs?: number): number {
     const nowMs = this.#clock.monotonicMs();
-    if (nowMs - this.#comparedMs >= COMPARE_EVERY_MS) {
-      this.#comparedMs = nowMs;
+    if (nowMs - this.#lastSyncMs >= CLOCK_RESYNC_MS) {
+      this.#lastSyncMs = nowMs;
       // Take the largest of three samples: a pause between the two clock reads makes the offset too small.
       const offsets = [0, 1, 2].map(() => this.#clock.wallMs() - this.#clock.monotonicMs());
       this.#offsetMs = Math.max(...offsets);

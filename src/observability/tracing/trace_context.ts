@@ -10,17 +10,18 @@ import type { TraceContext } from './tracer.ts';
 export const TRACEPARENT = 'traceparent';
 export const TRACESTATE = 'tracestate';
 
-const PARENT = /^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-[\x21-\x7e]{0,128})?$/;
+const TRACEPARENT_PATTERN =
+  /^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-[\x21-\x7e]{0,128})?$/;
 /** Version 00 allows no trailing fields. Later versions may add some. */
 const FIRST_VERSION = '00';
-const NOTHING = /^0+$/;
+const ALL_ZEROS = /^0+$/;
 const SAMPLED = 1;
 /**
  * The `tracestate` length that receivers must propagate. A longer one is dropped, as the specification
  * allows.
  */
 const MAX_STATE_LENGTH = 512;
-const STATE = /^[\x20-\x7e]+$/;
+const TRACESTATE_PATTERN = /^[\x20-\x7e]+$/;
 
 /** Returns the trace context, or undefined if it is absent, malformed or not sampled. */
 export function sampledContext(
@@ -28,12 +29,14 @@ export function sampledContext(
   tracestate?: string | undefined,
 ): TraceContext | undefined {
   if (traceparent === undefined) return undefined;
-  const [, version, trace = '', span = '', flags = '', more] = PARENT.exec(traceparent.trim()) ?? [];
+  const [, version, trace = '', span = '', flags = '', more] =
+    TRACEPARENT_PATTERN.exec(traceparent.trim()) ?? [];
   if (version === FIRST_VERSION && more !== undefined) return undefined;
-  if (version === undefined || version === 'ff' || NOTHING.test(trace) || NOTHING.test(span))
+  if (version === undefined || version === 'ff' || ALL_ZEROS.test(trace) || ALL_ZEROS.test(span))
     return undefined;
   if ((Number.parseInt(flags, 16) & SAMPLED) === 0) return undefined;
   const state = tracestate?.trim();
-  const kept = state !== undefined && state.length <= MAX_STATE_LENGTH && STATE.test(state);
-  return { traceparent: `00-${trace}-${span}-${flags}`, tracestate: kept ? state : undefined };
+  const isStateValid =
+    state !== undefined && state.length <= MAX_STATE_LENGTH && TRACESTATE_PATTERN.test(state);
+  return { traceparent: `00-${trace}-${span}-${flags}`, tracestate: isStateValid ? state : undefined };
 }

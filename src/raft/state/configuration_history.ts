@@ -48,7 +48,7 @@ export class ConfigurationHistory {
   }
 
   /** Drops configurations that were superseded at or below `commitIndex`. */
-  committed(commitIndex: number): void {
+  commitTo(commitIndex: number): void {
     while (this.#list.length > 1 && this.#list[1]!.index <= commitIndex) this.#list.shift();
   }
 

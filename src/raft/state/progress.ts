@@ -71,7 +71,7 @@ export class Progress {
   /** The newest read round that the follower has confirmed. */
   readRound = 0;
   /** True if the follower has responded since the last heartbeat was sent. */
-  heard = false;
+  respondedSinceHeartbeat = false;
   /**
    * The value of `match` at the last heartbeat. If it is unchanged at the next one, an append may have been
    * lost.
@@ -118,7 +118,7 @@ export class Progress {
   }
 
   /** Records that the follower acknowledged all entries up to `index`. Returns true if `match` advanced. */
-  acknowledged(index: number): boolean {
+  updateMatch(index: number): boolean {
     if (index >= this.next) this.next = index + 1;
     if (this.state === REPLICATE) this.inflight.freeTo(index);
     if (index <= this.match) return false;

@@ -49,7 +49,7 @@ export class RaftLogView {
   /** Index of #window[0]. */
   #offset: number;
   #windowBytes = 0;
-  #handedIndex: number;
+  #submittedIndex: number;
   readonly #outstanding: OutstandingAppend[] = [];
   readonly #deliveries: Delivery[] = [];
   #unappliedBytes = 0;
@@ -73,7 +73,7 @@ export class RaftLogView {
     this.lastIndex = log.lastIndex();
     this.lastTerm = log.term(this.lastIndex) ?? 0;
     this.#offset = this.lastIndex + 1;
-    this.#handedIndex = this.lastIndex;
+    this.#submittedIndex = this.lastIndex;
     this.durableIndex = this.lastIndex;
     // The persisted commit index is only a hint: raise it to the applied index and cap it at the end of the
     // log.
@@ -115,8 +115,8 @@ export class RaftLogView {
   lastIndexWithTermAtMost(index: number, term: number): number {
     let at = Math.min(index, this.lastIndex);
     while (at > 0) {
-      const own = this.term(at);
-      if (own === undefined || own <= term) break;
+      const localTerm = this.term(at);
+      if (localTerm === undefined || localTerm <= term) break;
       at--;
     }
     return at;
@@ -134,12 +134,12 @@ export class RaftLogView {
   }
 
   /** True if every entry is durable, committed, delivered and applied. */
-  get settled(): boolean {
+  get isQuiescent(): boolean {
     const { lastIndex } = this;
     return (
       this.deliveredIndex === lastIndex &&
       this.durableIndex === lastIndex &&
-      this.#handedIndex === lastIndex &&
+      this.#submittedIndex === lastIndex &&
       this.#window.length === 0 &&
       this.#deliveries.length === 0 &&
       this.#outstanding.length === 0
@@ -149,15 +149,15 @@ export class RaftLogView {
   /**
    * Advances all indexes past an entry that the single-node fast path persisted without going through the
    * window.
-   * REQUIRES: `settled`, and the entry directly follows `lastIndex`.
+   * REQUIRES: `isQuiescent`, and the entry directly follows `lastIndex`.
    */
   commitSingleNode(entry: Entry): void {
     const { index, term } = entry;
-    if (index !== this.lastIndex + 1 || !this.settled)
+    if (index !== this.lastIndex + 1 || !this.isQuiescent)
       throw new Error(`entry ${index} was not decided alone`);
     this.lastIndex = index;
     this.lastTerm = term;
-    this.#handedIndex = index;
+    this.#submittedIndex = index;
     this.durableIndex = index;
     this.commitIndex = index;
     this.deliveredIndex = index;
@@ -182,7 +182,7 @@ export class RaftLogView {
     this.lastIndex = lastIndex;
     this.lastTerm = term;
     this.durableIndex = Math.min(this.durableIndex, lastIndex);
-    this.#handedIndex = Math.min(this.#handedIndex, lastIndex);
+    this.#submittedIndex = Math.min(this.#submittedIndex, lastIndex);
     for (const append of this.#outstanding) append.intactTo = Math.min(append.intactTo, lastIndex);
     this.#slice = NO_ENTRIES;
   }
@@ -195,7 +195,7 @@ export class RaftLogView {
     this.lastIndex = index;
     this.lastTerm = term;
     this.durableIndex = index;
-    this.#handedIndex = index;
+    this.#submittedIndex = index;
     this.commitIndex = index;
     this.deliveredIndex = index;
     this.uncommittedBytes = 0;
@@ -268,8 +268,8 @@ export class RaftLogView {
     return true;
   }
 
-  hasEntriesToHand(): boolean {
-    return this.#handedIndex < this.lastIndex;
+  hasEntriesToPersist(): boolean {
+    return this.#submittedIndex < this.lastIndex;
   }
 
   /**
@@ -277,9 +277,9 @@ export class RaftLogView {
    * must echo.
    */
   takeEntries(term: number): readonly Entry[] {
-    if (this.#handedIndex === this.lastIndex) return NO_ENTRIES;
-    const entries = this.#window.slice(this.#handedIndex + 1 - this.#offset);
-    this.#handedIndex = this.lastIndex;
+    if (this.#submittedIndex === this.lastIndex) return NO_ENTRIES;
+    const entries = this.#window.slice(this.#submittedIndex + 1 - this.#offset);
+    this.#submittedIndex = this.lastIndex;
     this.#outstanding.push({ term, index: this.lastIndex, intactTo: this.lastIndex });
     return entries;
   }

@@ -94,8 +94,8 @@ export class LeaderReads {
 export class ForwardedReads {
   #nextWireContext: number;
   /** Map wire contexts to caller contexts, for the current and the previous generation of requests. */
-  #young = new Map<number, number>();
-  #old = new Map<number, number>();
+  #current = new Map<number, number>();
+  #previous = new Map<number, number>();
   #generationTicks = 0;
 
   constructor(random: () => number) {
@@ -105,7 +105,7 @@ export class ForwardedReads {
   /** Returns the context to send. */
   add(context: number): number {
     const wireContext = this.#nextWireContext++;
-    this.#young.set(wireContext, context);
+    this.#current.set(wireContext, context);
     return wireContext;
   }
 
@@ -114,27 +114,27 @@ export class ForwardedReads {
    * pending.
    */
   take(wireContext: number): number | undefined {
-    const generation = this.#young.has(wireContext) ? this.#young : this.#old;
+    const generation = this.#current.has(wireContext) ? this.#current : this.#previous;
     const context = generation.get(wireContext);
     generation.delete(wireContext);
     return context;
   }
 
-  /** Rotates the generations every `lifeTicks` ticks and fails the requests of the older one. */
-  tick(lifeTicks: number, fail: (context: number) => void): void {
-    if (++this.#generationTicks < lifeTicks) return;
+  /** Rotates the generations every `ticksPerGeneration` ticks and fails the requests of the older one. */
+  tick(ticksPerGeneration: number, fail: (context: number) => void): void {
+    if (++this.#generationTicks < ticksPerGeneration) return;
     this.#generationTicks = 0;
-    const expired = this.#old;
-    this.#old = this.#young;
-    this.#young = new Map();
+    const expired = this.#previous;
+    this.#previous = this.#current;
+    this.#current = new Map();
     for (const context of expired.values()) fail(context);
   }
 
   clear(fail: (context: number) => void): void {
-    if (this.#young.size + this.#old.size === 0) return;
-    const pending = [...this.#old.values(), ...this.#young.values()];
-    this.#old.clear();
-    this.#young.clear();
+    if (this.#current.size + this.#previous.size === 0) return;
+    const pending = [...this.#previous.values(), ...this.#current.values()];
+    this.#previous.clear();
+    this.#current.clear();
     for (const context of pending) fail(context);
   }
 }

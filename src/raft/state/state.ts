@@ -47,7 +47,7 @@ export class RaftState {
   role: Role = 'follower';
   leader: NodeId = 0;
   /** The last hard state returned in a `Ready` to be persisted. */
-  handedHardState: HardState;
+  submittedHardState: HardState;
 
   /**
    * Ticks since the last leader contact (follower), the start of the election (candidate), or the last quorum
@@ -65,7 +65,7 @@ export class RaftState {
    * The ticks left in fast-election mode, which follows a detected leader crash and lasts at most until a new
    * leader appears. In this mode the node retries rejected pre-votes quickly.
    */
-  hurryTicks = 0;
+  fastElectionTicks = 0;
 
   /** Candidate only: the vote responses received so far. */
   readonly votes = new Map<NodeId, boolean>();
@@ -118,7 +118,7 @@ export class RaftState {
     this.term = hardState.term;
     this.vote = hardState.vote;
     this.view = new RaftLogView(log, hardState.commit, options.applied, options.maxUncommittedBytes);
-    this.handedHardState = hardState;
+    this.submittedHardState = hardState;
     this.history = new ConfigurationHistory(log.firstIndex() - 1, options.configuration);
     this.forwarded = new ForwardedReads(options.random);
     this.#scanLog();
@@ -145,7 +145,7 @@ export class RaftState {
         index = entry.index + 1;
       }
     }
-    this.history.committed(this.view.commitIndex);
+    this.history.commitTo(this.view.commitIndex);
   }
 
   /**
@@ -157,8 +157,8 @@ export class RaftState {
   resetElectionTimer(): void {
     const { electionTicks, random } = this.options;
     this.electionElapsed = 0;
-    const hurries = this.hurryTicks > 0 && this.role !== 'candidate';
-    this.randomizedElectionTicks = hurries
+    const isFastElection = this.fastElectionTicks > 0 && this.role !== 'candidate';
+    this.randomizedElectionTicks = isFastElection
       ? 1 + Math.floor((random() * electionTicks) / 4)
       : electionTicks + Math.floor(random() * electionTicks);
   }
@@ -188,7 +188,7 @@ export class RaftState {
   /** Advances the commit index, capped at the last log index. Returns true if it advanced. */
   commitTo(index: number): boolean {
     if (!this.view.commitTo(Math.min(index, this.view.lastIndex))) return false;
-    this.history.committed(this.view.commitIndex);
+    this.history.commitTo(this.view.commitIndex);
     return true;
   }
 }

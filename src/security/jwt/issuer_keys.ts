@@ -11,11 +11,11 @@
  */
 import { createLocalJWKSet, type LocalJWKSet } from 'jose';
 import { asError, KvError } from '../../errors.ts';
-import { savedText } from '../../foundation/text_file.ts';
+import { decodeTextFile } from '../../foundation/text_file.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Ports } from '../../ports.ts';
 import { isUrl } from '../../settings/auth_settings.ts';
-import { invalid, KeyFiles } from './key_files.ts';
+import { configError, KeyFiles } from './key_files.ts';
 
 /** The cooldown plus the fetch timeout must fit within a call's timeout. */
 const COOLDOWN_MS = 2_000;
@@ -58,7 +58,7 @@ export class IssuerKeys {
     const { jwks: path } = options;
     if (!isUrl(path)) {
       const take = ([bytes]: readonly Buffer[]): void =>
-        keys.#take(savedText(bytes!), () => invalid(`${path} is no JSON Web Key Set`));
+        keys.#setKeys(decodeTextFile(bytes!), () => configError(`${path} is no JSON Web Key Set`));
       keys.#files = await KeyFiles.open({ ...options, paths: [path], take });
     }
     return keys;
@@ -78,10 +78,10 @@ export class IssuerKeys {
    * @throws KvError UNAVAILABLE
    */
   async current(): Promise<LocalJWKSet> {
-    if (this.#keys === undefined) await this.#fetched();
+    if (this.#keys === undefined) await this.#refresh();
     else if (this.#files === undefined && this.#nowMs - this.#lastFetchMs > MAX_AGE_MS)
       // Refresh in the background. A failure is logged, and the cached keys stay in use.
-      this.#fetched().catch(() => undefined);
+      this.#refresh().catch(() => undefined);
     return this.#keys!;
   }
 
@@ -91,7 +91,7 @@ export class IssuerKeys {
    */
   async newerThan(known: LocalJWKSet): Promise<LocalJWKSet | undefined> {
     if (this.#keys === known && this.#files === undefined && this.#waiting < MAX_WAITING)
-      await this.#fetched();
+      await this.#refresh();
     return this.#keys === known ? undefined : this.#keys;
   }
 
@@ -100,14 +100,14 @@ export class IssuerKeys {
   }
 
   /** The time until the next fetch may start. */
-  get #pauseMs(): number {
+  get #cooldownLeftMs(): number {
     return this.#lastFetchMs + COOLDOWN_MS - this.#nowMs;
   }
 
-  async #fetched(): Promise<void> {
+  async #refresh(): Promise<void> {
     if (this.#fetch === undefined) {
-      if (this.#failure !== undefined && this.#pauseMs > 0) throw this.#failure;
-      this.#fetch = this.#run().finally(() => {
+      if (this.#failure !== undefined && this.#cooldownLeftMs > 0) throw this.#failure;
+      this.#fetch = this.#fetchKeys().finally(() => {
         this.#fetch = undefined;
       });
     }
@@ -119,13 +119,13 @@ export class IssuerKeys {
     }
   }
 
-  async #run(): Promise<void> {
+  async #fetchKeys(): Promise<void> {
     const { logger, jwks: url } = this.#options;
-    await this.#pause();
+    await this.#waitForCooldown();
     this.#lastFetchMs = this.#nowMs;
     try {
       const text = await this.#load(url);
-      this.#take(text, () => new Error('the answer is no JSON Web Key Set'));
+      this.#setKeys(text, () => new Error('the answer is no JSON Web Key Set'));
       if (this.#failure !== undefined)
         logger.info('the keys of the token issuer were fetched again', { url });
       this.#failure = undefined;
@@ -139,34 +139,34 @@ export class IssuerKeys {
   }
 
   /** Waits until the cooldown ends or `close` is called. */
-  async #pause(): Promise<void> {
+  async #waitForCooldown(): Promise<void> {
     const { signal } = this.#closed;
-    if (this.#pauseMs <= 0 || signal.aborted) return;
+    if (this.#cooldownLeftMs <= 0 || signal.aborted) return;
     await new Promise<void>((resolve) => {
       const end = (): void => {
         timer.cancel();
         signal.removeEventListener('abort', end);
         resolve();
       };
-      const timer = this.#options.ports.timers.after(this.#pauseMs, end);
+      const timer = this.#options.ports.timers.after(this.#cooldownLeftMs, end);
       signal.addEventListener('abort', end);
     });
   }
 
   async #load(url: string): Promise<string> {
-    const late = new AbortController();
+    const timeoutController = new AbortController();
     const timer = this.#options.ports.timers.after(FETCH_TIMEOUT_MS, () =>
-      late.abort(new Error(`no answer within ${FETCH_TIMEOUT_MS} ms`)),
+      timeoutController.abort(new Error(`no answer within ${FETCH_TIMEOUT_MS} ms`)),
     );
     try {
-      const signal = AbortSignal.any([late.signal, this.#closed.signal]);
+      const signal = AbortSignal.any([timeoutController.signal, this.#closed.signal]);
       const headers = { accept: 'application/json, application/jwk-set+json' };
       // Do not follow redirects: the target could be a URL that the setting's validation would reject.
-      const answer = await fetch(url, { signal, headers, redirect: 'error' });
-      if (answer.status !== 200) throw new Error(`HTTP status ${answer.status}`);
+      const response = await fetch(url, { signal, headers, redirect: 'error' });
+      if (response.status !== 200) throw new Error(`HTTP status ${response.status}`);
       const chunks: Uint8Array[] = [];
       let sizeBytes = 0;
-      for await (const chunk of answer.body ?? []) {
+      for await (const chunk of response.body ?? []) {
         sizeBytes += chunk.length;
         if (sizeBytes > MAX_BYTES) throw new Error(`the answer is longer than ${MAX_BYTES} bytes`);
         chunks.push(chunk);
@@ -177,13 +177,13 @@ export class IssuerKeys {
     }
   }
 
-  #take(text: string, wrong: () => Error): void {
+  #setKeys(text: string, invalidError: () => Error): void {
     if (text === this.#text) return;
     let keys: LocalJWKSet;
     try {
       keys = createLocalJWKSet(JSON.parse(text));
     } catch {
-      throw wrong();
+      throw invalidError();
     }
     this.#keys = keys;
     this.#text = text;

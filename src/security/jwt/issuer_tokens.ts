@@ -12,16 +12,22 @@ import {
 } from 'jose';
 import { ROOT } from '../../kv/model/auth_types.ts';
 import type { Clock } from '../../ports.ts';
-import { type AuthSettings, listIn } from '../../settings/auth_settings.ts';
+import { type AuthSettings, splitCommaList } from '../../settings/auth_settings.ts';
 import { IssuerKeys, type IssuerKeysOptions } from './issuer_keys.ts';
 import type { CheckedToken } from './jwt_port.ts';
-import { CLOCK_TOLERANCE_SECONDS, isUnknownKey, isWrongSignature, refuse, refused } from './refusals.ts';
+import {
+  CLOCK_TOLERANCE_SECONDS,
+  invalidTokenError,
+  isUnknownKey,
+  isWrongSignature,
+  throwTokenError,
+} from './token_errors.ts';
 
 export class IssuerTokens {
   readonly #settings: AuthSettings;
   readonly #clock: Clock;
   readonly #keys: IssuerKeys;
-  readonly #rules: JWTVerifyOptions;
+  readonly #verifyOptions: JWTVerifyOptions;
 
   /** @throws KvError CONFIG_INVALID */
   static async open(settings: AuthSettings, options: IssuerKeysOptions): Promise<IssuerTokens> {
@@ -32,10 +38,10 @@ export class IssuerTokens {
     this.#settings = settings;
     this.#clock = clock;
     this.#keys = keys;
-    this.#rules = {
-      algorithms: listIn(settings.algorithms),
+    this.#verifyOptions = {
+      algorithms: splitCommaList(settings.algorithms),
       issuer: settings.issuer ?? '',
-      audience: listIn(settings.audience ?? ''),
+      audience: splitCommaList(settings.audience ?? ''),
       requiredClaims: ['exp'],
       clockTolerance: CLOCK_TOLERANCE_SECONDS,
     };
@@ -47,46 +53,47 @@ export class IssuerTokens {
 
   /** @throws KvError UNAUTHENTICATED, UNAVAILABLE */
   async check(token: string): Promise<CheckedToken> {
-    const payload = await this.#payloadOf(token).catch(refuse);
+    const payload = await this.#verifyWithRefresh(token).catch(throwTokenError);
     const { userClaim, userPrefix, rolesClaim } = this.#settings;
     const user = claimOf(payload, userClaim);
-    if (typeof user !== 'string' || user === '') throw refused(`it has no text in the claim ${userClaim}`);
+    if (typeof user !== 'string' || user === '')
+      throw invalidTokenError(`it has no text in the claim ${userClaim}`);
     // Never map a token to root: many identity providers let users choose their own names.
-    if (userPrefix + user === ROOT) throw refused('only a password makes somebody the user root');
+    if (userPrefix + user === ROOT) throw invalidTokenError('only a password makes somebody the user root');
     return {
       user: userPrefix + user,
       generation: undefined,
       expiresAtMs: ((payload.exp ?? 0) + CLOCK_TOLERANCE_SECONDS) * 1_000,
       issuedAtMs: (payload.iat ?? 0) * 1_000,
-      roles: rolesClaim === undefined ? undefined : namesIn(claimOf(payload, rolesClaim)),
+      roles: rolesClaim === undefined ? undefined : parseNameList(claimOf(payload, rolesClaim)),
     };
   }
 
-  async #payloadOf(token: string): Promise<JWTPayload> {
+  async #verifyWithRefresh(token: string): Promise<JWTPayload> {
     const keys = await this.#keys.current();
     try {
-      return await this.#verified(token, keys);
+      return await this.#verify(token, keys);
     } catch (error) {
       // A bad signature on a token without `kid` may also mean that the issuer has rotated its keys.
-      const isUnnamed = isWrongSignature(error) && decodeProtectedHeader(token).kid === undefined;
-      if (!isUnknownKey(error) && !isUnnamed) throw error;
+      const mayUseNewKey = isWrongSignature(error) && decodeProtectedHeader(token).kid === undefined;
+      if (!isUnknownKey(error) && !mayUseNewKey) throw error;
       const newer = await this.#keys.newerThan(keys);
       if (newer === undefined) throw error;
-      return this.#verified(token, newer);
+      return this.#verify(token, newer);
     }
   }
 
-  async #verified(token: string, keys: LocalJWKSet): Promise<JWTPayload> {
-    const rules = { ...this.#rules, currentDate: new Date(this.#clock.wallMs()) };
+  async #verify(token: string, keys: LocalJWKSet): Promise<JWTPayload> {
+    const verifyOptions = { ...this.#verifyOptions, currentDate: new Date(this.#clock.wallMs()) };
     try {
-      return (await jwtVerify(token, keys, rules)).payload;
+      return (await jwtVerify(token, keys, verifyOptions)).payload;
     } catch (error) {
       if (!(error instanceof errors.JWKSMultipleMatchingKeys)) throw error;
       for await (const key of error) {
         try {
-          return (await jwtVerify(token, key, rules)).payload;
-        } catch (wrong) {
-          if (!isWrongSignature(wrong)) throw wrong;
+          return (await jwtVerify(token, key, verifyOptions)).payload;
+        } catch (keyError) {
+          if (!isWrongSignature(keyError)) throw keyError;
         }
       }
       throw new errors.JWSSignatureVerificationFailed();
@@ -106,7 +113,7 @@ function claimOf(payload: JWTPayload, name: string): unknown {
 }
 
 /** Parses a claim that is either an array or a space-separated string. */
-function namesIn(value: unknown): string[] {
+function parseNameList(value: unknown): string[] {
   const names = typeof value === 'string' ? value.split(' ') : Array.isArray(value) ? value : [];
   return names.filter((name) => typeof name === 'string' && name !== '');
 }

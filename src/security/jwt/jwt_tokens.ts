@@ -6,11 +6,11 @@ import { decodeJwt } from 'jose';
 import type { Logger } from '../../observability/logger.ts';
 import type { Ports } from '../../ports.ts';
 import type { AuthSettings } from '../../settings/auth_settings.ts';
-import { readTokenWords } from '../../settings/token_words.ts';
+import { parseTokenSetting } from '../../settings/token_setting.ts';
+import { ClusterTokens } from './cluster_tokens.ts';
 import { IssuerTokens } from './issuer_tokens.ts';
 import type { CheckedToken, IssuedToken, JwtTokens } from './jwt_port.ts';
-import { OwnTokens } from './own_tokens.ts';
-import { refuse, refused } from './refusals.ts';
+import { invalidTokenError, throwTokenError } from './token_errors.ts';
 
 /** @throws KvError CONFIG_INVALID if a key file is missing or contains no suitable key */
 export async function openJwtTokens(
@@ -18,23 +18,23 @@ export async function openJwtTokens(
   ports: Ports,
   logger: Logger,
 ): Promise<JwtTokens> {
-  const words = readTokenWords(settings.token);
+  const jwtSettings = parseTokenSetting(settings.token);
   const { jwks, issuer } = settings;
   let keysVersion = 0;
   const changed = (): void => {
     keysVersion++;
   };
   const base = { ports, logger, changed };
-  const own = words === undefined ? undefined : await OwnTokens.open(words, base);
-  let others: IssuerTokens | undefined;
+  const own = jwtSettings === undefined ? undefined : await ClusterTokens.open(jwtSettings, base);
+  let external: IssuerTokens | undefined;
   try {
-    others = jwks === undefined ? undefined : await IssuerTokens.open(settings, { ...base, jwks });
+    external = jwks === undefined ? undefined : await IssuerTokens.open(settings, { ...base, jwks });
   } catch (error) {
     own?.close();
     throw error;
   }
   return {
-    issues: words === undefined ? 'simple' : words.privateKey === undefined ? 'nothing' : 'jwt',
+    issues: jwtSettings === undefined ? 'simple' : jwtSettings.privateKey === undefined ? 'nothing' : 'jwt',
     get keysVersion() {
       return keysVersion;
     },
@@ -44,13 +44,14 @@ export async function openJwtTokens(
     },
     async check(token): Promise<CheckedToken> {
       // Tokens in etcd's format have no `iss` claim.
-      const tokens = others !== undefined && (own === undefined || issuerOf(token) === issuer) ? others : own;
-      if (tokens === undefined) throw refused('it is of a kind that is not configured');
+      const tokens =
+        external !== undefined && (own === undefined || issuerOf(token) === issuer) ? external : own;
+      if (tokens === undefined) throw invalidTokenError('it is of a kind that is not configured');
       return tokens.check(token);
     },
     close() {
       own?.close();
-      others?.close();
+      external?.close();
     },
   };
 }
@@ -63,6 +64,6 @@ function issuerOf(token: string): string | undefined {
   try {
     return decodeJwt(token).iss;
   } catch (error) {
-    return refuse(error);
+    return throwTokenError(error);
   }
 }

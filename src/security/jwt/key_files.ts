@@ -33,7 +33,7 @@ export interface KeyFilesOptions {
 export class KeyFiles {
   readonly #options: KeyFilesOptions;
   readonly #timer: TimerHandle;
-  #seen: string;
+  #lastDigest: string;
   #reading = false;
 
   /** @throws KvError CONFIG_INVALID if a file cannot be read or the callback rejects its contents */
@@ -43,34 +43,34 @@ export class KeyFiles {
     return new KeyFiles(options, digestOf(contents));
   }
 
-  private constructor(options: KeyFilesOptions, seen: string) {
+  private constructor(options: KeyFilesOptions, digest: string) {
     this.#options = options;
-    this.#seen = seen;
-    this.#timer = options.ports.timers.every(INTERVAL_MS, () => void this.#look());
+    this.#lastDigest = digest;
+    this.#timer = options.ports.timers.every(INTERVAL_MS, () => void this.#poll());
   }
 
   close(): void {
     this.#timer.cancel();
   }
 
-  async #look(): Promise<void> {
+  async #poll(): Promise<void> {
     if (this.#reading) return;
     this.#reading = true;
     const { paths, logger, take } = this.#options;
-    let seen = '';
+    let digest = '';
     try {
       const contents = await read(this.#options);
-      seen = digestOf(contents);
-      if (seen === this.#seen) return;
+      digest = digestOf(contents);
+      if (digest === this.#lastDigest) return;
       take(contents);
       logger.info('the keys of tokens were replaced', { files: paths });
     } catch (error) {
       const why = asError(error).message;
-      if (seen === '') seen = why;
-      if (seen !== this.#seen)
+      if (digest === '') digest = why;
+      if (digest !== this.#lastDigest)
         logger.warn('the keys of tokens stay as they are: a file does not fit', { files: paths, why });
     } finally {
-      this.#seen = seen;
+      this.#lastDigest = digest;
       this.#reading = false;
     }
   }
@@ -86,9 +86,9 @@ async function read({ paths, privatePath }: KeyFilesOptions): Promise<Buffer[]> 
         bytes = await readFile(path);
       } catch (error) {
         const { code = 'unknown error' } = asError(error) as NodeJS.ErrnoException;
-        throw invalid(`the key file ${path} cannot be read: ${code}`);
+        throw configError(`the key file ${path} cannot be read: ${code}`);
       }
-      if (bytes.length > MAX_BYTES) throw invalid(`${path} is longer than any file of keys`);
+      if (bytes.length > MAX_BYTES) throw configError(`${path} is longer than any file of keys`);
       return bytes;
     }),
   );
@@ -98,4 +98,4 @@ async function read({ paths, privatePath }: KeyFilesOptions): Promise<Buffer[]> 
 const digestOf = (contents: readonly Buffer[]): string =>
   contents.map((bytes) => createHash('sha256').update(bytes).digest('base64')).join();
 
-export const invalid = (message: string): KvError => new KvError('CONFIG_INVALID', message);
+export const configError = (message: string): KvError => new KvError('CONFIG_INVALID', message);

@@ -1,13 +1,14 @@
 /** Metrics for the client ports: connections, traffic, rejections and response memory. */
-import type { AnswerBudget } from '../../api/answer_budget.ts';
+
 import type { ClientTraffic } from '../../api/client_traffic.ts';
-import type { MetBounds } from '../../api/met_bounds.ts';
+import type { RejectionLog } from '../../api/rejection_log.ts';
+import type { ResponseBudget } from '../../api/response_budget.ts';
 import type { Metrics, Sample } from '../../observability/metrics/registry.ts';
 
 export interface ClientMetricSources {
   readonly traffic: ClientTraffic;
-  readonly answers: AnswerBudget;
-  readonly bounds: MetBounds;
+  readonly answers: ResponseBudget;
+  readonly bounds: RejectionLog;
 }
 
 export function addClientMetrics(metrics: Metrics, sources: ClientMetricSources): void {

@@ -7,7 +7,7 @@
  * needless defragmentation.
  */
 
-import type { TrafficWithPeer } from '../../../transports/transport.ts';
+import type { PeerTrafficStats } from '../../../transports/transport.ts';
 import type { CountedMethod, GrpcCounts } from '../../api/grpc/grpc_counts.ts';
 import { CODE, goNameOf } from '../../api/grpc/status.ts';
 import type { NodeParts } from '../../node/node_parts.ts';
@@ -70,29 +70,29 @@ export function addEtcdMetrics(metrics: Metrics, parts: NodeParts): void {
   addPeerMetrics(metrics, () => replication.transport.traffic?.() ?? []);
 }
 
-function addPeerMetrics(metrics: Metrics, traffic: () => Iterable<TrafficWithPeer>): void {
+function addPeerMetrics(metrics: Metrics, traffic: () => Iterable<PeerTrafficStats>): void {
   const peers = metrics.perScrape(() => [...traffic()]);
   // etcd prints ids in hex.
-  const by = <Value>(
+  const byPeer = <Value>(
     label: 'From' | 'To',
-    read: (one: TrafficWithPeer['traffic']) => Value,
+    read: (one: PeerTrafficStats['traffic']) => Value,
   ): Sample<Value>[] =>
     peers().map((one) => ({ labels: { [label]: one.peer.toString(16) }, value: read(one.traffic) }));
   metrics.counter('etcd_network_peer_received_bytes_total', 'Bytes from a member.', () =>
-    by('From', ({ receivedBytes }) => receivedBytes),
+    byPeer('From', ({ receivedBytes }) => receivedBytes),
   );
   metrics.counter('etcd_network_peer_sent_bytes_total', 'Bytes to a member.', () =>
-    by('To', ({ sentBytes }) => sentBytes),
+    byPeer('To', ({ sentBytes }) => sentBytes),
   );
   metrics.counter(
     'etcd_network_peer_sent_failures_total',
     'Messages to a member that could not be sent.',
-    () => by('To', ({ failures }) => failures),
+    () => byPeer('To', ({ failures }) => failures),
   );
   metrics.histogram(
     'etcd_network_peer_round_trip_time_seconds',
     'Time between a message to a member and its answer.',
-    () => by('To', ({ roundTripSeconds }) => roundTripSeconds),
+    () => byPeer('To', ({ roundTripSeconds }) => roundTripSeconds),
   );
 }
 
@@ -112,7 +112,7 @@ export function addGrpcMetrics(metrics: Metrics, counts: GrpcCounts): void {
     methods.map((method) => ({ labels: labelsOf(method), value: method.started })),
   );
   metrics.counter('grpc_server_handled_total', 'Calls over gRPC that ended, by code.', () =>
-    methods.flatMap(handledOf),
+    methods.flatMap(handledSamples),
   );
   metrics.histogram('grpc_server_handling_seconds', 'How long calls over gRPC took.', () =>
     methods
@@ -131,7 +131,7 @@ const CODES = Object.values(CODE).map((code) => ({ code, name: goNameOf(code) })
  * Exports every status code once a method has been called, because Prometheus detects the first increase only
  * if it has scraped the 0.
  */
-function handledOf(method: CountedMethod): Sample<number>[] {
+function handledSamples(method: CountedMethod): Sample<number>[] {
   const labels = labelsOf(method);
   return CODES.filter(({ code }) => code === CODE.OK || method.started > 0).map(({ code, name }) => ({
     labels: { grpc_code: name, ...labels },

@@ -1,6 +1,6 @@
 /** Metrics for the leader's view of the members: unresponsive members, pending replacements and spares. */
 import type { Metrics, Sample } from '../../observability/metrics/registry.ts';
-import { conditionOf, type MemberCondition, priorityOf } from '../../service/member_metrics.ts';
+import { type MemberHealth, memberHealthOf, priorityOf } from '../../service/member_metrics.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
 
 export function addMemberMetrics(
@@ -8,8 +8,8 @@ export function addMemberMetrics(
   status: () => NodeStatus,
   memberIds: () => readonly number[],
 ): void {
-  const conditions = metrics.perScrape(() => memberIds().map((id) => conditionOf([status()], id)));
-  const byPeer = (read: (condition: MemberCondition) => number | undefined): Sample<number>[] =>
+  const conditions = metrics.perScrape(() => memberIds().map((id) => memberHealthOf([status()], id)));
+  const byPeer = (read: (condition: MemberHealth) => number | undefined): Sample<number>[] =>
     conditions().flatMap((condition) => {
       const value = read(condition);
       return value === undefined ? [] : [{ labels: { peer: condition.id }, value }];

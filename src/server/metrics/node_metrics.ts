@@ -54,7 +54,7 @@ export function addStateMetrics(metrics: Metrics, { storage, watches, diskReserv
   metrics.gauge(
     'kvorum_watches_behind',
     'Watches that read history because they are behind.',
-    () => watches.behindCount,
+    () => watches.laggingCount,
   );
   metrics.gauge(
     'kvorum_watch_queued_bytes',
@@ -71,11 +71,11 @@ export function addStateMetrics(metrics: Metrics, { storage, watches, diskReserv
   metrics.gauge(
     'kvorum_quota_highest_use_ratio',
     'Use of the quota that is nearest to its limit: 1 is full.',
-    () => highestUse(stateMachine.quotas.list),
+    () => highestUsageRatio(stateMachine.quotas.list),
   );
 }
 
-export interface UsedQuota {
+export interface QuotaWithUsage {
   readonly maxBytes: number;
   readonly maxKeys: number;
   readonly bytes: number;
@@ -86,7 +86,7 @@ export interface UsedQuota {
 /**
  * Returns the highest usage ratio of any quota, or undefined if no quota with a limit has been counted yet.
  */
-export function highestUse(quotas: readonly UsedQuota[]): number | undefined {
+export function highestUsageRatio(quotas: readonly QuotaWithUsage[]): number | undefined {
   let highest: number | undefined;
   for (const { maxBytes, maxKeys, bytes, keys, countingFrom } of quotas) {
     if (countingFrom !== 0 || (maxBytes === 0 && maxKeys === 0)) continue;

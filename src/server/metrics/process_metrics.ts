@@ -12,7 +12,7 @@ import type { Ports } from '../../ports.ts';
 const GC_BOUNDS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1];
 const DELAY_BOUNDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 /** The sampling interval for event loop delay. */
-const LOOK_EVERY_MS = 100;
+const SAMPLE_INTERVAL_MS = 100;
 
 const GC_KINDS: Readonly<Record<number, string>> = {
   [constants.NODE_PERFORMANCE_GC_MINOR]: 'minor',
@@ -45,11 +45,11 @@ export function addProcessMetrics(metrics: Metrics, ports: Ports): () => void {
     'Memory of buffers and WebAssembly outside of the JavaScript heap.',
     () => memory().external,
   );
-  const endGc = addGcMetrics(metrics);
-  const endDelay = addDelayMetrics(metrics, ports);
+  const stopGcMetrics = addGcMetrics(metrics);
+  const stopDelayMetrics = addDelayMetrics(metrics, ports);
   return () => {
-    endGc();
-    endDelay();
+    stopGcMetrics();
+    stopDelayMetrics();
   };
 }
 
@@ -75,9 +75,9 @@ function kindOf(entry: object): string {
 function addDelayMetrics(metrics: Metrics, { clock, timers }: Ports): () => void {
   const delays = new Histogram(DELAY_BOUNDS);
   let lastMs = clock.monotonicMs();
-  const timer = timers.every(LOOK_EVERY_MS, () => {
+  const timer = timers.every(SAMPLE_INTERVAL_MS, () => {
     const nowMs = clock.monotonicMs();
-    delays.observe(Math.max(0, nowMs - lastMs - LOOK_EVERY_MS) / 1_000);
+    delays.observe(Math.max(0, nowMs - lastMs - SAMPLE_INTERVAL_MS) / 1_000);
     lastMs = nowMs;
   });
   metrics.histogram(

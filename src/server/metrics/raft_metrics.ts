@@ -86,7 +86,7 @@ export function addRaftMetrics(metrics: Metrics, { storage, replication, forward
   metrics.counter(
     'kvorum_raft_snapshots_installed_total',
     'Snapshots of other members that this node has installed.',
-    () => replication.snapshots.installed,
+    () => replication.snapshots.installedCount,
   );
   addLogMetrics(metrics, storage.log);
   addApplyMetrics(metrics, applier);

@@ -4,7 +4,7 @@ import { CallMetrics } from '../../observability/call_metrics.ts';
 import type { Logger } from '../../observability/logger.ts';
 import { MetricsRegistry } from '../../observability/metrics/registry.ts';
 import type { Ports } from '../../ports.ts';
-import type { Guards } from '../security/guards.ts';
+import type { ServerSecurity } from '../security/server_security.ts';
 import { addEtcdMetrics } from './etcd_metrics.ts';
 import { addMemberMetrics } from './member_metrics.ts';
 import { addCertificateMetrics, addStateMetrics, addStatusMetrics } from './node_metrics.ts';
@@ -22,7 +22,7 @@ export interface ServerMetrics {
 
 export interface ServerMetricsOptions {
   readonly node: KvorumNode;
-  readonly guards: Guards;
+  readonly guards: ServerSecurity;
   readonly ports: Ports;
   readonly logger: Logger;
 }

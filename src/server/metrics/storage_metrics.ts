@@ -57,31 +57,31 @@ export function addStorageMetrics(metrics: Metrics, readStats: () => EngineStats
     () => stats().tree.recordCount,
   );
   metrics.gauge('kvorum_storage_tree_bytes', 'Bytes of tables.', () => stats().tree.sizeBytes);
-  const treeNumber = (name: string): number | undefined => stats().tree.metrics?.[name];
+  const treeStat = (name: string): number | undefined => stats().tree.metrics?.[name];
   for (const [name, kind, help] of TREE_METRICS) {
-    const full = `kvorum_storage_${name}`;
-    if (kind === 'gauge') metrics.gauge(full, help, () => treeNumber(name));
+    const fullName = `kvorum_storage_${name}`;
+    if (kind === 'gauge') metrics.gauge(fullName, help, () => treeStat(name));
     else {
-      metrics.counter(`${full}_total`, help, () => treeNumber(name));
-      metrics.alias(full, `${full}_total`);
+      metrics.counter(`${fullName}_total`, help, () => treeStat(name));
+      metrics.alias(fullName, `${fullName}_total`);
     }
   }
-  addLevelMetrics(metrics, treeNumber);
+  addLevelMetrics(metrics, treeStat);
 }
 
-function addLevelMetrics(metrics: Metrics, treeNumber: (name: string) => number | undefined): void {
+function addLevelMetrics(metrics: Metrics, treeStat: (name: string) => number | undefined): void {
   const byLevel = (unit: string): Sample<number>[] =>
     Array.from({ length: LEVEL_COUNT }, (_, level) => ({
       level,
-      value: treeNumber(`level${level}_${unit}`),
+      value: treeStat(`level${level}_${unit}`),
     })).flatMap(({ level, value }) => (value === undefined ? [] : [{ labels: { level }, value }]));
   metrics.gauge('kvorum_storage_level_tables', 'Tables in a level.', () => byLevel('tables'));
   metrics.gauge('kvorum_storage_level_bytes', 'Bytes of tables in a level.', () => byLevel('bytes'));
   for (let level = 0; level < LEVEL_COUNT; level++) {
     for (const unit of ['tables', 'bytes']) {
-      const old = `level${level}_${unit}`;
+      const legacyName = `level${level}_${unit}`;
       const help = `Old name of kvorum_storage_level_${unit}{level="${level}"}.`;
-      metrics.gauge(`kvorum_storage_${old}`, help, () => treeNumber(old));
+      metrics.gauge(`kvorum_storage_${legacyName}`, help, () => treeStat(legacyName));
     }
   }
 }

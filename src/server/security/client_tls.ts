@@ -7,22 +7,26 @@ import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import { ConnectionCounts } from '../../api/connection_counts.ts';
-import { MetBounds } from '../../api/met_bounds.ts';
 import { PendingConnections } from '../../api/pending_connections.ts';
+import { RejectionLog } from '../../api/rejection_log.ts';
 import type { Config } from '../../config.ts';
 import { KvError } from '../../errors.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Ports } from '../../ports.ts';
 import type { Listen } from '../../streams/byte_stream.ts';
 import { listenTcp, peek } from '../../streams/net_streams.ts';
-import { type ClientCertificates, judgeClient, type ShownCertificate } from '../../tls/client_certificate.ts';
+import {
+  type CertificateCheck,
+  type ClientCertificates,
+  checkClientCertificate,
+} from '../../tls/client_certificate.ts';
 import { TlsAcceptor } from '../../tls/tls_acceptor.ts';
 import { TlsCredentials } from '../../tls/tls_credentials.ts';
-import { HEAD_BYTES, refusalOf } from '../refusal.ts';
+import { encodeRejection, HEAD_BYTES } from '../refusal.ts';
 
 const HANDSHAKE_TIMEOUT_MS = 5_000;
 /** The ALPN protocols. gRPC clients require h2; native clients request none. */
-const PROTOCOLS = ['h2', 'http/1.1'];
+const ALPN_PROTOCOLS = ['h2', 'http/1.1'];
 
 export interface ClientTlsMode {
   readonly mode: 'off' | 'both' | 'require';
@@ -38,24 +42,24 @@ export function clientTlsMode(tls: Config['tls']): ClientTlsMode {
   const hasCertificate = certFile !== undefined || keyFile !== undefined;
   const mode = tls.mode ?? (hasCertificate ? 'require' : 'off');
   const clientCertificates = tls.clientCertAuth ?? (trustedCaFile === undefined ? 'no' : 'yes');
-  const wrong = (problem: string, setting: string): KvError =>
+  const configError = (problem: string, setting: string): KvError =>
     new KvError('CONFIG_INVALID', `wrong configuration: ${problem}`, { details: { setting } });
   if (mode !== 'off' && !hasCertificate)
-    throw wrong(`tls.mode is ${mode}, which needs tls.certFile and tls.keyFile`, 'tls.mode');
+    throw configError(`tls.mode is ${mode}, which needs tls.certFile and tls.keyFile`, 'tls.mode');
   // Without TLS, client certificates would silently never be requested.
   if (tls.mode === undefined && mode === 'off' && clientCertificates !== 'no')
-    throw wrong(
+    throw configError(
       "clients' certificates are checked over TLS only, which needs tls.certFile and tls.keyFile",
       tls.clientCertAuth === undefined ? 'tls.trustedCaFile' : 'tls.clientCertAuth',
     );
   // Without an explicit CA, any public CA could issue a certificate in any user's name.
   if (mode !== 'off' && clientCertificates !== 'no' && trustedCaFile === undefined)
-    throw wrong(
+    throw configError(
       `tls.clientCertAuth is ${clientCertificates}, which needs tls.trustedCaFile`,
       'tls.clientCertAuth',
     );
   if (mode !== 'off' && crlFile !== undefined && clientCertificates === 'no')
-    throw wrong('tls.crlFile is about certificates of clients, which nobody asks for', 'tls.crlFile');
+    throw configError('tls.crlFile is about certificates of clients, which nobody asks for', 'tls.crlFile');
   return { mode, clientCertificates };
 }
 
@@ -71,7 +75,7 @@ export interface ClientTls {
   /** Returns the current server certificate, or undefined if TLS is off. */
   certificate(): X509Certificate | undefined;
   /** Counts and logs client rejections. Shared by all components that reject clients. */
-  readonly bounds: MetBounds;
+  readonly bounds: RejectionLog;
   /** Calls `listener` after each change of certificates, authorities or revocation lists. */
   onChange(listener: () => void): void;
   close(): void;
@@ -80,7 +84,7 @@ export interface ClientTls {
 /** @throws KvError CONFIG_INVALID */
 export function openClientTls({ config, ports, logger }: ClientTlsOptions): ClientTls {
   const { mode, clientCertificates } = clientTlsMode(config.tls);
-  const bounds = new MetBounds(ports, (message, details) => logger.warn(message, details));
+  const bounds = new RejectionLog(ports, (message, details) => logger.warn(message, details));
   if (mode === 'off')
     return {
       ...{ bounds, listen: listenTcp, certificate: () => undefined },
@@ -97,32 +101,34 @@ export function openClientTls({ config, ports, logger }: ClientTlsOptions): Clie
     close: () => credentials.close(),
     async listen(address, events) {
       const pending = new PendingConnections({ ports, maxWaiting, addresses, bounds });
-      const places = new WeakMap<object, { release(): void }>();
+      const pendingSlots = new WeakMap<object, { release(): void }>();
       const acceptor = new TlsAcceptor({
         credentials,
         clientCertificates: clientCertificates === 'no' ? 'no' : 'judged',
         // Accept plaintext even if TLS is required, so that the client receives the reason for its rejection.
         takesPlain: true,
         handshakeTimeoutMs: HANDSHAKE_TIMEOUT_MS,
-        protocols: PROTOCOLS,
-        accept(stream, taken) {
+        protocols: ALPN_PROTOCOLS,
+        accept(stream, rawStream) {
           const { name, refusal } =
-            stream instanceof TLSSocket ? judgeClient(stream, clientCertificates) : judgePlain(mode);
+            stream instanceof TLSSocket
+              ? checkClientCertificate(stream, clientCertificates)
+              : checkPlaintext(mode);
           if (refusal === undefined) {
-            places.get(taken)?.release();
+            pendingSlots.get(rawStream)?.release();
             events.accept(Object.assign(stream, { certificateName: name }));
             return;
           }
-          bounds.met('tls', 'its connection is not secure enough', stream.remoteAddress, refusal.message);
-          refuse(stream, refusal);
+          bounds.record('tls', 'its connection is not secure enough', stream.remoteAddress, refusal.message);
+          rejectConnection(stream, refusal);
         },
-        refused: (reason, remote) => bounds.met('tls', 'its TLS handshake failed', remote, reason),
+        onRejected: (reason, remote) => bounds.record('tls', 'its TLS handshake failed', remote, reason),
       });
       const accept = (stream: Parameters<typeof events.accept>[0]): void => {
-        const place = pending.take(stream);
-        if (place === undefined) return;
-        places.set(stream, place);
-        acceptor.take(stream);
+        const slot = pending.track(stream);
+        if (slot === undefined) return;
+        pendingSlots.set(stream, slot);
+        acceptor.handleConnection(stream);
       };
       const listener = await listenTcp(address, { accept, failed: (error) => events.failed(error) });
       return {
@@ -138,7 +144,7 @@ export function openClientTls({ config, ports, logger }: ClientTlsOptions): Clie
   };
 }
 
-function judgePlain(mode: ClientTlsMode['mode']): ShownCertificate {
+function checkPlaintext(mode: ClientTlsMode['mode']): CertificateCheck {
   const refusal =
     mode === 'require'
       ? new KvError(
@@ -152,11 +158,11 @@ function judgePlain(mode: ClientTlsMode['mode']): ShownCertificate {
 /**
  * Sends the rejection and closes the connection. It stays in `PendingConnections`, which enforces a timeout.
  */
-function refuse(stream: Socket, refusal: KvError): void {
+function rejectConnection(stream: Socket, refusal: KvError): void {
   stream.on('error', () => stream.destroy());
   peek(stream, HEAD_BYTES, (head) => {
     // Drain the input: closing with unread bytes resets the connection and discards the response.
     stream.resume();
-    stream.end(refusalOf(head, refusal));
+    stream.end(encodeRejection(head, refusal));
   });
 }

@@ -20,11 +20,11 @@ export function warnOfInsecurePorts(config: Config, listen: ListenAddresses, log
   const hasPeerTls = (peerTls.mode ?? peerTls.certFile ?? 'off') !== 'off';
   const forClients = clientTlsMode(config.tls).mode === 'off' ? [listen.clientListen, server.etcdListen] : [];
   const forPeers = hasPeerTls ? [] : [listen.peerListen];
-  const open = [...forClients, ...forPeers].filter(
+  const exposed = [...forClients, ...forPeers].filter(
     (address) => address !== undefined && address !== 'none' && !isLoopback(address),
   );
-  if (open.length === 0) return;
+  if (exposed.length === 0) return;
   logger.warn(
-    `other machines can connect without TLS to ${open.join(', ')}: name certificates (--cert-file, --peer-cert-file), or say --insecure if the network is trusted; version 0.4 will refuse to start`,
+    `other machines can connect without TLS to ${exposed.join(', ')}: name certificates (--cert-file, --peer-cert-file), or say --insecure if the network is trusted; version 0.4 will refuse to start`,
   );
 }

@@ -3,7 +3,7 @@ import type { Config } from '../../config.ts';
 import type { Logger } from '../../observability/logger.ts';
 import type { Ports } from '../../ports.ts';
 import type { JwtTokens } from '../../security/jwt/jwt_port.ts';
-import { readTokenWords } from '../../settings/token_words.ts';
+import { parseTokenSetting } from '../../settings/token_setting.ts';
 
 /**
  * Returns undefined if only simple tokens are configured.
@@ -14,7 +14,7 @@ export async function openJwt(
   ports: Ports,
   logger: Logger,
 ): Promise<JwtTokens | undefined> {
-  if (auth.jwks === undefined && readTokenWords(auth.token) === undefined) return undefined;
+  if (auth.jwks === undefined && parseTokenSetting(auth.token) === undefined) return undefined;
   const { openJwtTokens } = await import('../../security/jwt/jwt_tokens.ts');
   return openJwtTokens(auth, ports, logger);
 }

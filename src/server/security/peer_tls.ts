@@ -5,7 +5,7 @@
  * issue a certificate to anyone.
  */
 import type { X509Certificate } from 'node:crypto';
-import { certificateObjection, type PeerCertificateRules } from '../../../transports/peer_certificate.ts';
+import { checkPeerCertificate, type PeerCertificateRules } from '../../../transports/peer_certificate.ts';
 import type { SocketLayer } from '../../../transports/tcp.ts';
 import { TlsSockets } from '../../../transports/tls_sockets.ts';
 import type { Config } from '../../config.ts';
@@ -24,7 +24,7 @@ export interface PeerTls {
    * Logs an error if peers would reject this node's certificate. Checks now and after each certificate
    * change.
    */
-  expectNode(id: NodeId): void;
+  checkOwnCertificate(id: NodeId): void;
   close(): void;
 }
 
@@ -40,20 +40,23 @@ export function openPeerTls({ peerTls }: Config, ports: Ports, logger: Logger): 
       peerTls.mode === undefined &&
       (caFile ?? crlFile ?? peerTls.allowedCn ?? peerTls.allowedHostname) !== undefined
     )
-      throw missing('certFile', 'other settings of peerTls are there, which have no effect without it');
+      throw missingSettingError(
+        'certFile',
+        'other settings of peerTls are there, which have no effect without it',
+      );
     return undefined;
   }
   for (const name of ['certFile', 'keyFile', 'trustedCaFile'] as const)
-    if (peerTls[name] === undefined) throw missing(name, `nodes need it for TLS between them`);
+    if (peerTls[name] === undefined) throw missingSettingError(name, `nodes need it for TLS between them`);
   const credentials = new TlsCredentials({ files: { certFile, keyFile, caFile, crlFile }, ports, logger });
   const rules: PeerCertificateRules = peerTls;
   return {
     sockets: () => new TlsSockets({ credentials, rules, allowsPlain: mode === 'both', ports }),
     certificate: () => credentials.material.certificate,
-    expectNode(id) {
+    checkOwnCertificate(id) {
       const check = (): void => {
         const { certificate } = credentials.material;
-        const refusal = certificateObjection({ certificate, invalid: undefined }, { id, places: [] }, rules);
+        const refusal = checkPeerCertificate({ certificate, invalid: undefined }, { id, places: [] }, rules);
         if (refusal !== undefined)
           logger.error(`other nodes will refuse this node: ${refusal.message}`, { certificate: certFile });
       };
@@ -64,7 +67,7 @@ export function openPeerTls({ peerTls }: Config, ports: Ports, logger: Logger): 
   };
 }
 
-function missing(name: string, why: string): KvError {
+function missingSettingError(name: string, why: string): KvError {
   const setting = `peerTls.${name}`;
   return new KvError('CONFIG_INVALID', `wrong configuration: ${setting} is missing: ${why}`, {
     details: { setting },

@@ -5,19 +5,19 @@
  * bits.
  */
 import { statSync } from 'node:fs';
-import { shellWord } from '../../foundation/private_file.ts';
+import { shellQuote } from '../../foundation/private_file.ts';
 import type { Logger } from '../../observability/logger.ts';
 
-const BY_OTHERS = 0o077;
+const GROUP_OTHER_BITS = 0o077;
 
 export function warnIfReadable(directory: string, logger: Logger): void {
   const isWindows = process.geteuid === undefined;
   if (isWindows) return;
   const mode = statSync(directory, { throwIfNoEntry: false })?.mode ?? 0;
-  if ((mode & BY_OTHERS) === 0) return;
+  if ((mode & GROUP_OTHER_BITS) === 0) return;
   logger.warn('other users of this machine can read the data directory', {
     directory,
     mode: (mode & 0o777).toString(8).padStart(4, '0'),
-    correctWith: `chmod 700 ${shellWord(directory)}`,
+    correctWith: `chmod 700 ${shellQuote(directory)}`,
   });
 }

@@ -7,10 +7,10 @@
  */
 import { KvError } from '../../errors.ts';
 import type { Middleware, ServiceCall } from '../pipeline.ts';
-import { countedAddress } from './counted_address.ts';
+import { addressLimitKey } from './address_limit_key.ts';
 import { TokenBuckets } from './token_buckets.ts';
 
-export interface CallerRatesOptions {
+export interface CallerRateLimiterOptions {
   /** 0 means unlimited. */
   readonly userRequestsPerSecond: number;
   /** 0 means unlimited. */
@@ -18,7 +18,7 @@ export interface CallerRatesOptions {
 }
 
 /** `auth.identify` is exempt because it always accompanies another call. */
-const UNLIMITED: ReadonlySet<string> = new Set([
+const EXEMPT_CALLS: ReadonlySet<string> = new Set([
   'auth.identify',
   'leases.keepAlive',
   'status',
@@ -26,11 +26,11 @@ const UNLIMITED: ReadonlySet<string> = new Set([
 ]);
 const SECOND = 1_000;
 
-export class CallerRates implements Middleware {
+export class CallerRateLimiter implements Middleware {
   readonly #users: Limit | undefined;
   readonly #addresses: Limit | undefined;
 
-  constructor({ userRequestsPerSecond, addressRequestsPerSecond }: CallerRatesOptions) {
+  constructor({ userRequestsPerSecond, addressRequestsPerSecond }: CallerRateLimiterOptions) {
     this.#users = limitOf('a user', userRequestsPerSecond);
     this.#addresses = limitOf('an address', addressRequestsPerSecond);
   }
@@ -38,12 +38,12 @@ export class CallerRates implements Middleware {
   /** @throws KvError RATE_LIMITED */
   begin(call: ServiceCall): void {
     if (this.#users === undefined && this.#addresses === undefined) return;
-    if (UNLIMITED.has(call.operation)) return;
+    if (EXEMPT_CALLS.has(call.operation)) return;
     const user = call.identity?.user;
     // The call comes from a peer, which has already rate-limited its own client.
     if (user === '') return;
     const address = this.#addresses === undefined ? undefined : call.caller?.address;
-    const network = address === undefined ? undefined : countedAddress(address);
+    const network = address === undefined ? undefined : addressLimitKey(address);
     const nowMs = call.startedMs;
     check(this.#users, user, nowMs);
     check(this.#addresses, network, nowMs);

@@ -13,8 +13,8 @@
  */
 import { KvError } from '../../errors.ts';
 import type { Middleware, ServiceCall } from '../pipeline.ts';
-import { countedAddress } from './counted_address.ts';
-import { RecentlyUsed } from './recently_used.ts';
+import { addressLimitKey } from './address_limit_key.ts';
+import { LruMap } from './lru_map.ts';
 import { TokenBuckets } from './token_buckets.ts';
 
 export interface FailedLoginsOptions {
@@ -26,18 +26,18 @@ export interface FailedLoginsOptions {
 
 const LOGIN = 'auth.authenticate';
 const MINUTE = 60_000;
-const FIRST_WAIT_MS = 5_000;
-const LONGEST_WAIT_MS = 5 * MINUTE;
+const INITIAL_LOCKOUT_MS = 5_000;
+const MAX_LOCKOUT_MS = 5 * MINUTE;
 /** A pair's failures are forgotten this long after its last lockout ends. */
-const FORGOTTEN_AFTER_MS = 15 * MINUTE;
+const FAILURE_TTL_MS = 15 * MINUTE;
 /** The retry delay returned while another attempt of the pair is running. A password check takes less. */
-const TRIAL_MS = 1_000;
+const BUSY_RETRY_MS = 1_000;
 const MAX_PAIRS = 10_000;
 /** No user has a longer name, so all longer names share one counter. */
 const MAX_NAME_LENGTH = 256;
 
 /** Failed logins of one user name from one address. */
-interface Pair {
+interface LoginFailures {
   failures: number;
   lastMs: number;
   /** The length of the current lockout, or 0 if the limit has not been reached. */
@@ -48,9 +48,9 @@ interface Pair {
 
 export class FailedLogins implements Middleware {
   readonly #maxFailures: number;
-  readonly #pairs = new RecentlyUsed<Pair>(MAX_PAIRS);
+  readonly #pairs = new LruMap<LoginFailures>(MAX_PAIRS);
   /** The (user name, address) pairs that have logged in successfully. */
-  readonly #known = new RecentlyUsed<true>(MAX_PAIRS);
+  readonly #trustedPairs = new LruMap<true>(MAX_PAIRS);
   readonly #addresses: TokenBuckets | undefined;
 
   constructor({ failedLoginsPerMinute, addressFailedLoginsPerMinute }: FailedLoginsOptions) {
@@ -64,15 +64,15 @@ export class FailedLogins implements Middleware {
     const login = loginOf(call);
     if (login === undefined) return;
     const nowMs = call.startedMs;
-    const pair = this.#pairOf(login, nowMs);
+    const pair = this.#failuresOf(login, nowMs);
     if (pair !== undefined && pair.waitMs > 0) {
       const leftMs = pair.lastMs + pair.waitMs - nowMs;
-      if (leftMs > 0) throw refusal(leftMs);
-      if (pair.trial !== undefined) throw refusal(TRIAL_MS);
+      if (leftMs > 0) throw rateLimitedError(leftMs);
+      if (pair.trial !== undefined) throw rateLimitedError(BUSY_RETRY_MS);
       pair.trial = call;
-    } else if (this.#known.get(login.pair) === undefined) {
+    } else if (this.#trustedPairs.get(login.pair) === undefined) {
       const leftMs = this.#addresses?.waitMs(login.address, nowMs) ?? 0;
-      if (leftMs > 0) throw refusal(leftMs);
+      if (leftMs > 0) throw rateLimitedError(leftMs);
     }
   }
 
@@ -83,33 +83,38 @@ export class FailedLogins implements Middleware {
     if (pair?.trial === call) pair.trial = undefined;
     if (error === undefined) {
       this.#pairs.delete(login.pair);
-      this.#known.set(login.pair, true);
+      this.#trustedPairs.set(login.pair, true);
     } else if (error instanceof KvError && error.code === 'AUTH_FAILED') {
       const nowMs = call.startedMs + tookMs;
       this.#addresses?.take(login.address, nowMs);
-      if (this.#maxFailures > 0) this.#failed(login, call.startedMs, nowMs);
+      if (this.#maxFailures > 0) this.#recordFailure(login, call.startedMs, nowMs);
     }
   }
 
-  #pairOf({ pair: name }: Login, nowMs: number): Pair | undefined {
+  #failuresOf({ pair: name }: Login, nowMs: number): LoginFailures | undefined {
     const pair = this.#pairs.get(name);
-    if (pair === undefined || nowMs - pair.lastMs - pair.waitMs <= FORGOTTEN_AFTER_MS) return pair;
+    if (pair === undefined || nowMs - pair.lastMs - pair.waitMs <= FAILURE_TTL_MS) return pair;
     this.#pairs.delete(name);
     return undefined;
   }
 
-  #failed(login: Login, startedMs: number, nowMs: number): void {
-    const pair = this.#pairOf(login, nowMs) ?? { failures: 0, lastMs: nowMs, waitMs: 0, trial: undefined };
+  #recordFailure(login: Login, startedMs: number, nowMs: number): void {
+    const pair = this.#failuresOf(login, nowMs) ?? {
+      failures: 0,
+      lastMs: nowMs,
+      waitMs: 0,
+      trial: undefined,
+    };
     this.#pairs.set(login.pair, pair);
     if (pair.waitMs > 0) {
       // Attempts that were already running when the lockout began do not extend it.
       if (startedMs < pair.lastMs + pair.waitMs) return;
-      pair.waitMs = Math.min(LONGEST_WAIT_MS, pair.waitMs * 2);
+      pair.waitMs = Math.min(MAX_LOCKOUT_MS, pair.waitMs * 2);
     } else {
-      const forgiven = ((nowMs - pair.lastMs) * this.#maxFailures) / MINUTE;
-      pair.failures = Math.max(0, pair.failures - forgiven) + 1;
+      const decayed = ((nowMs - pair.lastMs) * this.#maxFailures) / MINUTE;
+      pair.failures = Math.max(0, pair.failures - decayed) + 1;
       // Compare with the limit minus one, because earlier failures have partly decayed.
-      if (pair.failures > this.#maxFailures - 1) pair.waitMs = FIRST_WAIT_MS;
+      if (pair.failures > this.#maxFailures - 1) pair.waitMs = INITIAL_LOCKOUT_MS;
     }
     pair.lastMs = nowMs;
   }
@@ -123,13 +128,13 @@ interface Login {
 /** Returns undefined if the call is not a login or its remote address is unknown. */
 function loginOf({ operation, request, caller }: ServiceCall): Login | undefined {
   if (operation !== LOGIN || typeof request !== 'string' || caller?.address === undefined) return undefined;
-  const address = countedAddress(caller.address);
+  const address = addressLimitKey(caller.address);
   const name = request.length > MAX_NAME_LENGTH ? '' : request;
   // Copy the string: a V8 substring retains its parent string, which may contain the password.
   return { address, pair: Buffer.from(`${address} ${name}`).toString() };
 }
 
-function refusal(leftMs: number): KvError {
+function rateLimitedError(leftMs: number): KvError {
   const retryAfterMs = Math.ceil(leftMs);
   const message = `too many logins have failed; try again in ${Math.ceil(retryAfterMs / 1_000)} s`;
   return new KvError('RATE_LIMITED', message, { details: { retryAfterMs } });

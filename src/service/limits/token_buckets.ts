@@ -3,7 +3,7 @@
  *
  * Invariant: only the `MAX_BUCKETS` most recently used buckets are kept. An evicted bucket counts as full.
  */
-import { RecentlyUsed } from './recently_used.ts';
+import { LruMap } from './lru_map.ts';
 
 const MAX_BUCKETS = 10_000;
 
@@ -14,21 +14,21 @@ interface Bucket {
 
 export class TokenBuckets {
   readonly #capacity: number;
-  readonly #perMs: number;
-  readonly #buckets = new RecentlyUsed<Bucket>(MAX_BUCKETS);
+  readonly #tokensPerMs: number;
+  readonly #buckets = new LruMap<Bucket>(MAX_BUCKETS);
 
   constructor(capacity: number, fillMs: number) {
     this.#capacity = capacity;
-    this.#perMs = capacity / fillMs;
+    this.#tokensPerMs = capacity / fillMs;
   }
 
   /** Returns the time until the bucket has a token, or 0 if it has one now. */
   waitMs(name: string, nowMs: number): number {
     const bucket = this.#buckets.get(name);
     if (bucket === undefined) return 0;
-    bucket.tokens = Math.min(this.#capacity, bucket.tokens + (nowMs - bucket.filledMs) * this.#perMs);
+    bucket.tokens = Math.min(this.#capacity, bucket.tokens + (nowMs - bucket.filledMs) * this.#tokensPerMs);
     bucket.filledMs = nowMs;
-    return bucket.tokens >= 1 ? 0 : Math.ceil((1 - bucket.tokens) / this.#perMs);
+    return bucket.tokens >= 1 ? 0 : Math.ceil((1 - bucket.tokens) / this.#tokensPerMs);
   }
 
   /** Takes a token; an empty bucket stays empty. */

@@ -5,18 +5,18 @@
  * - One event runs at a time, and all microtasks that it triggers finish before the next event.
  * - Virtual time never decreases and advances only between events. No real clock is read.
  * - Events of a dead process never run. Those of a paused process wait, in order, until it resumes.
- * - The run fails on a livelock (`STANDSTILL_EVENTS` events at one instant) or a deadlock (an empty queue
- *   while a promise is awaited).
+ * - The run fails on a livelock (`LIVELOCK_EVENTS` events at one instant) or a deadlock (an empty queue while
+ *   a promise is awaited).
  *
  * To drain microtasks, each event runs from a `process.nextTick` callback that a microtask scheduled. Node.js
- * runs such a tick only once the microtask queue is empty. Every `TICKS_A_TURN` events the scheduler yields
- * to the real event loop, so that Node.js can report unhandled rejections.
+ * runs such a tick only once the microtask queue is empty. Every `EVENTS_PER_YIELD` events the scheduler
+ * yields to the real event loop, so that Node.js can report unhandled rejections.
  */
 import { asError, isError } from '../../errors.ts';
 import type { Trace } from './trace.ts';
 
-const STANDSTILL_EVENTS = 200_000;
-const TICKS_A_TURN = 64;
+const LIVELOCK_EVENTS = 200_000;
+const EVENTS_PER_YIELD = 64;
 
 /** A simulated process. Its events are deferred while it is paused and dropped once it is dead. */
 export interface EventOwner {
@@ -46,7 +46,7 @@ export class SimulationError extends Error {
   override readonly name = 'SimulationError';
 }
 
-const settled = Promise.resolve();
+const resolvedPromise = Promise.resolve();
 // Cached, because each access to the global `process` invokes a getter.
 const { nextTick } = process;
 
@@ -67,17 +67,17 @@ export class Scheduler {
    * A FIFO queue for zero-delay events, about a quarter of all. They bypass the heap, because they are
    * already ordered and run before time advances.
    */
-  readonly #instant: (ScheduledEvent | undefined)[] = [];
-  #instantNext = 0;
-  #instantEnd = 0;
+  readonly #immediate: (ScheduledEvent | undefined)[] = [];
+  #immediateHead = 0;
+  #immediateTail = 0;
   #seq = 0;
-  #atThisInstant = 0;
+  #eventsAtCurrentTime = 0;
   #running = false;
   #failure: Error | undefined;
 
   /** The number of queued events, including cancelled ones. */
   get pending(): number {
-    return this.#heap.length + this.#instantEnd - this.#instantNext;
+    return this.#heap.length + this.#immediateTail - this.#immediateHead;
   }
 
   /** Schedules an event; to cancel it, set its `run` to undefined. */
@@ -88,7 +88,7 @@ export class Scheduler {
   at(timeMs: number, run: () => void, owner?: EventOwner): ScheduledEvent {
     const atMs = Math.max(timeMs, this.nowMs);
     const event: ScheduledEvent = { atMs, seq: ++this.#seq, owner, run };
-    if (atMs === this.nowMs) this.#instant[this.#instantEnd++] = event;
+    if (atMs === this.nowMs) this.#immediate[this.#immediateTail++] = event;
     else this.#push(event);
     return event;
   }
@@ -139,18 +139,18 @@ export class Scheduler {
     const lastEvent = this.events + (limits.maxEvents ?? Number.POSITIVE_INFINITY);
     const deadlineMs = limits.deadlineMs ?? Number.POSITIVE_INFINITY;
     return new Promise((resolve, reject) => {
-      let untilTurn = TICKS_A_TURN;
-      const askForTick = (): void => nextTick(step);
+      let eventsUntilYield = EVENTS_PER_YIELD;
+      const scheduleStep = (): void => nextTick(step);
       const step = (): void => {
-        this.#look();
+        this.#runAfterEvent();
         if (this.#failure !== undefined) return reject(this.#failure);
         // Yield to the real event loop once more, so that every unhandled rejection is reported.
         if (done()) {
           setImmediate(() => (this.#failure === undefined ? resolve() : reject(this.#failure)));
           return;
         }
-        if (--untilTurn === 0) {
-          untilTurn = TICKS_A_TURN;
+        if (--eventsUntilYield === 0) {
+          eventsUntilYield = EVENTS_PER_YIELD;
           setImmediate(step);
           return;
         }
@@ -159,13 +159,13 @@ export class Scheduler {
         }
         const problem = this.#runNext(deadlineMs);
         if (problem !== undefined) return reject(problem);
-        settled.then(askForTick);
+        resolvedPromise.then(scheduleStep);
       };
       step();
     });
   }
 
-  #look(): void {
+  #runAfterEvent(): void {
     try {
       this.afterEvent?.();
     } catch (error) {
@@ -192,11 +192,9 @@ export class Scheduler {
       }
       if (event.atMs > this.nowMs) {
         this.nowMs = event.atMs;
-        this.#atThisInstant = 0;
-      } else if (++this.#atThisInstant > STANDSTILL_EVENTS) {
-        return new SimulationError(
-          `time stands still at ${this.nowMs} ms: ${STANDSTILL_EVENTS} events there`,
-        );
+        this.#eventsAtCurrentTime = 0;
+      } else if (++this.#eventsAtCurrentTime > LIVELOCK_EVENTS) {
+        return new SimulationError(`time stands still at ${this.nowMs} ms: ${LIVELOCK_EVENTS} events there`);
       }
       this.events++;
       this.trace?.mixNumber(event.atMs + event.seq);
@@ -212,18 +210,18 @@ export class Scheduler {
   }
 
   #next(): ScheduledEvent | undefined {
-    const at = this.#instantNext;
-    const first = this.#instant[at];
+    const at = this.#immediateHead;
+    const first = this.#immediate[at];
     if (first === undefined) return this.#pop();
     // Heap events that were scheduled earlier for the same instant run first.
     const earlier = this.#heap[0];
-    if (earlier !== undefined && before(earlier, first)) return this.#pop();
-    this.#instant[at] = undefined;
-    this.#instantNext = at + 1;
+    if (earlier !== undefined && runsBefore(earlier, first)) return this.#pop();
+    this.#immediate[at] = undefined;
+    this.#immediateHead = at + 1;
     // Rewind the drained queue to reuse its slots.
-    if (this.#instantNext === this.#instantEnd) {
-      this.#instantNext = 0;
-      this.#instantEnd = 0;
+    if (this.#immediateHead === this.#immediateTail) {
+      this.#immediateHead = 0;
+      this.#immediateTail = 0;
     }
     return first;
   }
@@ -234,9 +232,9 @@ export class Scheduler {
     heap.push(event);
     while (at > 0) {
       const parent = (at - 1) >> 1;
-      const above = heap[parent]!;
-      if (!before(event, above)) break;
-      heap[at] = above;
+      const parentEvent = heap[parent]!;
+      if (!runsBefore(event, parentEvent)) break;
+      heap[at] = parentEvent;
       at = parent;
     }
     heap[at] = event;
@@ -252,10 +250,10 @@ export class Scheduler {
     for (;;) {
       let child = 2 * at + 1;
       if (child >= count) break;
-      if (child + 1 < count && before(heap[child + 1]!, heap[child]!)) child++;
-      const below = heap[child]!;
-      if (!before(below, last)) break;
-      heap[at] = below;
+      if (child + 1 < count && runsBefore(heap[child + 1]!, heap[child]!)) child++;
+      const childEvent = heap[child]!;
+      if (!runsBefore(childEvent, last)) break;
+      heap[at] = childEvent;
       at = child;
     }
     heap[at] = last;
@@ -263,6 +261,6 @@ export class Scheduler {
   }
 }
 
-function before(a: ScheduledEvent, b: ScheduledEvent): boolean {
+function runsBefore(a: ScheduledEvent, b: ScheduledEvent): boolean {
   return a.atMs < b.atMs || (a.atMs === b.atMs && a.seq < b.seq);
 }

@@ -9,7 +9,7 @@
  */
 import type { Random } from '../../ports.ts';
 
-const FORK_MARK = 0x1f;
+const FORK_SEPARATOR = 0x1f;
 
 /** FNV-1a over the UTF-16 units of a text, continued from `hash`. */
 function mixText(hash: number, text: string): number {
@@ -43,7 +43,7 @@ export class SeededRandom implements Random {
 
   /** Derives an independent stream from this seed and `label`. */
   fork(label: string): SeededRandom {
-    return new SeededRandom(`${this.#seed}${String.fromCharCode(FORK_MARK)}${label}`);
+    return new SeededRandom(`${this.#seed}${String.fromCharCode(FORK_SEPARATOR)}${label}`);
   }
 
   /** Uniform in [0, 1), in steps of 2^-32. */
@@ -68,8 +68,8 @@ export class SeededRandom implements Random {
   }
 
   /** Returns true with the given probability, from 0 to 1. */
-  chance(share: number): boolean {
-    return this.next() < share;
+  chance(probability: number): boolean {
+    return this.next() < probability;
   }
 
   /**

@@ -15,9 +15,9 @@ import type { EventOwner, ScheduledEvent, Scheduler } from './scheduler.ts';
 import type { SeededRandom } from './seeded_random.ts';
 
 /** 2026-01-01T00:00:00Z: when every simulated world begins. */
-export const WORLD_BEGINS_MS = 1_767_225_600_000;
+export const SIM_EPOCH_MS = 1_767_225_600_000;
 
-const settled = Promise.resolve();
+const resolvedPromise = Promise.resolve();
 
 /** A machine's wall and monotonic clocks. Unlike timers, they survive restarts of the node. */
 export class MachineClock implements Clock {
@@ -32,7 +32,7 @@ export class MachineClock implements Clock {
     this.#scheduler = scheduler;
     this.#sinceMs = scheduler.nowMs;
     this.#monotonicBaseMs = bootedMs;
-    this.#wallBaseMs = WORLD_BEGINS_MS + scheduler.nowMs;
+    this.#wallBaseMs = SIM_EPOCH_MS + scheduler.nowMs;
   }
 
   get rate(): number {
@@ -49,16 +49,16 @@ export class MachineClock implements Clock {
 
   /** How far the wall clock is ahead of virtual time. */
   get offsetMs(): number {
-    return this.wallMs() - Math.floor(WORLD_BEGINS_MS + this.#scheduler.nowMs);
+    return this.wallMs() - Math.floor(SIM_EPOCH_MS + this.#scheduler.nowMs);
   }
 
   /** Steps the wall clock to `offsetMs` from virtual time, and sets the rate of both clocks. */
   set(change: { readonly offsetMs?: number | undefined; readonly rate?: number | undefined }): void {
     const { nowMs } = this.#scheduler;
-    const passed = (nowMs - this.#sinceMs) * this.#rate;
-    this.#monotonicBaseMs += passed;
+    const elapsedMs = (nowMs - this.#sinceMs) * this.#rate;
+    this.#monotonicBaseMs += elapsedMs;
     this.#wallBaseMs =
-      change.offsetMs === undefined ? this.#wallBaseMs + passed : WORLD_BEGINS_MS + nowMs + change.offsetMs;
+      change.offsetMs === undefined ? this.#wallBaseMs + elapsedMs : SIM_EPOCH_MS + nowMs + change.offsetMs;
     this.#sinceMs = nowMs;
     if (change.rate !== undefined) this.#rate = change.rate;
   }
@@ -73,7 +73,7 @@ export class SimProcess implements EventOwner {
   readonly #scheduler: Scheduler;
   readonly #clock: MachineClock;
   /** Events that became due while the process was paused. */
-  #held: ScheduledEvent[] = [];
+  #deferred: ScheduledEvent[] = [];
 
   constructor(lane: string, scheduler: Scheduler, clock: MachineClock, random: SeededRandom) {
     this.lane = lane;
@@ -84,7 +84,7 @@ export class SimProcess implements EventOwner {
       after: (delayMs, run) => this.#timer(delayMs, run),
       every: (intervalMs, run) => this.#interval(intervalMs, run),
       soon: (run) => {
-        void settled.then(() => {
+        void resolvedPromise.then(() => {
           if (this.alive) run();
         });
       },
@@ -109,7 +109,7 @@ export class SimProcess implements EventOwner {
   }
 
   hold(event: ScheduledEvent): void {
-    this.#held.push(event);
+    this.#deferred.push(event);
   }
 
   /** Simulates SIGSTOP. */
@@ -121,9 +121,9 @@ export class SimProcess implements EventOwner {
   resume(): void {
     if (!this.paused) return;
     this.paused = false;
-    const held = this.#held;
-    this.#held = [];
-    for (const event of held) {
+    const deferred = this.#deferred;
+    this.#deferred = [];
+    for (const event of deferred) {
       this.#scheduler.after(
         0,
         () => {
@@ -138,7 +138,7 @@ export class SimProcess implements EventOwner {
 
   kill(): void {
     this.alive = false;
-    this.#held = [];
+    this.#deferred = [];
   }
 
   #timer(delayMs: number, run: () => void): TimerHandle {

@@ -5,7 +5,7 @@
  */
 import type { AccessFault, MessageBroker } from '../machines/message_broker.ts';
 import type { FaultKind, FaultStep } from './fault_plan.ts';
-import { added } from './link_effects.ts';
+import { combineFaults } from './link_effects.ts';
 
 /** A fault on the link between the broker and one machine. */
 export type AccessStep = Extract<FaultStep, { kind: 'brokerCut' | 'brokerSlow' | 'brokerReset' }>;
@@ -55,7 +55,7 @@ export class BrokerFaults {
     const faults = [...this.#effects].filter((effect) => effect.lane === lane).map(({ fault }) => fault);
     this.#broker.setAccess(
       lane,
-      faults.reduce((sum, fault) => added(sum, fault), {}),
+      faults.reduce((sum, fault) => combineFaults(sum, fault), {}),
     );
   }
 }

@@ -11,7 +11,7 @@
 import type { Damage } from '../../node/offline/check_directory.ts';
 import { DiskError } from '../../storage/disk/disk.ts';
 import type { MemoryDisk } from '../../storage/disk/memory_disk.ts';
-import { damagesOn, describeDamages } from '../invariants/directory_check.ts';
+import { describeDamages, findDamage } from '../invariants/directory_check.ts';
 import type { DamageArea, FaultStep } from './fault_plan.ts';
 
 export type DamageStep = Extract<
@@ -22,7 +22,7 @@ export type DamageStep = Extract<
 /** The number of log offsets to try in search of one where the damage is detectable. */
 const MAX_TRIES = 6;
 
-interface Place {
+interface FileInfo {
   readonly file: string;
   readonly sizeBytes: number;
 }
@@ -39,21 +39,21 @@ export async function damageDisk(
   if (step.kind === 'lostTree') return loseTree(disk, path);
   const files = await filesOf(disk, path, step.area);
   if (files.length === 0) return undefined;
-  let known: ReadonlySet<string> | undefined;
+  let existingDamage: ReadonlySet<string> | undefined;
   for (let attempt = 0; attempt < MAX_TRIES; attempt++) {
-    const shift = (share: number): number => (share + attempt / MAX_TRIES) % 1;
-    const place = files[Math.floor(step.file * files.length) % files.length]!;
-    const act = actOf(step, place, shift);
-    if (act === undefined) return undefined;
+    const shift = (fraction: number): number => (fraction + attempt / MAX_TRIES) % 1;
+    const fileInfo = files[Math.floor(step.file * files.length) % files.length]!;
+    const action = damageActionOf(step, fileInfo, shift);
+    if (action === undefined) return undefined;
     if (step.area === 'log') {
       const trial = disk.fork({ instant: true });
-      await act.on(trial);
+      await action.on(trial);
       // The new damage must be detectable on its own, so ignore findings from earlier damage.
-      known ??= new Set((await damagesOn(disk, path)).map(textOf));
-      if ((await damagesOn(trial, path)).every((damage) => known?.has(textOf(damage)))) continue;
+      existingDamage ??= new Set((await findDamage(disk, path)).map(textOf));
+      if ((await findDamage(trial, path)).every((damage) => existingDamage?.has(textOf(damage)))) continue;
     }
-    await act.on(disk);
-    return act.told;
+    await action.on(disk);
+    return action.told;
   }
   return undefined;
 }
@@ -62,16 +62,16 @@ function textOf(damage: Damage): string {
   return describeDamages([damage]);
 }
 
-interface Act {
+interface DamageAction {
   readonly told: string;
   readonly on: (disk: MemoryDisk) => Promise<void> | void;
 }
 
-function actOf(
+function damageActionOf(
   step: Exclude<DamageStep, { kind: 'lostTree' }>,
-  { file, sizeBytes }: Place,
-  shift: (share: number) => number,
-): Act | undefined {
+  { file, sizeBytes }: FileInfo,
+  shift: (fraction: number) => number,
+): DamageAction | undefined {
   if (step.kind === 'lostFile') {
     return { told: `${file} is gone`, on: (disk) => loseFile(disk, file) };
   }
@@ -114,24 +114,24 @@ async function loseTree(disk: MemoryDisk, path: string): Promise<string | undefi
 }
 
 /** Lists the files in one area of a node's data directory, in order. */
-async function filesOf(disk: MemoryDisk, path: string, area: DamageArea): Promise<Place[]> {
-  if (area !== 'identity') return below(disk, `${path}/${area}`);
+async function filesOf(disk: MemoryDisk, path: string, area: DamageArea): Promise<FileInfo[]> {
+  if (area !== 'identity') return listFilesRecursive(disk, `${path}/${area}`);
   const file = `${path}/node.json`;
-  return (await disk.exists(file)) ? [await placeOf(disk, file)] : [];
+  return (await disk.exists(file)) ? [await statFile(disk, file)] : [];
 }
 
-async function below(disk: MemoryDisk, directory: string): Promise<Place[]> {
-  const places: Place[] = [];
-  for (const name of (await namesIn(disk, directory)) ?? []) {
+async function listFilesRecursive(disk: MemoryDisk, directory: string): Promise<FileInfo[]> {
+  const fileInfos: FileInfo[] = [];
+  for (const name of (await listDirectory(disk, directory)) ?? []) {
     const path = `${directory}/${name}`;
-    if ((await namesIn(disk, path)) === undefined) places.push(await placeOf(disk, path));
-    else places.push(...(await below(disk, path)));
+    if ((await listDirectory(disk, path)) === undefined) fileInfos.push(await statFile(disk, path));
+    else fileInfos.push(...(await listFilesRecursive(disk, path)));
   }
-  return places;
+  return fileInfos;
 }
 
 /** Lists a directory. Returns undefined if `path` is not one. */
-async function namesIn(disk: MemoryDisk, path: string): Promise<string[] | undefined> {
+async function listDirectory(disk: MemoryDisk, path: string): Promise<string[] | undefined> {
   try {
     return await disk.list(path);
   } catch (error) {
@@ -140,7 +140,7 @@ async function namesIn(disk: MemoryDisk, path: string): Promise<string[] | undef
   }
 }
 
-async function placeOf(disk: MemoryDisk, file: string): Promise<Place> {
+async function statFile(disk: MemoryDisk, file: string): Promise<FileInfo> {
   const opened = await disk.open(file, 'read');
   const sizeBytes = opened.sizeBytes();
   await opened.close();

@@ -57,7 +57,7 @@ const epochsSchema = z.looseObject({
 });
 
 /** Reads a node's epochs file (docs/formats/epochs.md), or returns undefined if it is missing. */
-export async function epochsOn(
+export async function readEpochs(
   disk: MemoryDisk,
   path: string,
 ): Promise<z.infer<typeof epochsSchema> | undefined> {

@@ -10,13 +10,13 @@ import type { Disturbance } from '../../history/guarantees/lease_check.ts';
 import type { World } from '../world.ts';
 import type { FaultPlan } from './fault_plan.ts';
 
-const LOOK_MS = 50;
+const POLL_MS = 50;
 /**
  * The recovery time allowed after a fault, for restarts and elections. A slower recovery shows up in the
  * leader polling.
  */
-const AFTER_FAULT_MS = 2_000;
-const AROUND_CHANGE_MS = 1_000;
+const FAULT_GRACE_MS = 2_000;
+const LEADER_CHANGE_GRACE_MS = 1_000;
 
 export class Disturbances {
   readonly list: Disturbance[] = [];
@@ -33,26 +33,26 @@ export class Disturbances {
   start(plan: FaultPlan): void {
     const beginMs = this.#nowMs();
     for (const { atMs, durationMs } of plan.steps) {
-      this.list.push({ fromMs: beginMs + atMs, toMs: beginMs + atMs + durationMs + AFTER_FAULT_MS });
+      this.list.push({ fromMs: beginMs + atMs, toMs: beginMs + atMs + durationMs + FAULT_GRACE_MS });
     }
-    this.#world.ports.timers.every(LOOK_MS, () => this.#look());
+    this.#world.ports.timers.every(POLL_MS, () => this.#pollLeader());
   }
 
-  #look(): void {
+  #pollLeader(): void {
     const node = this.#world.leader();
     const leader = node === undefined ? '' : `${node.id} ${node.node?.parts.replication.raft.term}`;
-    const mends = node?.node?.parts.replication.health.state === 'CORRUPT';
-    if (leader !== '' && leader === this.#leader && !mends) return;
+    const isRepairing = node?.node?.parts.replication.health.state === 'CORRUPT';
+    if (leader !== '' && leader === this.#leader && !isRepairing) return;
     this.#leader = leader;
     const nowMs = this.#nowMs();
-    this.list.push({ fromMs: nowMs - AROUND_CHANGE_MS, toMs: nowMs + AROUND_CHANGE_MS });
+    this.list.push({ fromMs: nowMs - LEADER_CHANGE_GRACE_MS, toMs: nowMs + LEADER_CHANGE_GRACE_MS });
   }
 
   /** Starts a disturbed interval. Returns a function that ends it. */
   begin(): () => void {
     const fromMs = this.#nowMs();
     return () => {
-      this.list.push({ fromMs, toMs: this.#nowMs() + AFTER_FAULT_MS });
+      this.list.push({ fromMs, toMs: this.#nowMs() + FAULT_GRACE_MS });
     };
   }
 }

@@ -51,7 +51,7 @@ const WEIGHTS: Partial<Record<FaultKind, number>> = {
 };
 
 /** The kinds that do not apply to a single node, which has no peer links and no peer to repair from. */
-const NEED_PEERS: readonly FaultKind[] = [
+const MULTI_NODE_KINDS: readonly FaultKind[] = [
   'partition',
   'oneWay',
   'bridge',
@@ -77,10 +77,10 @@ const NEED_PEERS: readonly FaultKind[] = [
 ];
 
 /** Loss rules that discard most unsynced data. */
-const HARSH: readonly LossRule[] = ['all', 'all', 'random', 'torn512'];
+const HARSH_LOSS_RULES: readonly LossRule[] = ['all', 'all', 'random', 'torn512'];
 
 const MEAN_GAP_MS = 1_200;
-const ROUGHNESS: readonly number[] = [0.25, 0.5, 1, 2, 4];
+const GAP_FACTORS: readonly number[] = [0.25, 0.5, 1, 2, 4];
 
 export function drawFaultPlan(options: DrawOptions): FaultPlan {
   const { horizonMs, random } = options;
@@ -88,10 +88,10 @@ export function drawFaultPlan(options: DrawOptions): FaultPlan {
   const steps: FaultStep[] = [];
   if (kinds.length === 0) return { version: 1, steps };
   // Vary the fault intensity between runs.
-  const gapMs = (options.meanGapMs ?? MEAN_GAP_MS) * pick(ROUGHNESS, random);
+  const gapMs = (options.meanGapMs ?? MEAN_GAP_MS) * pick(GAP_FACTORS, random);
   let atMs = 200 + random.next() * 1_000;
   while (atMs < horizonMs) {
-    const kind = weighted(kinds, random);
+    const kind = pickWeighted(kinds, random);
     const step = drawStep(kind, steps.length, Math.round(atMs * 10) / 10, options);
     steps.push(step);
     // Force an election, because a healthy cluster casts no votes.
@@ -99,7 +99,7 @@ export function drawFaultPlan(options: DrawOptions): FaultPlan {
       steps.push({ kind: 'moveLeader', id: steps.length, atMs: step.atMs + 20, durationMs: 0 });
     // Roll the settings out node by node, as an operator would.
     if (step.kind === 'newSettings' && random.next() < 0.5)
-      steps.push(...onOthers(step, steps.length, options));
+      steps.push(...rollOutSettings(step, steps.length, options));
     // Mix short and long gaps, so that faults come in bursts.
     atMs += gapMs * (random.next() < 0.5 ? 0.2 : 1.8) * 2 * random.next();
   }
@@ -108,9 +108,9 @@ export function drawFaultPlan(options: DrawOptions): FaultPlan {
 
 type SettingsStep = Extract<FaultStep, { kind: 'newSettings' }>;
 
-function onOthers(first: SettingsStep, nextId: number, options: DrawOptions): SettingsStep[] {
+function rollOutSettings(first: SettingsStep, nextId: number, options: DrawOptions): SettingsStep[] {
   const { nodes, horizonMs, random } = options;
-  const gapMs = between(100, 3_000, random);
+  const gapMs = logUniform(100, 3_000, random);
   const others = Array.from({ length: nodes }, (_, at) => at + 1).filter((node) => node !== first.node);
   return others
     .map((node, at) => ({ ...first, node, id: nextId + at, atMs: first.atMs + (at + 1) * gapMs }))
@@ -119,22 +119,22 @@ function onOthers(first: SettingsStep, nextId: number, options: DrawOptions): Se
 
 function chooseKinds({ nodes, kinds, random, broker = false }: DrawOptions): readonly FaultKind[] {
   const possible = (kinds ?? FAULT_KINDS).filter(
-    (kind) => (nodes > 1 || !NEED_PEERS.includes(kind)) && (broker || !BROKER_KINDS.includes(kind)),
+    (kind) => (nodes > 1 || !MULTI_NODE_KINDS.includes(kind)) && (broker || !BROKER_KINDS.includes(kind)),
   );
   // No requested kind applies, for example because all need peers and there is only one node.
   if (possible.length === 0) return [];
-  const dice = random.next();
+  const roll = random.next();
   // Explicitly requested kinds are usually enabled together, to test their interactions.
-  if (kinds !== undefined && dice < 0.6) return possible;
-  if (dice < 0.04) return [];
-  if (dice < 0.3) return [pick(possible, random)];
-  if (dice < 0.4) return [pick(possible, random), pick(possible, random)];
+  if (kinds !== undefined && roll < 0.6) return possible;
+  if (roll < 0.04) return [];
+  if (roll < 0.3) return [pick(possible, random)];
+  if (roll < 0.4) return [pick(possible, random), pick(possible, random)];
   const share = 0.1 + random.next() * 0.5;
   const some = possible.filter(() => random.next() < share);
   return some.length > 0 ? some : [pick(possible, random)];
 }
 
-function weighted(kinds: readonly FaultKind[], random: Random): FaultKind {
+function pickWeighted(kinds: readonly FaultKind[], random: Random): FaultKind {
   let total = 0;
   for (const kind of kinds) total += WEIGHTS[kind] ?? 1;
   let at = random.next() * total;
@@ -147,136 +147,142 @@ function weighted(kinds: readonly FaultKind[], random: Random): FaultKind {
 
 function drawStep(kind: FaultKind, id: number, atMs: number, { nodes, random }: DrawOptions): FaultStep {
   const common = { id, atMs };
-  const one = (): { node: NodeTarget } => ({ node: drawTarget(nodes, random) });
+  const target = (): { node: NodeTarget } => ({ node: drawTarget(nodes, random) });
   const loss = (): LossRule => pick(LOSS_RULES, random);
-  const away = { ...common, durationMs: between(50, 6_000, random) };
-  const episode = { ...common, durationMs: between(100, 8_000, random) };
-  const short = { ...common, durationMs: between(50, 2_500, random) };
+  const outage = { ...common, durationMs: logUniform(50, 6_000, random) };
+  const episode = { ...common, durationMs: logUniform(100, 8_000, random) };
+  const short = { ...common, durationMs: logUniform(50, 2_500, random) };
   const rate = (): number => round3(random.next() * random.next() * 0.6);
   switch (kind) {
     case 'partition':
       return { kind, ...episode, minority: drawMinority(nodes, random) };
     case 'oneWay':
-      return { kind, ...episode, ...one(), direction: random.next() < 0.5 ? 'in' : 'out' };
+      return { kind, ...episode, ...target(), direction: random.next() < 0.5 ? 'in' : 'out' };
     case 'bridge':
     case 'brokerCut':
     case 'hold':
     case 'clientSilence':
     case 'clientRefused':
-      return { kind, ...episode, ...one() };
+      return { kind, ...episode, ...target() };
     case 'leaderChurn':
       return {
         kind,
         ...common,
-        durationMs: between(1_500, 8_000, random),
-        cutMs: between(250, 1_200, random),
-        gapMs: between(1, 400, random),
+        durationMs: logUniform(1_500, 8_000, random),
+        cutMs: logUniform(250, 1_200, random),
+        gapMs: logUniform(1, 400, random),
       };
     case 'cutLink':
-      return { kind, ...episode, ...one(), to: drawTarget(nodes, random) };
+      return { kind, ...episode, ...target(), to: drawTarget(nodes, random) };
     case 'drop':
     case 'duplicate':
     case 'reorder':
-      return { kind, ...episode, ...one(), rate: rate() };
+      return { kind, ...episode, ...target(), rate: rate() };
     case 'delay':
     case 'brokerSlow':
     case 'clientDelay':
-      return { kind, ...episode, ...one(), delayMs: drawRange(300, random) };
+      return { kind, ...episode, ...target(), delayMs: drawRange(300, random) };
     case 'brokerReset':
     case 'clientReset':
-      return { kind, ...common, durationMs: 0, ...one() };
+      return { kind, ...common, durationMs: 0, ...target() };
     case 'crash':
-      return { kind, ...away, ...one(), loss: loss() };
+      return { kind, ...outage, ...target(), loss: loss() };
     case 'crashAll':
       return { kind, ...short, loss: loss() };
     case 'powerCutAt':
-      return { kind, ...away, ...one(), operations: between(1, 400, random), loss: loss() };
+      return { kind, ...outage, ...target(), operations: logUniform(1, 400, random), loss: loss() };
     case 'powerCutAfter': {
       const promise = random.next() < 0.5 ? 'vote' : 'holds';
       const nth = promise === 'vote' ? 1 : 1 + Math.floor(random.next() * 40);
-      return { kind, ...episode, ...one(), promise, nth, loss: pick(HARSH, random) };
+      return { kind, ...episode, ...target(), promise, nth, loss: pick(HARSH_LOSS_RULES, random) };
     }
     case 'brokerRestart':
       return { kind, ...short };
     case 'stop':
-      return { kind, ...away, ...one() };
+      return { kind, ...outage, ...target() };
     case 'pause':
-      return { kind, ...common, durationMs: between(300, 60_000, random), ...one() };
+      return { kind, ...common, durationMs: logUniform(300, 60_000, random), ...target() };
     case 'clockJump':
       return {
         kind,
         ...common,
-        durationMs: between(500, 30_000, random),
-        ...one(),
-        offsetMs: signed(between(50, 120_000, random), random),
+        durationMs: logUniform(500, 30_000, random),
+        ...target(),
+        offsetMs: withRandomSign(logUniform(50, 120_000, random), random),
       };
     case 'clockDrift':
       return {
         kind,
         ...common,
-        durationMs: between(1_000, 30_000, random),
-        ...one(),
+        durationMs: logUniform(1_000, 30_000, random),
+        ...target(),
         rate: round3(0.9 + random.next() * 0.2),
       };
     case 'writeError':
     case 'syncError':
     case 'readError':
-      return { kind, ...away, ...one(), nth: between(1, 200, random), loss: loss() };
+      return { kind, ...outage, ...target(), nth: logUniform(1, 200, random), loss: loss() };
     case 'noSpace':
-      return { kind, ...episode, ...one(), freeBytes: between(1, 400_000, random) };
+      return { kind, ...episode, ...target(), freeBytes: logUniform(1, 400_000, random) };
     case 'shortWrites':
-      return { kind, ...episode, ...one(), bytes: between(1, 4_096, random) };
+      return { kind, ...episode, ...target(), bytes: logUniform(1, 4_096, random) };
     case 'slowDisk':
-      return { kind, ...episode, ...one(), delayMs: drawRange(200, random) };
+      return { kind, ...episode, ...target(), delayMs: drawRange(200, random) };
     case 'stuckDisk':
-      return { kind, ...short, ...one() };
+      return { kind, ...short, ...target() };
     case 'bitRot':
-      return { kind, ...away, ...one(), ...drawPlace(random), mask: 1 << Math.floor(random.next() * 8) };
+      return {
+        kind,
+        ...outage,
+        ...target(),
+        ...drawDamageLocation(random),
+        mask: 1 << Math.floor(random.next() * 8),
+      };
     case 'misdirectedWrite':
       return {
         kind,
-        ...away,
-        ...one(),
-        ...drawPlace(random),
+        ...outage,
+        ...target(),
+        ...drawDamageLocation(random),
         from: round3(random.next()),
-        bytes: between(8, 8_192, random),
+        bytes: logUniform(8, 8_192, random),
       };
     case 'truncation':
-      return { kind, ...away, ...one(), ...drawPlace(random) };
+      return { kind, ...outage, ...target(), ...drawDamageLocation(random) };
     case 'lostFile': {
-      const { area, file } = drawPlace(random);
-      return { kind, ...away, ...one(), area, file };
+      const { area, file } = drawDamageLocation(random);
+      return { kind, ...outage, ...target(), area, file };
     }
     case 'lostTree':
     case 'emptyDisk':
-      return { kind, ...away, ...one() };
+      return { kind, ...outage, ...target() };
     case 'lostLogEnd':
-      return { kind, ...away, ...one(), whole: random.next() < 0.3, place: round6(random.next()) };
+      return { kind, ...outage, ...target(), whole: random.next() < 0.3, place: round6(random.next()) };
     case 'oldCopy':
-      return { kind, ...away, ...one(), ageMs: between(400, 8_000, random) };
+      return { kind, ...outage, ...target(), ageMs: logUniform(400, 8_000, random) };
     case 'newSettings':
-      return { kind, ...away, ...one(), settings: drawSettings(random) };
+      return { kind, ...outage, ...target(), settings: drawSettings(random) };
     case 'roomTaken':
       return {
         kind,
         ...episode,
-        ...one(),
-        operations: random.next() < 0.5 ? 0 : between(1, 400, random),
-        leftBytes: random.next() < 0.5 ? 0 : between(1, 100_000, random),
+        ...target(),
+        operations: random.next() < 0.5 ? 0 : logUniform(1, 400, random),
+        leftBytes: random.next() < 0.5 ? 0 : logUniform(1, 100_000, random),
         copyOnWrite: random.next() < 0.3,
-        backBytes: random.next() < 0.5 ? 0 : between(1, 400_000, random),
+        backBytes: random.next() < 0.5 ? 0 : logUniform(1, 400_000, random),
       };
     case 'addMember':
     case 'moveLeader':
       return { kind, ...common, durationMs: 0 };
     case 'removeMember':
-      return { kind, ...common, durationMs: 0, ...one() };
+      return { kind, ...common, durationMs: 0, ...target() };
   }
 }
 
-function drawPlace(random: Random): { area: DamageArea; file: number; place: number } {
-  const dice = random.next();
-  const area: DamageArea = dice < 0.5 ? 'tree' : dice < 0.8 ? 'log' : dice < 0.95 ? 'snapshots' : 'identity';
+function drawDamageLocation(random: Random): { area: DamageArea; file: number; place: number } {
+  const roll = random.next();
+  const area: DamageArea = roll < 0.5 ? 'tree' : roll < 0.8 ? 'log' : roll < 0.95 ? 'snapshots' : 'identity';
   return { area, file: round3(random.next()), place: round6(random.next()) };
 }
 
@@ -285,10 +291,10 @@ function drawPlace(random: Random): { area: DamageArea; file: number; place: num
  * later.
  */
 function drawTarget(nodes: number, random: Random): NodeTarget {
-  const dice = random.next();
-  if (dice < 0.35) return 'leader';
-  if (dice < 0.5) return 'follower';
-  return 1 + Math.floor(random.next() * (dice < 0.6 ? nodes + 3 : nodes));
+  const roll = random.next();
+  if (roll < 0.35) return 'leader';
+  if (roll < 0.5) return 'follower';
+  return 1 + Math.floor(random.next() * (roll < 0.6 ? nodes + 3 : nodes));
 }
 
 function drawMinority(nodes: number, random: Random): NodeTarget[] {
@@ -300,15 +306,15 @@ function drawMinority(nodes: number, random: Random): NodeTarget[] {
 }
 
 function drawRange(topMs: number, random: Random): [number, number] {
-  const highMs = between(1, topMs, random);
-  return [between(0, highMs, random), highMs];
+  const highMs = logUniform(1, topMs, random);
+  return [logUniform(0, highMs, random), highMs];
 }
 
 /**
  * Returns a roughly log-uniform integer in [low, high]. Avoids `Math.log`, whose last bit differs between
  * JavaScript engine versions.
  */
-function between(low: number, high: number, random: Random): number {
+function logUniform(low: number, high: number, random: Random): number {
   let doublings = 1;
   while ((low + 1) * 2 ** doublings < high + 1) doublings++;
   const from = (low + 1) * 2 ** Math.floor(random.next() * doublings) - 1;
@@ -316,7 +322,7 @@ function between(low: number, high: number, random: Random): number {
   return from + Math.floor(random.next() * (to - from + 1));
 }
 
-function signed(value: number, random: Random): number {
+function withRandomSign(value: number, random: Random): number {
   return random.next() < 0.5 ? -value : value;
 }
 

@@ -20,7 +20,7 @@ const MAX_STEPS = 10_000;
 const MAX_MS = 24 * 3_600_000;
 
 const ms = z.number().min(0).max(MAX_MS);
-const share = z.number().min(0).max(1);
+const fraction = z.number().min(0).max(1);
 const range = z.tuple([ms, ms]);
 const target = z.union([z.number().int().min(1), z.literal('leader'), z.literal('follower')]);
 const loss = z.enum(['all', 'none', 'random', 'torn1', 'torn512'] satisfies typeof LOSS_RULES);
@@ -50,9 +50,9 @@ const stepSchema = z.discriminatedUnion('kind', [
     gapMs: z.number().min(0).max(MAX_MS),
   }),
   z.strictObject({ kind: z.literal('cutLink'), ...node, to: target }),
-  z.strictObject({ kind: z.literal('drop'), ...node, rate: share }),
-  z.strictObject({ kind: z.literal('duplicate'), ...node, rate: share }),
-  z.strictObject({ kind: z.literal('reorder'), ...node, rate: share }),
+  z.strictObject({ kind: z.literal('drop'), ...node, rate: fraction }),
+  z.strictObject({ kind: z.literal('duplicate'), ...node, rate: fraction }),
+  z.strictObject({ kind: z.literal('reorder'), ...node, rate: fraction }),
   z.strictObject({ kind: z.literal('delay'), ...node, delayMs: range }),
   z.strictObject({ kind: z.literal('hold'), ...node }),
   // Faults on client connections.
@@ -107,25 +107,25 @@ const stepSchema = z.discriminatedUnion('kind', [
     kind: z.literal('bitRot'),
     ...node,
     area,
-    file: share,
-    place: share,
+    file: fraction,
+    place: fraction,
     mask: z.number().int().min(1).max(255),
   }),
   z.strictObject({
     kind: z.literal('misdirectedWrite'),
     ...node,
     area,
-    file: share,
-    from: share,
-    place: share,
+    file: fraction,
+    from: fraction,
+    place: fraction,
     bytes: z.number().int().min(1).max(1e6),
   }),
-  z.strictObject({ kind: z.literal('truncation'), ...node, area, file: share, place: share }),
-  z.strictObject({ kind: z.literal('lostFile'), ...node, area, file: share }),
+  z.strictObject({ kind: z.literal('truncation'), ...node, area, file: fraction, place: fraction }),
+  z.strictObject({ kind: z.literal('lostFile'), ...node, area, file: fraction }),
   z.strictObject({ kind: z.literal('lostTree'), ...node }),
   // Deletes or truncates the newest log segment after a clean shutdown, so the loss cannot pass for a torn
   // write.
-  z.strictObject({ kind: z.literal('lostLogEnd'), ...node, whole: z.boolean(), place: share }),
+  z.strictObject({ kind: z.literal('lostLogEnd'), ...node, whole: z.boolean(), place: fraction }),
   // Restarts the node with its usual command on an empty disk, or on a copy of its disk that is `ageMs` old
   // and predates its last start.
   z.strictObject({ kind: z.literal('emptyDisk'), ...node }),
@@ -190,11 +190,11 @@ export function withoutSteps(plan: FaultPlan, ids: ReadonlySet<number>): FaultPl
 /** Returns a short description of a step, for timelines. */
 export function describeStep(step: FaultStep): string {
   const { id, atMs, kind, durationMs, ...rest } = step;
-  const facts = Object.entries(rest).map(([name, value]) => `${name} ${shown(value)}`);
-  return `${kind} ${[...facts, `for ${Math.round(durationMs)} ms`].join(', ')}`;
+  const fields = Object.entries(rest).map(([name, value]) => `${name} ${formatValue(value)}`);
+  return `${kind} ${[...fields, `for ${Math.round(durationMs)} ms`].join(', ')}`;
 }
 
-function shown(value: unknown): string {
+function formatValue(value: unknown): string {
   if (typeof value === 'number') return String(Math.round(value * 1000) / 1000);
   return typeof value === 'string' ? value : JSON.stringify(value);
 }

@@ -21,7 +21,7 @@ import { type RestartStep, Restarts } from './restarts.ts';
 
 /** `addMember` steps are skipped once the cluster has this many members. */
 const MAX_MEMBERS = 7;
-const CHANGE_MS = 3_000;
+const CHANGE_TIMEOUT_MS = 3_000;
 const NO_BROKER = 'nodes reach each other without a broker';
 
 /** Ends a step's fault. Undefined for an instantaneous step. */
@@ -46,7 +46,7 @@ export class Faults {
   /** Pending power cuts that trigger at a given disk operation. */
   readonly #powerCuts = new Map<NodeId, () => void>();
   /** Pending power cuts that trigger after `left` more votes or append acknowledgements. */
-  readonly #promiseCuts = new Map<NodeId, { type: 'vote' | 'holds'; left: number; strike: () => void }>();
+  readonly #ackPowerCuts = new Map<NodeId, { type: 'vote' | 'holds'; left: number; strike: () => void }>();
   /** The number of executed steps of each kind. */
   readonly counts: Record<string, number> = {};
   /** True once a clock has jumped or drifted, so leases may expire early or late. */
@@ -87,13 +87,13 @@ export class Faults {
 
   /** Called when a node grants a vote or acknowledges entries. */
   promised(from: NodeId, type: 'vote' | 'holds'): void {
-    const cut = this.#promiseCuts.get(from);
+    const cut = this.#ackPowerCuts.get(from);
     if (cut?.type === type && cut.left > 0) cut.left--;
   }
 
   /** Crashes the nodes whose power cut has triggered. Call between events. */
   afterEvent(): void {
-    for (const cut of this.#promiseCuts.values()) if (cut.left === 0) cut.strike();
+    for (const cut of this.#ackPowerCuts.values()) if (cut.left === 0) cut.strike();
     if (this.#powerCuts.size === 0) return;
     for (const [id, strike] of [...this.#powerCuts]) {
       if (this.#world.node(id).disk.memory.down) strike();
@@ -101,7 +101,7 @@ export class Faults {
   }
 
   async #begin(step: FaultStep): Promise<void> {
-    const undo = await this.#act(step);
+    const undo = await this.#inject(step);
     if (undo === false) return;
     this.counts[step.kind] = (this.counts[step.kind] ?? 0) + 1;
     if (undo === undefined) return;
@@ -116,37 +116,37 @@ export class Faults {
     else this.#world.ports.timers.after(step.durationMs, end);
   }
 
-  #told(step: FaultStep, lane: string, what = describeStep(step)): void {
+  #traceStep(step: FaultStep, lane: string, what = describeStep(step)): void {
     this.#world.trace.add('fault', lane, step.kind, step.id, undefined, 0, what);
   }
 
   /** Records in the trace why a step was skipped. */
-  #void(step: FaultStep, why: string): false {
+  #skip(step: FaultStep, why: string): false {
     this.#world.trace.add('note', 'faults', 'void', step.id, undefined, 0, `no ${step.kind}: ${why}`);
     return false;
   }
 
-  async #act(step: FaultStep): Promise<Undo | false> {
+  async #inject(step: FaultStep): Promise<Undo | false> {
     switch (step.kind) {
       case 'crashAll':
         return this.#crashAll(step);
       case 'partition':
         return this.#partition(step);
       case 'leaderChurn':
-        this.#told(step, 'faults');
+        this.#traceStep(step, 'faults');
         return beginLeaderChurn(this.#world, this.#links, step);
       case 'addMember':
       case 'moveLeader':
-        return this.#change(step);
+        return this.#changeCluster(step);
       case 'brokerRestart':
-        if (this.#broker === undefined) return this.#void(step, NO_BROKER);
-        this.#told(step, 'faults');
+        if (this.#broker === undefined) return this.#skip(step, NO_BROKER);
+        this.#traceStep(step, 'faults');
         return this.#broker.beginRestart();
       default:
         break;
     }
     const node = this.#resolve(step.node);
-    if (node === undefined) return this.#void(step, `there is no node ${step.node}`);
+    if (node === undefined) return this.#skip(step, `there is no node ${step.node}`);
     switch (step.kind) {
       case 'oneWay':
       case 'bridge':
@@ -156,18 +156,18 @@ export class Faults {
       case 'reorder':
       case 'delay':
       case 'hold':
-        return this.#link(step, node);
+        return this.#linkFault(step, node);
       case 'brokerCut':
       case 'brokerSlow':
       case 'brokerReset':
-        if (this.#broker === undefined) return this.#void(step, NO_BROKER);
-        this.#told(step, node.lane);
+        if (this.#broker === undefined) return this.#skip(step, NO_BROKER);
+        this.#traceStep(step, node.lane);
         return this.#broker.beginAccess(step, node.lane);
       case 'clientSilence':
       case 'clientReset':
       case 'clientRefused':
       case 'clientDelay':
-        return this.#client(step, node);
+        return this.#clientFault(step, node);
       case 'bitRot':
       case 'misdirectedWrite':
       case 'truncation':
@@ -179,12 +179,12 @@ export class Faults {
       case 'newSettings':
       case 'stop': {
         const outcome = await this.#restarts.begin(step, node);
-        return typeof outcome === 'string' ? this.#void(step, outcome) : outcome;
+        return typeof outcome === 'string' ? this.#skip(step, outcome) : outcome;
       }
       case 'removeMember':
         return this.#remove(step, node);
       default:
-        return this.#machine(step, node);
+        return this.#machineFault(step, node);
     }
   }
 
@@ -199,7 +199,7 @@ export class Faults {
     return node === undefined || this.#keeper.isGone(node.id) ? undefined : node;
   }
 
-  #begins(step: FaultStep, effect: LinkEffect): Undo {
+  #beginLinkEffect(step: FaultStep, effect: LinkEffect): Undo {
     this.#links.begin(step.id, effect);
     return () => this.#links.end(step.id);
   }
@@ -210,30 +210,30 @@ export class Faults {
       const node = this.#resolve(target);
       if (node !== undefined) minority.add(node.id);
     }
-    if (minority.size === 0) return this.#void(step, 'nobody to cut off');
-    this.#told(step, 'faults', `partition: ${[...minority].join(', ')} apart from the others`);
-    return this.#begins(step, (from, to) =>
+    if (minority.size === 0) return this.#skip(step, 'nobody to cut off');
+    this.#traceStep(step, 'faults', `partition: ${[...minority].join(', ')} apart from the others`);
+    return this.#beginLinkEffect(step, (from, to) =>
       minority.has(from) === minority.has(to) ? undefined : { blocked: true },
     );
   }
 
-  #link(step: LinkStep, node: SimNode): Undo | false {
+  #linkFault(step: LinkStep, node: SimNode): Undo | false {
     const nodes = [...this.#world.nodes.keys()].sort((a, b) => a - b);
     const to = step.kind === 'cutLink' ? this.#resolve(step.to)?.id : undefined;
     const effect = linkEffectOf(step, node.id, to, nodes);
-    if (typeof effect === 'string') return this.#void(step, effect);
-    this.#told(step, node.lane);
-    return this.#begins(step, effect);
+    if (typeof effect === 'string') return this.#skip(step, effect);
+    this.#traceStep(step, node.lane);
+    return this.#beginLinkEffect(step, effect);
   }
 
-  #client(step: ClientStep, node: SimNode): Undo {
-    this.#told(step, node.lane);
+  #clientFault(step: ClientStep, node: SimNode): Undo {
+    this.#traceStep(step, node.lane);
     if (step.kind !== 'clientReset') return this.#clients.begin(step, node.id);
     for (const { name } of this.#world.clients) this.#world.resetClient(name, node.id);
     return undefined;
   }
 
-  #machine(
+  #machineFault(
     step: Exclude<Extract<FaultStep, { node: NodeTarget }>, RestartStep>,
     node: SimNode,
   ): Undo | false {
@@ -242,20 +242,20 @@ export class Faults {
     const { memory } = node.disk;
     switch (step.kind) {
       case 'crash':
-        this.#told(step, lane);
-        return this.#down(node, () => world.crash(id, step.loss));
+        this.#traceStep(step, lane);
+        return this.#keepDown(node, () => world.crash(id, step.loss));
       case 'powerCutAt':
-        this.#told(step, lane);
+        this.#traceStep(step, lane);
         this.#keeper.expectDiskTrouble(id);
         memory.crashAt(step.operations);
         return this.#powerCut(step, node);
       case 'powerCutAfter':
-        this.#told(step, lane);
-        return this.#promiseCut(step, node);
+        this.#traceStep(step, lane);
+        return this.#ackPowerCut(step, node);
       case 'pause': {
         const { process } = node;
-        if (process === undefined || process.paused) return this.#void(step, `${lane} does not run`);
-        this.#told(step, lane);
+        if (process === undefined || process.paused) return this.#skip(step, `${lane} does not run`);
+        this.#traceStep(step, lane);
         world.pause(id);
         return () => {
           // Do not resume a newer process if the node has restarted in the meantime.
@@ -263,18 +263,18 @@ export class Faults {
         };
       }
       case 'clockJump':
-        this.#told(step, lane);
+        this.#traceStep(step, lane);
         this.clocksMoved = true;
         world.setClock(id, { offsetMs: step.offsetMs });
         return () => world.setClock(id, { offsetMs: 0 });
       case 'clockDrift':
-        this.#told(step, lane);
+        this.#traceStep(step, lane);
         this.clocksMoved = true;
         world.setClock(id, { rate: step.rate });
         return () => world.setClock(id, { rate: 1 });
       case 'writeError':
       case 'syncError':
-        this.#told(step, lane);
+        this.#traceStep(step, lane);
         this.#keeper.expectDiskTrouble(id, step.loss);
         if (step.kind === 'writeError') memory.failWrite(step.nth);
         else memory.failSync(step.nth);
@@ -282,20 +282,20 @@ export class Faults {
       case 'readError': {
         // Unreadable data counts as damage until it is read again or fetched from a peer.
         const refusal = this.#restarts.refusal(id);
-        if (refusal !== undefined) return this.#void(step, refusal);
-        this.#told(step, lane);
+        if (refusal !== undefined) return this.#skip(step, refusal);
+        this.#traceStep(step, lane);
         this.#budget.damage(id);
         this.#keeper.expectDiskTrouble(id, step.loss);
         memory.failRead(step.nth);
         return () => memory.disarm();
       }
       case 'noSpace':
-        this.#told(step, lane);
+        this.#traceStep(step, lane);
         this.#keeper.expectDiskTrouble(id);
         memory.capacityBytes = memory.usedBytes() + step.freeBytes;
         return () => memory.makeRoom();
       case 'roomTaken':
-        this.#told(step, lane);
+        this.#traceStep(step, lane);
         if (step.operations === 0) memory.takeRoom(step.leftBytes);
         else memory.takeRoomAt(step.operations, step.leftBytes);
         memory.copyOnWrite = step.copyOnWrite;
@@ -305,13 +305,13 @@ export class Faults {
           memory.copyOnWrite = false;
         };
       case 'shortWrites':
-        this.#told(step, lane);
+        this.#traceStep(step, lane);
         memory.shortWriteBytes = step.bytes;
         return () => {
           memory.shortWriteBytes = Number.POSITIVE_INFINITY;
         };
       case 'slowDisk': {
-        this.#told(step, lane);
+        this.#traceStep(step, lane);
         const before = node.disk.speed;
         const { delayMs } = step;
         node.disk.speed = { readMs: delayMs, writeMs: delayMs, syncMs: delayMs, nameMs: delayMs };
@@ -320,7 +320,7 @@ export class Faults {
         };
       }
       case 'stuckDisk':
-        this.#told(step, lane);
+        this.#traceStep(step, lane);
         node.disk.setStuck(true);
         return () => node.disk.setStuck(false);
       default:
@@ -329,16 +329,16 @@ export class Faults {
   }
 
   /** Runs `act` and keeps the node down until the step ends. */
-  #down(node: SimNode, act: () => void): Undo {
+  #keepDown(node: SimNode, act: () => void): Undo {
     this.#keeper.hold(node.id);
     act();
     return () => this.#keeper.release(node.id);
   }
 
   #crashAll(step: Extract<FaultStep, { kind: 'crashAll' }>): Undo {
-    this.#told(step, 'faults');
+    this.#traceStep(step, 'faults');
     const nodes = [...this.#world.nodes.values()].filter(({ id }) => !this.#keeper.isGone(id));
-    const undos = nodes.map((node) => this.#down(node, () => this.#world.crash(node.id, step.loss)));
+    const undos = nodes.map((node) => this.#keepDown(node, () => this.#world.crash(node.id, step.loss)));
     return () => {
       for (const undo of undos) undo?.();
     };
@@ -350,7 +350,7 @@ export class Faults {
     let undo: Undo;
     this.#powerCuts.set(id, () => {
       this.#powerCuts.delete(id);
-      undo = this.#down(node, () => this.#world.crash(id, step.loss));
+      undo = this.#keepDown(node, () => this.#world.crash(id, step.loss));
     });
     return () => {
       this.#powerCuts.delete(id);
@@ -360,17 +360,17 @@ export class Faults {
   }
 
   /** Crashes the node after its nth vote or acknowledgement, until the step ends. */
-  #promiseCut(step: Extract<FaultStep, { kind: 'powerCutAfter' }>, node: SimNode): Undo {
+  #ackPowerCut(step: Extract<FaultStep, { kind: 'powerCutAfter' }>, node: SimNode): Undo {
     const { id } = node;
     let undo: Undo;
     const strike = (): void => {
-      this.#promiseCuts.delete(id);
-      undo = this.#down(node, () => this.#world.crash(id, step.loss));
+      this.#ackPowerCuts.delete(id);
+      undo = this.#keepDown(node, () => this.#world.crash(id, step.loss));
     };
     const cut = { type: step.promise, left: step.nth, strike };
-    this.#promiseCuts.set(id, cut);
+    this.#ackPowerCuts.set(id, cut);
     return () => {
-      if (this.#promiseCuts.get(id) === cut) this.#promiseCuts.delete(id);
+      if (this.#ackPowerCuts.get(id) === cut) this.#ackPowerCuts.delete(id);
       undo?.();
     };
   }
@@ -381,24 +381,24 @@ export class Faults {
     return { voters: voters.length, members: members.length };
   }
 
-  async #change(step: Extract<FaultStep, { kind: 'addMember' | 'moveLeader' }>): Promise<false> {
+  async #changeCluster(step: Extract<FaultStep, { kind: 'addMember' | 'moveLeader' }>): Promise<false> {
     const leader = this.#world.leader();
     const { members } = this.#members();
-    if (leader === undefined || members === 0) return this.#void(step, 'nobody leads');
+    if (leader === undefined || members === 0) return this.#skip(step, 'nobody leads');
     if (step.kind === 'addMember' && members >= MAX_MEMBERS)
-      return this.#void(step, 'the cluster is large enough');
-    this.#told(step, leader.lane);
+      return this.#skip(step, 'the cluster is large enough');
+    this.#traceStep(step, leader.lane);
     this.counts[step.kind] = (this.counts[step.kind] ?? 0) + 1;
     await this.#attempt(step, async () => {
       if (step.kind === 'moveLeader') await this.#world.admin().moveLeader();
-      else await this.#world.addMember(this.#isSpareDue() ? 'spare' : 'voter');
+      else await this.#world.addMember(this.#needsSpare() ? 'spare' : 'voter');
     });
     this.#links.refresh();
     return false;
   }
 
   /** Returns true if automatic replacement is enabled and there is no spare learner. */
-  #isSpareDue(): boolean {
+  #needsSpare(): boolean {
     const configuration = this.#world.leader()?.configuration;
     return this.#world.config.membership.replaceAfterMs > 0 && configuration?.learners.length === 0;
   }
@@ -407,9 +407,9 @@ export class Faults {
     const { id } = node;
     const { voters } = this.#members();
     // Keep at least three voters, so that the cluster still tolerates a damaged node.
-    if (voters <= 3) return this.#void(step, `the cluster has ${voters} voters`);
-    if (this.#budget.damaged.size > 0) return this.#void(step, 'a node is damaged');
-    this.#told(step, node.lane);
+    if (voters <= 3) return this.#skip(step, `the cluster has ${voters} voters`);
+    if (this.#budget.damaged.size > 0) return this.#skip(step, 'a node is damaged');
+    this.#traceStep(step, node.lane);
     this.counts[step.kind] = (this.counts[step.kind] ?? 0) + 1;
     await this.#attempt(step, async () => {
       await this.#world.removeMember(id);
@@ -424,6 +424,6 @@ export class Faults {
       const why = messageOf(error);
       this.#world.trace.add('note', 'faults', 'failed', step.id, undefined, 0, `${step.kind} failed: ${why}`);
     };
-    await Promise.race([change().catch(failed), this.#world.sleep(CHANGE_MS)]);
+    await Promise.race([change().catch(failed), this.#world.sleep(CHANGE_TIMEOUT_MS)]);
   }
 }

@@ -13,19 +13,19 @@ import { asError, isError, KvError } from '../../errors.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { LossRule } from '../../storage/disk/memory_disk.ts';
 import type { Checks } from '../invariants/checks.ts';
-import { damagesOn, describeDamages } from '../invariants/directory_check.ts';
+import { describeDamages, findDamage } from '../invariants/directory_check.ts';
 import type { SimNode } from '../machines/sim_node.ts';
 import type { World } from '../world.ts';
 import type { DamageBudget } from './damage_budget.ts';
 
-const LOOK_MS = 40;
+const POLL_MS = 40;
 /** The range of the random delay before a failed node is restarted. */
 const RESTART_MS: readonly [number, number] = [150, 900];
 /**
  * With less free space than this, a node may fail to start: it may need space to recover from lost files or a
  * torn record.
  */
-const STARTS_WITH_BYTES = 64 * 1024;
+const MIN_FREE_BYTES_TO_START = 64 * 1024;
 const SCRUB_MS = 1_500;
 const CHANGE_RETRY_MS = 400;
 const CHANGE_TRIES = 60;
@@ -37,22 +37,22 @@ export class Keeper {
   /** How many faults hold a node down. */
   readonly #holds = new Map<NodeId, number>();
   /** The loss rule to apply to a node's unsynced data when the node fails. */
-  readonly #losses = new Map<NodeId, LossRule>();
+  readonly #lossRules = new Map<NodeId, LossRule>();
   /** The earliest restart time of each node. */
-  readonly #notBefore = new Map<NodeId, number>();
+  readonly #restartAtMs = new Map<NodeId, number>();
   /** Nodes with injected I/O errors or a full disk, which are allowed to fail. */
   readonly #diskTrouble = new Set<NodeId>();
   /** Nodes whose last startup recovery failed because another program had filled the disk. */
-  readonly #noRoomToStart = new Set<NodeId>();
+  readonly #noSpaceAtStart = new Set<NodeId>();
   /** Nodes that never run again. */
-  readonly #gone = new Set<NodeId>();
+  readonly #retired = new Set<NodeId>();
   /**
    * Nodes that have failed once with MEMBER_STATE_LOST. They get one more restart, as under a process
    * supervisor.
    */
-  readonly #refusedOnce = new Set<NodeId>();
+  readonly #reportedStateLoss = new Set<NodeId>();
   readonly #opening = new Set<NodeId>();
-  readonly #scrubbed = new Map<NodeId, number>();
+  readonly #lastScrubMs = new Map<NodeId, number>();
   #replacing = 0;
   #closed = false;
 
@@ -60,7 +60,7 @@ export class Keeper {
     this.#world = world;
     this.#checks = checks;
     this.#budget = budget;
-    checks.onOpened = (id, lost) => this.#opened(id, lost);
+    checks.onOpened = (id, lost) => this.#onDamagedStart(id, lost);
   }
 
   /** True while a lost node is being replaced. */
@@ -69,7 +69,7 @@ export class Keeper {
   }
 
   isGone(id: NodeId): boolean {
-    return this.#gone.has(id);
+    return this.#retired.has(id);
   }
 
   /** Prevents the node from being restarted until a matching `release`. Holds nest. */
@@ -89,12 +89,12 @@ export class Keeper {
    */
   expectDiskTrouble(id: NodeId, loss?: LossRule): void {
     this.#diskTrouble.add(id);
-    if (loss !== undefined) this.#losses.set(id, loss);
+    if (loss !== undefined) this.#lossRules.set(id, loss);
   }
 
   /** Permanently shuts down a node that is no longer a member. */
   retire(id: NodeId): void {
-    this.#gone.add(id);
+    this.#retired.add(id);
     this.#world.crash(id, 'process');
     this.#checks.forget(id);
     this.#budget.restored(id);
@@ -102,8 +102,8 @@ export class Keeper {
 
   /** Supervises the nodes until `close` is called. */
   start(): void {
-    this.#world.ports.timers.every(LOOK_MS, () => {
-      if (!this.#closed) this.#look();
+    this.#world.ports.timers.every(POLL_MS, () => {
+      if (!this.#closed) this.#poll();
     });
   }
 
@@ -111,11 +111,11 @@ export class Keeper {
     this.#closed = true;
   }
 
-  #look(): void {
+  #poll(): void {
     for (const node of [...this.#world.nodes.values()]) {
       const { id, state } = node;
-      if (this.#gone.has(id) || this.#opening.has(id)) continue;
-      if (state === 'failed') this.#buryFailed(node);
+      if (this.#retired.has(id) || this.#opening.has(id)) continue;
+      if (state === 'failed') this.#handleFailure(node);
       else if (state === 'removed') this.retire(id);
       else if (state === 'down' && !this.#holds.has(id) && this.#mayStart(id)) this.#open(node);
       else if (state === 'up' && this.#budget.isDamaged(id)) this.#scrub(node);
@@ -123,39 +123,39 @@ export class Keeper {
   }
 
   #mayStart(id: NodeId): boolean {
-    return this.#world.nowMs >= (this.#notBefore.get(id) ?? 0);
+    return this.#world.nowMs >= (this.#restartAtMs.get(id) ?? 0);
   }
 
   /**
    * Schedules the restart or replacement of a failed node. Reports a violation if no fault explains the
    * failure.
    */
-  #buryFailed(node: SimNode): void {
+  #handleFailure(node: SimNode): void {
     const { id, endedBy } = node;
     if (!this.#isExplained(id, endedBy)) {
       this.#checks.report(
         'a node ends without a cause',
         id,
-        `node ${id} ended by itself, and no fault explains it: ${told(endedBy)}`,
+        `node ${id} ended by itself, and no fault explains it: ${describeError(endedBy)}`,
         { code: codeOf(endedBy) },
       );
     }
-    this.#world.crash(id, this.#losses.get(id) ?? 'process');
-    this.#losses.delete(id);
-    if (codeOf(endedBy) === 'MEMBER_STATE_LOST' && this.#refusedOnce.has(id)) {
-      this.#lose(id, endedBy);
+    this.#world.crash(id, this.#lossRules.get(id) ?? 'process');
+    this.#lossRules.delete(id);
+    if (codeOf(endedBy) === 'MEMBER_STATE_LOST' && this.#reportedStateLoss.has(id)) {
+      this.#abandonAndReplace(id, endedBy);
       return;
     }
-    if (codeOf(endedBy) === 'MEMBER_STATE_LOST') this.#refusedOnce.add(id);
+    if (codeOf(endedBy) === 'MEMBER_STATE_LOST') this.#reportedStateLoss.add(id);
     const [from, to] = RESTART_MS;
     const pauseMs = from + this.#world.ports.random.next() * (to - from);
-    this.#notBefore.set(id, this.#world.nowMs + pauseMs);
+    this.#restartAtMs.set(id, this.#world.nowMs + pauseMs);
   }
 
   #isExplained(id: NodeId, error: unknown): boolean {
     switch (codeOf(error)) {
       case 'NO_SPACE':
-        return this.#noRoomToStart.has(id) || this.#diskTrouble.has(id) || this.#budget.isDamaged(id);
+        return this.#noSpaceAtStart.has(id) || this.#diskTrouble.has(id) || this.#budget.isDamaged(id);
       case 'STORAGE_FAILED':
         return this.#diskTrouble.has(id) || this.#budget.isDamaged(id);
       case 'CORRUPT':
@@ -177,7 +177,7 @@ export class Keeper {
     const wasDamaged = this.#budget.isDamaged(id);
     const wasForgotten = this.#budget.isForgotten(id);
     const upTo = this.#budget.count;
-    const damages = await damagesOn(node.disk.memory, node.path);
+    const damages = await findDamage(node.disk.memory, node.path);
     this.#opening.delete(id);
     if (damages.length > 0 && !wasDamaged) {
       this.#checks.report(
@@ -191,27 +191,28 @@ export class Keeper {
     if (damages.length === 0 && wasDamaged && !wasForgotten) this.#budget.restored(id, upTo);
     try {
       await this.#world.startNode(id);
-      this.#noRoomToStart.delete(id);
+      this.#noSpaceAtStart.delete(id);
     } catch (error) {
-      if (codeOf(error) === 'NO_SPACE' && node.disk.memory.freeBytes() < STARTS_WITH_BYTES)
-        this.#noRoomToStart.add(id);
+      if (codeOf(error) === 'NO_SPACE' && node.disk.memory.freeBytes() < MIN_FREE_BYTES_TO_START)
+        this.#noSpaceAtStart.add(id);
       // For other errors, the next poll finds the node in the `failed` state and handles it.
-      if (codeOf(error) === 'CORRUPT' && (damages.length > 0 || wasForgotten)) this.#lose(id, error);
+      if (codeOf(error) === 'CORRUPT' && (damages.length > 0 || wasForgotten))
+        this.#abandonAndReplace(id, error);
       return;
     }
-    const inLog = damages.filter(({ file }) => file.includes('/log/'));
-    if (inLog.length > 0) {
+    const logDamages = damages.filter(({ file }) => file.includes('/log/'));
+    if (logDamages.length > 0) {
       this.#checks.report(
         'damage is not noticed',
         id,
-        `node ${id} starts with a damaged log: ${describeDamages(inLog)}`,
-        { damages: inLog },
+        `node ${id} starts with a damaged log: ${describeDamages(logDamages)}`,
+        { damages: logDamages },
       );
     }
   }
 
   /** Called when a node starts on a damaged disk. Checks that it did not overlook a truncated log. */
-  #opened(id: NodeId, lost: string | undefined): void {
+  #onDamagedStart(id: NodeId, lost: string | undefined): void {
     if (this.#budget.damaged.get(id) !== 'shortened') return;
     // The truncation removed nothing that the node was required to keep.
     if (lost === undefined) this.#budget.restored(id);
@@ -226,12 +227,12 @@ export class Keeper {
     const { id } = node;
     if (this.#budget.isForgotten(id)) return;
     const { nowMs } = this.#world;
-    if (nowMs < (this.#scrubbed.get(id) ?? 0) + SCRUB_MS || node.isPaused) return;
-    this.#scrubbed.set(id, nowMs);
+    if (nowMs < (this.#lastScrubMs.get(id) ?? 0) + SCRUB_MS || node.isPaused) return;
+    this.#lastScrubMs.set(id, nowMs);
     if (node.node?.service.status().health === 'CORRUPT') return;
     const { lives } = node;
     const upTo = this.#budget.count;
-    damagesOn(node.disk.memory, node.path)
+    findDamage(node.disk.memory, node.path)
       .then((damages) => {
         // A running node may have incomplete writes at the ends of files, which do not count as damage.
         if (damages.length === 0 && node.lives === lives) this.#budget.restored(id, upTo);
@@ -240,10 +241,18 @@ export class Keeper {
   }
 
   /** Gives up on a node whose disk is lost and starts replacing it. */
-  #lose(id: NodeId, error: unknown): void {
-    this.#world.trace.add('note', `node-${id}`, 'lost', 0, undefined, 0, `refuses to start: ${told(error)}`);
+  #abandonAndReplace(id: NodeId, error: unknown): void {
+    this.#world.trace.add(
+      'note',
+      `node-${id}`,
+      'lost',
+      0,
+      undefined,
+      0,
+      `refuses to start: ${describeError(error)}`,
+    );
     this.#budget.refused(id);
-    this.#gone.add(id);
+    this.#retired.add(id);
     this.#world.crash(id, 'process');
     this.#replacing++;
     this.#replace(id)
@@ -254,13 +263,13 @@ export class Keeper {
   }
 
   async #replace(id: NodeId): Promise<void> {
-    await this.#persist(async () => {
+    await this.#retry(async () => {
       if (this.#isMember(id)) await this.#world.removeMember(id);
     });
     this.retire(id);
     // Ids are never reused, so an attempt with an unknown outcome may leave a member that never starts. It
     // has no vote.
-    await this.#persist(() => this.#within(this.#world.addMember(), 5_000));
+    await this.#retry(() => this.#withTimeout(this.#world.addMember(), 5_000));
   }
 
   #isMember(id: NodeId): boolean {
@@ -270,7 +279,7 @@ export class Keeper {
   }
 
   /** Retries a membership change a bounded number of times, as an operator would. */
-  async #persist(change: () => Promise<unknown>): Promise<void> {
+  async #retry(change: () => Promise<unknown>): Promise<void> {
     for (let attempt = 0; attempt < CHANGE_TRIES; attempt++) {
       try {
         await change();
@@ -283,7 +292,7 @@ export class Keeper {
   }
 
   /** Adds a timeout, because a node's startup never settles if its machine crashes meanwhile. */
-  async #within<T>(work: Promise<T>, withinMs: number): Promise<T | undefined> {
+  async #withTimeout<T>(work: Promise<T>, withinMs: number): Promise<T | undefined> {
     return Promise.race([work, this.#world.sleep(withinMs).then(() => undefined)]);
   }
 }
@@ -292,7 +301,7 @@ function codeOf(error: unknown): string | undefined {
   return error instanceof KvError ? error.code : undefined;
 }
 
-function told(error: unknown): string {
+function describeError(error: unknown): string {
   if (error instanceof KvError) return `${error.code} ${error.message}`;
   return isError(error) ? `${error.name}: ${error.message}` : String(error);
 }

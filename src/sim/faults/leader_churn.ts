@@ -15,19 +15,19 @@ export function beginLeaderChurn(
   links: LinkEffects,
   step: Extract<FaultStep, { kind: 'leaderChurn' }>,
 ): () => void {
-  let cutOff: NodeId | undefined;
+  let isolated: NodeId | undefined;
   let ended = false;
-  const turn = (): void => {
+  const toggleIsolation = (): void => {
     if (ended) return;
-    const leader = cutOff === undefined ? world.leader() : undefined;
-    cutOff = leader?.id;
+    const leader = isolated === undefined ? world.leader() : undefined;
+    isolated = leader?.id;
     if (leader !== undefined)
       world.trace.add('fault', leader.lane, 'cut off', step.id, undefined, 0, 'the leader is cut off');
     links.refresh();
-    world.ports.timers.after(leader === undefined ? step.gapMs : step.cutMs, turn);
+    world.ports.timers.after(leader === undefined ? step.gapMs : step.cutMs, toggleIsolation);
   };
-  links.begin(step.id, (from, to) => (from === cutOff || to === cutOff ? { blocked: true } : undefined));
-  turn();
+  links.begin(step.id, (from, to) => (from === isolated || to === isolated ? { blocked: true } : undefined));
+  toggleIsolation();
   return () => {
     ended = true;
     links.end(step.id);

@@ -69,7 +69,7 @@ export class LinkEffects {
   readonly #options: LinkEffectsOptions;
   readonly #effects = new Map<number, LinkEffect>();
   /** The serialized fault currently applied to each unhealthy link. */
-  readonly #set = new Map<string, string>();
+  readonly #appliedFaults = new Map<string, string>();
 
   constructor(options: LinkEffectsOptions) {
     this.#options = options;
@@ -97,22 +97,22 @@ export class LinkEffects {
   }
 
   #refreshLink(from: NodeId, to: NodeId): void {
-    let sum: LinkFault = HEALTHY;
+    let combined: LinkFault = HEALTHY;
     for (const effect of this.#effects.values()) {
       const fault = effect(from, to);
-      if (fault !== undefined) sum = sum === HEALTHY ? fault : added(sum, fault);
+      if (fault !== undefined) combined = combined === HEALTHY ? fault : combineFaults(combined, fault);
     }
     const link = `${from}>${to}`;
-    const text = sum === HEALTHY ? '' : JSON.stringify(sum);
-    if ((this.#set.get(link) ?? '') === text) return;
-    if (sum === HEALTHY) this.#set.delete(link);
-    else this.#set.set(link, text);
-    this.#options.setLink(from, to, sum);
+    const text = combined === HEALTHY ? '' : JSON.stringify(combined);
+    if ((this.#appliedFaults.get(link) ?? '') === text) return;
+    if (combined === HEALTHY) this.#appliedFaults.delete(link);
+    else this.#appliedFaults.set(link, text);
+    this.#options.setLink(from, to, combined);
   }
 }
 
 /** Combines two faults: the link is blocked if either blocks it, and the higher rate or delay wins. */
-export function added(a: LinkFault, b: LinkFault): LinkFault {
+export function combineFaults(a: LinkFault, b: LinkFault): LinkFault {
   return {
     blocked: a.blocked === true || b.blocked === true,
     held: a.held === true || b.held === true,

@@ -9,7 +9,7 @@
  * A stalled cluster fails the run just as data loss does. Examples are a leader that cannot be deposed, two
  * nodes waiting to repair from each other, or a client waiting forever for a response.
  */
-import { isDamage, KvError } from '../../errors.ts';
+import { isCorruptionError, KvError } from '../../errors.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { Checks } from '../invariants/checks.ts';
@@ -29,8 +29,8 @@ const RECOVER_MS = 60_000;
  * The time allowed for a fully healed cluster to converge, including successive member replacements and full
  * state transfers.
  */
-const AGREE_MS = 180_000;
-const LOOK_MS = 20;
+const CONVERGE_MS = 180_000;
+const POLL_MS = 20;
 
 export interface LivenessOptions {
   readonly world: World;
@@ -54,18 +54,18 @@ export async function checkLiveness(options: LivenessOptions): Promise<void> {
   const { world, faults, checks, majorityFirst } = options;
   faults.endAll();
   for (const node of world.nodes.values()) if (node.isPaused) world.resume(node.id);
-  const kept = majorityFirst ? await keepMajority(options) : undefined;
-  await work(
+  const isolation = majorityFirst ? await isolateMinority(options) : undefined;
+  await checkProgress(
     options,
-    kept === undefined ? 'all is healed' : `a majority is healed (nodes ${kept.others} stay away)`,
+    isolation === undefined ? 'all is healed' : `a majority is healed (nodes ${isolation.others} stay away)`,
   );
-  kept?.end();
+  isolation?.end();
   if (checks.violations.length > 0) return;
-  await agree(options);
+  await checkConvergence(options);
 }
 
 /** Returns the voters according to the node with the highest commit index. */
-function votersNow(world: World): readonly NodeId[] {
+function currentVoters(world: World): readonly NodeId[] {
   let newest = -1;
   let voters: readonly NodeId[] = [];
   for (const { node } of world.nodes.values()) {
@@ -80,32 +80,34 @@ function votersNow(world: World): readonly NodeId[] {
 }
 
 /** Makes the largest tolerable minority of voters unavailable. Returns undefined if none can be spared. */
-async function keepMajority(options: LivenessOptions): Promise<{ others: string; end(): void } | undefined> {
+async function isolateMinority(
+  options: LivenessOptions,
+): Promise<{ others: string; end(): void } | undefined> {
   const { world, keeper, budget, random } = options;
   if (budget.damaged.size > 0 || keeper.replacing) return undefined;
-  await settle(world, () => votersNow(world).length > 0);
-  const voters = votersNow(world);
-  const spare = Math.floor((voters.length - 1) / 2);
-  if (spare === 0) return undefined;
-  const away = [...voters].sort((a, b) => a - b);
+  await waitUntil(world, () => currentVoters(world).length > 0);
+  const voters = currentVoters(world);
+  const tolerated = Math.floor((voters.length - 1) / 2);
+  if (tolerated === 0) return undefined;
+  const minority = [...voters].sort((a, b) => a - b);
   // Half the time, force the leader into the minority, since losing it is the hardest case.
   const leader = random.chance(0.5) ? world.leader()?.id : undefined;
-  while (away.length > spare) {
-    const at = random.int(0, away.length - 1);
-    if (away[at] !== leader) away.splice(at, 1);
+  while (minority.length > tolerated) {
+    const at = random.int(0, minority.length - 1);
+    if (minority[at] !== leader) minority.splice(at, 1);
   }
-  const others = [...world.nodes.keys()].filter((id) => !away.includes(id));
+  const others = [...world.nodes.keys()].filter((id) => !minority.includes(id));
   const undos: (() => void)[] = [];
-  for (const id of away) undos.push(keepAway(options, world.node(id), others));
+  for (const id of minority) undos.push(isolateNode(options, world.node(id), others));
   return {
-    others: away.join(', '),
+    others: minority.join(', '),
     end: () => {
       for (const undo of undos) undo();
     },
   };
 }
 
-function keepAway(
+function isolateNode(
   { world, keeper, random }: LivenessOptions,
   node: SimNode,
   others: readonly NodeId[],
@@ -127,10 +129,10 @@ function keepAway(
     case 3: {
       // Partial partition: the one peer that still reaches the node must not keep the others from forming a
       // quorum.
-      const friend = random.pick(others);
+      const reachablePeer = random.pick(others);
       world.partition(
         [id],
-        others.filter((other) => other !== friend),
+        others.filter((other) => other !== reachablePeer),
       );
       return () => world.heal();
     }
@@ -141,11 +143,14 @@ function keepAway(
 }
 
 /** Checks that pending operations complete and a new write and read succeed. */
-async function work({ world, checks, pending, probe }: LivenessOptions, state: string): Promise<void> {
+async function checkProgress(
+  { world, checks, pending, probe }: LivenessOptions,
+  state: string,
+): Promise<void> {
   const beganMs = world.nowMs;
   let probed = false;
   let failure: unknown;
-  void attempt(world, probe, beganMs + RECOVER_MS).then(
+  void retryProbe(world, probe, beganMs + RECOVER_MS).then(
     () => {
       probed = true;
     },
@@ -153,27 +158,31 @@ async function work({ world, checks, pending, probe }: LivenessOptions, state: s
       failure = error;
     },
   );
-  const done = await settle(
+  const done = await waitUntil(
     world,
     () => (probed && pending().length === 0) || failure !== undefined,
     RECOVER_MS,
   );
   if (done && failure === undefined) return;
-  const waits = pending();
+  const pendingOperations = pending();
   const what = [
     ...(probed
       ? []
-      : [`a new write and read do not succeed (${failure === undefined ? 'no answer' : told(failure)})`]),
-    ...(waits.length > 0
-      ? [`${waits.length} operations wait for an answer: ${waits.slice(0, 3).join(', ')}`]
+      : [
+          `a new write and read do not succeed (${failure === undefined ? 'no answer' : describeError(failure)})`,
+        ]),
+    ...(pendingOperations.length > 0
+      ? [
+          `${pendingOperations.length} operations wait for an answer: ${pendingOperations.slice(0, 3).join(', ')}`,
+        ]
       : []),
   ].join('; ');
   const message = `${Math.round(world.nowMs - beganMs)} ms after ${state}: ${what}. ${statusOf(world)}`;
-  checks.report('liveness', undefined, message, { state, pending: waits.length });
+  checks.report('liveness', undefined, message, { state, pending: pendingOperations.length });
 }
 
 /** Retries the probe, as an application would, until it succeeds or the deadline passes. */
-async function attempt(world: World, probe: () => Promise<void>, deadlineMs: number): Promise<void> {
+async function retryProbe(world: World, probe: () => Promise<void>, deadlineMs: number): Promise<void> {
   for (;;) {
     try {
       return await probe();
@@ -185,26 +194,26 @@ async function attempt(world: World, probe: () => Promise<void>, deadlineMs: num
 }
 
 /** Checks that all members reach the same applied index and hold the same state. */
-async function agree(options: LivenessOptions): Promise<void> {
+async function checkConvergence(options: LivenessOptions): Promise<void> {
   const { world, checks } = options;
   const beganMs = world.nowMs;
-  const deadlineMs = beganMs + AGREE_MS;
+  const deadlineMs = beganMs + CONVERGE_MS;
   while (world.nowMs < deadlineMs) {
-    const members = await settledMembers(options, deadlineMs - world.nowMs);
+    const members = await convergedMembers(options, deadlineMs - world.nowMs);
     if (members === undefined) break;
     const { id } = members[0]!;
     const first = partsOf(members[0]!);
     const { revision } = first.storage.stateMachine;
     const nodes = members.map((member) => ({ id: member.id, engine: partsOf(member).storage.engine }));
     try {
-      await Promise.race([compareStates(nodes, revision, checks.report), world.sleep(AGREE_MS)]);
+      await Promise.race([compareStates(nodes, revision, checks.report), world.sleep(CONVERGE_MS)]);
       for (const member of members) {
         const { stateMachine, engine } = partsOf(member).storage;
         if (stateMachine.quotas.active) await recountQuotas(member.id, stateMachine, engine, checks.report);
       }
     } catch (error) {
       // The scan hit latent corruption, which triggers a repair. Wait for it and retry.
-      if (!isDamage(error)) throw error;
+      if (!isCorruptionError(error)) throw error;
       await world.sleep(1_000);
       continue;
     }
@@ -242,12 +251,12 @@ function checkCommitted({ world, checks }: LivenessOptions, id: NodeId): void {
  * Waits until all members are running, healthy and at the same applied index, and returns them. Returns
  * undefined on a timeout or violation.
  */
-async function settledMembers(
+async function convergedMembers(
   { world, keeper, checks, budget }: LivenessOptions,
   withinMs: number,
 ): Promise<SimNode[] | undefined> {
   let members: SimNode[] = [];
-  const settled = await settle(
+  const settled = await waitUntil(
     world,
     () => {
       if (keeper.replacing || budget.forgotten.length > 0) return false;
@@ -283,11 +292,11 @@ function partsOf(node: SimNode): NonNullable<SimNode['node']>['parts'] {
   return node.node.parts;
 }
 
-async function settle(world: World, test: () => boolean, withinMs = RECOVER_MS): Promise<boolean> {
+async function waitUntil(world: World, test: () => boolean, withinMs = RECOVER_MS): Promise<boolean> {
   const deadlineMs = world.nowMs + withinMs;
   while (!test()) {
     if (world.nowMs >= deadlineMs) return false;
-    await world.sleep(LOOK_MS);
+    await world.sleep(POLL_MS);
   }
   return true;
 }
@@ -303,6 +312,6 @@ function statusOf(world: World): string {
   return lines.join('; ');
 }
 
-function told(error: unknown): string {
+function describeError(error: unknown): string {
   return error instanceof KvError ? `${error.code} ${error.message}` : String(error);
 }

@@ -10,10 +10,10 @@ import type { Random } from '../../ports.ts';
 
 const KIB = 1024;
 
-type Values = readonly [string, readonly number[]];
+type SettingChoices = readonly [string, readonly number[]];
 
 /** Candidate values. When a section is chosen, each of its settings is included with probability 0.5. */
-const LIMITS: readonly Values[] = [
+const LIMITS: readonly SettingChoices[] = [
   ['maxKeyBytes', [64, 1 * KIB]],
   ['maxValueBytes', [256, 4 * KIB, 32 * KIB]],
   ['maxTxnOperations', [3, 10]],
@@ -25,7 +25,7 @@ const LIMITS: readonly Values[] = [
   ['maxLeaseKeys', [1, 3]],
   ['minLeaseTtlMs', [50, 800]],
 ];
-const STORAGE: readonly Values[] = [
+const STORAGE: readonly SettingChoices[] = [
   ['segmentSizeBytes', [64 * KIB, 256 * KIB]],
   ['preallocateBytes', [4 * KIB, 64 * KIB]],
   ['blockSizeBytes', [1 * KIB, 4 * KIB]],
@@ -33,26 +33,26 @@ const STORAGE: readonly Values[] = [
   ['logRetainBytes', [0, 1024 * KIB]],
   ['maxFrozenMemtables', [1, 4]],
 ];
-const RAFT: readonly Values[] = [
+const RAFT: readonly SettingChoices[] = [
   ['tickMs', [15, 30]],
   ['electionTicks', [9, 16]],
   ['maxAppendBytes', [4 * KIB, 1024 * KIB]],
   ['maxInflightBytes', [64 * KIB]],
   ['snapshotChunkBytes', [4 * KIB]],
 ];
-const NODE: readonly Values[] = [['historyRevisions', [0, 20, 200]]];
+const NODE: readonly SettingChoices[] = [['historyRevisions', [0, 20, 200]]];
 
 export function drawSettings(random: Random): ConfigInput {
-  const dice = random.next();
+  const roll = random.next();
   return {
     // Favour limits, because they are the settings that could make replicas diverge.
-    ...(dice < 0.7 ? { limits: draw(LIMITS, random) } : {}),
-    ...(dice > 0.5 ? { storage: draw(STORAGE, random) } : {}),
-    ...(dice > 0.7 ? { raft: draw(RAFT, random), node: draw(NODE, random) } : {}),
+    ...(roll < 0.7 ? { limits: draw(LIMITS, random) } : {}),
+    ...(roll > 0.5 ? { storage: draw(STORAGE, random) } : {}),
+    ...(roll > 0.7 ? { raft: draw(RAFT, random), node: draw(NODE, random) } : {}),
   };
 }
 
-function draw(settings: readonly Values[], random: Random): Record<string, number> {
+function draw(settings: readonly SettingChoices[], random: Random): Record<string, number> {
   const drawn: Record<string, number> = {};
   for (const [name, values] of settings) {
     const value = values[Math.floor(random.next() * values.length)]!;

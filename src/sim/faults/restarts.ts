@@ -12,7 +12,7 @@ import type { SimNode } from '../machines/sim_node.ts';
 import type { World } from '../world.ts';
 import type { DamageBudget } from './damage_budget.ts';
 import { type DamageStep, damageDisk } from './disk_damage.ts';
-import { copyDirectory, emptyDirectory, epochsOn, shortenLog } from './disk_loss.ts';
+import { copyDirectory, emptyDirectory, readEpochs, shortenLog } from './disk_loss.ts';
 import { describeStep, type FaultStep } from './fault_plan.ts';
 import type { Keeper } from './keeper.ts';
 
@@ -40,21 +40,21 @@ export class Restarts {
     switch (step.kind) {
       case 'stop':
         if (!canStop(node)) return `${node.lane} does not run`;
-        this.#told(step, node);
+        this.#traceStep(step, node);
         await this.#stop(step, node);
         break;
       case 'newSettings':
         if (node.isUp && !canStop(node)) return `${node.lane} cannot be stopped`;
-        this.#told(step, node);
+        this.#traceStep(step, node);
         await this.#stop(step, node);
         this.#world.changeSettings(node.id, step.settings);
         break;
       case 'lostLogEnd':
         return this.#loseLogEnd(step, node);
       case 'emptyDisk':
-        return this.#empty(step, node);
+        return this.#wipeDisk(step, node);
       case 'oldCopy':
-        return this.#goBack(step, node);
+        return this.#rollBackDisk(step, node);
       default:
         return this.#damage(step, node);
     }
@@ -73,7 +73,7 @@ export class Restarts {
     this.#budget.damage(id);
     this.#takeDown(node);
     const what = await damageDisk(node.disk.memory, node.path, step);
-    this.#told(step, node, what ?? 'nothing to damage');
+    this.#traceStep(step, node, what ?? 'nothing to damage');
     return () => this.#keeper.release(id);
   }
 
@@ -87,7 +87,7 @@ export class Restarts {
     node.disk.memory.disarm();
   }
 
-  async #empty(step: Extract<FaultStep, { kind: 'emptyDisk' }>, node: SimNode): Promise<Outcome> {
+  async #wipeDisk(step: Extract<FaultStep, { kind: 'emptyDisk' }>, node: SimNode): Promise<Outcome> {
     const { id, lane, path } = node;
     if (!this.#world.isFounder(id)) return `${lane} is no founder: its command would join anew`;
     const refusal = this.refusal(id);
@@ -95,7 +95,7 @@ export class Restarts {
     this.#budget.damage(id, 'forgotten');
     this.#takeDown(node);
     await emptyDirectory(node.disk.memory, path);
-    this.#told(step, node);
+    this.#traceStep(step, node);
     return () => this.#keeper.release(id);
   }
 
@@ -104,18 +104,18 @@ export class Restarts {
    * happens only if every other voter knows of that new epoch. Otherwise peers could not detect that the copy
    * is stale (epoch_record.ts).
    */
-  async #goBack(step: Extract<FaultStep, { kind: 'oldCopy' }>, node: SimNode): Promise<Outcome> {
+  async #rollBackDisk(step: Extract<FaultStep, { kind: 'oldCopy' }>, node: SimNode): Promise<Outcome> {
     const { id, path } = node;
     const { memory } = node.disk;
     const copy = memory.fork({ instant: true });
-    const before = await epochsOn(copy, path);
+    const before = await readEpochs(copy, path);
     if (before === undefined) return 'there is nothing to copy';
-    const early = this.refusal(id);
-    if (early !== undefined) return early;
+    const earlyRefusal = this.refusal(id);
+    if (earlyRefusal !== undefined) return earlyRefusal;
     this.#world.crash(id, 'process');
     await this.#world.sleep(step.ageMs);
     if (this.ended || this.#keeper.isGone(id)) return `${node.lane} is gone, or all faults are over`;
-    const unaware = await this.#unawareOf(id, before.own.number);
+    const unaware = await this.#votersUnawareOf(id, before.own.number);
     if (unaware.length > 0) return `node ${unaware.join(', ')} would take the copy for the newest state`;
     const refusal = this.refusal(id);
     if (refusal !== undefined) return refusal;
@@ -123,17 +123,17 @@ export class Restarts {
     this.#takeDown(node);
     await emptyDirectory(memory, path);
     await copyDirectory(copy, memory, path);
-    this.#told(step, node);
+    this.#traceStep(step, node);
     return () => this.#keeper.release(id);
   }
 
   /** Returns the voters that know of no epoch of node `id` later than `epoch`. */
-  async #unawareOf(id: NodeId, epoch: number): Promise<NodeId[]> {
+  async #votersUnawareOf(id: NodeId, epoch: number): Promise<NodeId[]> {
     const unaware: NodeId[] = [];
     for (const voter of new Set(this.#quorums().flat())) {
       const other = this.#world.nodes.get(voter);
       if (voter === id || other === undefined) continue;
-      const epochs = await epochsOn(other.disk.memory, other.path);
+      const epochs = await readEpochs(other.disk.memory, other.path);
       const known = epochs?.peers.find((peer) => peer.id === id);
       if (known === undefined || known.number <= epoch) unaware.push(voter);
     }
@@ -147,12 +147,12 @@ export class Restarts {
     if (refusal !== undefined) return refusal;
     // Charge the budget before awaiting the stop, because another node may be stopping concurrently.
     const wasDamaged = this.#budget.isDamaged(id);
-    const expected = this.#budget.damage(id, 'shortened');
+    const damageNumber = this.#budget.damage(id, 'shortened');
     if ((await this.#stop(step, node)) && !this.ended) {
       node.disk.memory.disarm();
       const what = await shortenLog(node.disk.memory, node.path, step);
-      this.#told(step, node, what ?? 'nothing to lose');
-    } else if (!wasDamaged) this.#budget.restored(id, expected);
+      this.#traceStep(step, node, what ?? 'nothing to lose');
+    } else if (!wasDamaged) this.#budget.restored(id, damageNumber);
     return () => this.#keeper.release(id);
   }
 
@@ -174,12 +174,12 @@ export class Restarts {
     };
     // The stop never settles if the node crashes meanwhile. A node that has not stopped in time is killed.
     await Promise.race([stop(), this.#world.sleep(step.durationMs)]);
-    const inGoodOrder = stopped && node.state === 'down';
+    const stoppedCleanly = stopped && node.state === 'down';
     if (node.lives === lives) this.#world.crash(id, 'process');
-    return inGoodOrder;
+    return stoppedCleanly;
   }
 
-  #told(step: FaultStep, { lane }: SimNode, what?: string): void {
+  #traceStep(step: FaultStep, { lane }: SimNode, what?: string): void {
     const text = what === undefined ? describeStep(step) : `${step.kind}: ${what}`;
     this.#world.trace.add('fault', lane, step.kind, step.id, undefined, 0, text);
   }

@@ -9,14 +9,14 @@
 import type { NodeId } from '../../raft/types.ts';
 import type { Report } from './violation.ts';
 
-export interface Figures {
+export interface StateCounters {
   readonly revision: number;
   readonly compactRevision: number;
   readonly timeMs: number;
   readonly sessions: number;
 }
 
-interface Seen extends Figures {
+interface Observation extends StateCounters {
   readonly by: NodeId;
   /** The checksum of the state machine's metadata, or undefined if it has not been computed. */
   sum: number | undefined;
@@ -26,32 +26,32 @@ interface Seen extends Figures {
  * Observations this far below the newest index are discarded. A node that lags further is compared again once
  * it catches up.
  */
-const KEPT = 20_000;
+const RETAINED_INDEXES = 20_000;
 
 export class AppliedState {
   readonly #report: Report;
-  readonly #seen = new Map<number, Seen>();
+  readonly #seen = new Map<number, Observation>();
   #newest = 0;
 
   constructor(report: Report) {
     this.#report = report;
   }
 
-  at(id: NodeId, index: number, figures: Figures): void {
+  at(id: NodeId, index: number, counters: StateCounters): void {
     const seen = this.#seen.get(index);
     if (seen === undefined) {
-      this.#seen.set(index, { ...figures, by: id, sum: undefined });
+      this.#seen.set(index, { ...counters, by: id, sum: undefined });
       if (index > this.#newest) this.#newest = index;
-      if (this.#seen.size > 2 * KEPT) this.#forget();
+      if (this.#seen.size > 2 * RETAINED_INDEXES) this.#prune();
       return;
     }
     for (const name of ['revision', 'compactRevision', 'timeMs', 'sessions'] as const) {
-      if (figures[name] === seen[name]) continue;
+      if (counters[name] === seen[name]) continue;
       this.#report(
         'equal state at an equal index',
         id,
-        `at applied index ${index}, ${name} is ${figures[name]} on node ${id} and was ${seen[name]} on node ${seen.by}`,
-        { index, figure: name, values: [seen[name], figures[name]], nodes: [seen.by, id] },
+        `at applied index ${index}, ${name} is ${counters[name]} on node ${id} and was ${seen[name]} on node ${seen.by}`,
+        { index, figure: name, values: [seen[name], counters[name]], nodes: [seen.by, id] },
       );
       return;
     }
@@ -75,7 +75,8 @@ export class AppliedState {
     }
   }
 
-  #forget(): void {
-    for (const index of this.#seen.keys()) if (index < this.#newest - KEPT) this.#seen.delete(index);
+  #prune(): void {
+    for (const index of this.#seen.keys())
+      if (index < this.#newest - RETAINED_INDEXES) this.#seen.delete(index);
   }
 }

@@ -15,9 +15,9 @@ import type { World } from '../world.ts';
 import { AppliedState } from './applied_state.ts';
 import { CommittedLog } from './committed_log.ts';
 import { Elections } from './elections.ts';
-import { type Held, NodeMonitor, type SharedChecks } from './node_monitor.ts';
-import { promiseOf } from './raft_frames.ts';
-import { promiseEntries } from './raft_rules.ts';
+import { type DurableProgress, NodeMonitor, type SharedChecks } from './node_monitor.ts';
+import { parseFrameClaim } from './raft_frames.ts';
+import { recordAcknowledgement } from './raft_rules.ts';
 import type { Report, Violation } from './violation.ts';
 
 /** The error that fails a run when an invariant is violated. */
@@ -40,9 +40,9 @@ export class Checks implements SharedChecks {
   readonly violations: Violation[] = [];
   readonly #world: World;
   /** Returns true if injected damage may have cost the node durable data. */
-  readonly #mayLack: (id: NodeId) => boolean;
+  readonly #mayHaveLostData: (id: NodeId) => boolean;
   readonly #monitors = new Map<NodeId, { readonly of: SimNode['node']; readonly monitor: NodeMonitor }>();
-  readonly #held = new Map<NodeId, Held>();
+  readonly #durableProgress = new Map<NodeId, DurableProgress>();
   /** Called synchronously when a node sends a vote ('vote') or acknowledges entries ('holds'). */
   onPromise: ((from: NodeId, type: 'vote' | 'holds') => void) | undefined;
   /** Called when a node starts on a damaged disk. `lost` describes the missing state, if any. */
@@ -51,11 +51,11 @@ export class Checks implements SharedChecks {
    * Nodes that started without a term, vote or entries that they had acknowledged, with a description of the
    * loss.
    */
-  readonly #lost = new Map<NodeId, string>();
+  readonly #lostState = new Map<NodeId, string>();
 
-  constructor(world: World, mayLack: (id: NodeId) => boolean) {
+  constructor(world: World, mayHaveLostData: (id: NodeId) => boolean) {
     this.#world = world;
-    this.#mayLack = mayLack;
+    this.#mayHaveLostData = mayHaveLostData;
     this.configs = world.configs;
     this.elections = new Elections(this.report);
     this.log = new CommittedLog(this.report);
@@ -63,7 +63,7 @@ export class Checks implements SharedChecks {
     world.scheduler.afterEvent = () => this.look();
     const heard = (to: NodeId, from: NodeId): void => this.monitor(to)?.contact.heard(from);
     world.network.observer = {
-      sent: (from, payload) => this.#sent(from, payload),
+      sent: (from, payload) => this.#onFrameSent(from, payload),
       delivered: (to, from, payload) => {
         if (payload[0] === FRAME_RAFT) heard(to, from);
       },
@@ -93,20 +93,20 @@ export class Checks implements SharedChecks {
     const { lastOwner } = this.#world.scheduler;
     for (const node of this.#world.nodes.values()) {
       if (node.process !== lastOwner || lastOwner === undefined) continue;
-      this.#lookAt(node);
+      this.#inspectNode(node);
       return;
     }
-    for (const node of this.#world.nodes.values()) this.#lookAt(node);
+    for (const node of this.#world.nodes.values()) this.#inspectNode(node);
   }
 
-  #lookAt(node: SimNode): void {
+  #inspectNode(node: SimNode): void {
     if (node.node === undefined) return;
     try {
       this.#monitorOf(node).look(this.#world.scheduler.nowMs);
     } catch (error) {
       // Tolerate log read errors: the node will hit the same error itself and must stop then.
       if (!(error instanceof KvError)) throw error;
-      if (error.code === 'CORRUPT' && !this.#mayLack(node.id))
+      if (error.code === 'CORRUPT' && !this.#mayHaveLostData(node.id))
         this.report('unprovoked damage', node.id, `the log of node ${node.id} is damaged: ${error.message}`);
     }
   }
@@ -121,16 +121,16 @@ export class Checks implements SharedChecks {
 
   /** Records which acknowledged state, if any, a node lacks after starting on a damaged disk. */
   opened(id: NodeId, lost: string | undefined): void {
-    if (lost === undefined) this.#lost.delete(id);
-    else this.#lost.set(id, lost);
+    if (lost === undefined) this.#lostState.delete(id);
+    else this.#lostState.set(id, lost);
     this.onOpened?.(id, lost);
   }
 
   /** Drops the tracking state of a removed member. Its id is never reused. */
   forget(id: NodeId): void {
-    this.#lost.delete(id);
+    this.#lostState.delete(id);
     this.elections.forget(id);
-    this.#held.delete(id);
+    this.#durableProgress.delete(id);
   }
 
   #monitorOf(node: SimNode): NodeMonitor {
@@ -143,29 +143,29 @@ export class Checks implements SharedChecks {
       node.node.parts,
       node.config,
       this,
-      this.#heldBy(id),
-      this.#mayLack(id),
+      this.#durableProgressOf(id),
+      this.#mayHaveLostData(id),
     );
     this.#monitors.set(id, { of: node.node, monitor });
     return monitor;
   }
 
-  #heldBy(id: NodeId): Held {
-    let held = this.#held.get(id);
-    if (held === undefined) {
-      held = { applied: 0, acknowledged: 0, acknowledgedTerm: 0, promisedIn: 0, promisedTo: 0 };
-      this.#held.set(id, held);
+  #durableProgressOf(id: NodeId): DurableProgress {
+    let progress = this.#durableProgress.get(id);
+    if (progress === undefined) {
+      progress = { applied: 0, acknowledged: 0, acknowledgedTerm: 0, promisedIn: 0, promisedTo: 0 };
+      this.#durableProgress.set(id, progress);
     }
-    return held;
+    return progress;
   }
 
-  #sent(from: NodeId, payload: Uint8Array): void {
-    const promise = promiseOf(payload);
-    if (promise === undefined) return;
-    const { type, term } = promise;
+  #onFrameSent(from: NodeId, payload: Uint8Array): void {
+    const claim = parseFrameClaim(payload);
+    if (claim === undefined) return;
+    const { type, term } = claim;
     if (type !== 'leads') this.onPromise?.(from, type);
     if (type === 'vote') {
-      const lost = this.#lost.get(from);
+      const lost = this.#lostState.get(from);
       if (lost !== undefined)
         this.report(
           'vote',
@@ -175,14 +175,14 @@ export class Checks implements SharedChecks {
             term,
           },
         );
-      this.elections.voted(from, promise.to, term);
+      this.elections.voted(from, claim.to, term);
     } else if (type === 'leads') this.elections.leads(from, term);
     else {
       this.elections.entered(from, term);
-      const held = this.#heldBy(from);
-      promiseEntries(held, term, promise.index);
-      held.acknowledged = promise.index;
-      held.acknowledgedTerm = this.monitor(from)?.parts.storage.log.term(promise.index) ?? 0;
+      const progress = this.#durableProgressOf(from);
+      recordAcknowledgement(progress, term, claim.index);
+      progress.acknowledged = claim.index;
+      progress.acknowledgedTerm = this.monitor(from)?.parts.storage.log.term(claim.index) ?? 0;
     }
   }
 }

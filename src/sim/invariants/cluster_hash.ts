@@ -14,12 +14,12 @@ const PAUSE_MS = 250;
  * REQUIRES: all faults are healed.
  */
 export async function compareHashes(world: World, report: Report): Promise<void> {
-  let told = 'nobody answered';
+  let lastProblem = 'nobody answered';
   for (let tries = 0; tries < TRIES; tries++) {
-    const answer = await hashes(world);
-    if (answer instanceof KvError) told = `${answer.code} ${answer.message}`;
+    const response = await fetchHashes(world);
+    if (response instanceof KvError) lastProblem = `${response.code} ${response.message}`;
     else {
-      const { revision, members, differing } = answer;
+      const { revision, members, differing } = response;
       if (differing.length > 0) {
         const list = members.map(({ id, hash }) => `node ${id}: ${hash?.hash ?? 'none'}`).join(', ');
         report('cluster hash', undefined, `members differ at revision ${revision}: ${list}`, {
@@ -31,14 +31,14 @@ export async function compareHashes(world: World, report: Report): Promise<void>
       // A learner whose add request lost its response has no machine.
       const silent = members.filter(({ id, hash }) => hash === undefined && world.nodes.has(id));
       if (silent.length === 0) return;
-      told = silent.map(({ id, problem }) => `node ${id}: ${problem}`).join(', ');
+      lastProblem = silent.map(({ id, problem }) => `node ${id}: ${problem}`).join(', ');
     }
     await world.sleep(PAUSE_MS);
   }
-  report('cluster hash', undefined, `no hash of every member in ${TRIES} tries: ${told}`);
+  report('cluster hash', undefined, `no hash of every member in ${TRIES} tries: ${lastProblem}`);
 }
 
-async function hashes(world: World): Promise<ClusterHash | KvError> {
+async function fetchHashes(world: World): Promise<ClusterHash | KvError> {
   try {
     return await world.admin().maintenance.hash({ timeoutMs: 5_000 });
   } catch (error) {

@@ -23,11 +23,11 @@ export class CommittedLog {
   readonly #report: Report;
   /** Parallel arrays that hold entry `index` at position `index - 1`. */
   readonly #terms: number[] = [];
-  readonly #sums: number[] = [];
+  readonly #checksums: number[] = [];
   readonly #kinds: number[] = [];
   /** The term in which each entry was first seen committed. */
-  readonly #knownInTerm: number[] = [];
-  readonly #knownBy: NodeId[] = [];
+  readonly #commitTerms: number[] = [];
+  readonly #firstSeenBy: NodeId[] = [];
 
   constructor(report: Report) {
     this.#report = report;
@@ -45,40 +45,45 @@ export class CommittedLog {
   /**
    * Records an entry that a node considers committed, and checks it against the reference.
    * REQUIRES: `index` is at most `lastIndex` + 1.
-   * @param sum The checksum of the entry's data.
+   * @param checksum The checksum of the entry's data.
    * @param nodeTerm The node's current term.
    */
-  decided(id: NodeId, index: number, term: number, kind: number, sum: number, nodeTerm: number): void {
+  decided(id: NodeId, index: number, term: number, kind: number, checksum: number, nodeTerm: number): void {
     const at = index - 1;
     const known = this.#terms[at];
     if (known === undefined) {
       this.#terms[at] = term;
-      this.#sums[at] = sum;
+      this.#checksums[at] = checksum;
       this.#kinds[at] = kind;
-      this.#knownInTerm[at] = nodeTerm;
-      this.#knownBy[at] = id;
+      this.#commitTerms[at] = nodeTerm;
+      this.#firstSeenBy[at] = id;
       return;
     }
-    if (known === term && this.#sums[at] === sum && this.#kinds[at] === kind) return;
+    if (known === term && this.#checksums[at] === checksum && this.#kinds[at] === kind) return;
     this.#report(
       'state-machine safety',
       id,
-      `node ${id} takes entry ${index} of term ${term} (checksum ${sum}) for decided, node ${this.#knownBy[at]} had the entry of term ${known} (checksum ${this.#sums[at]}) at this index`,
-      { index, terms: [known, term], sums: [this.#sums[at], sum], nodes: [this.#knownBy[at], id] },
+      `node ${id} takes entry ${index} of term ${term} (checksum ${checksum}) for decided, node ${this.#firstSeenBy[at]} had the entry of term ${known} (checksum ${this.#checksums[at]}) at this index`,
+      {
+        index,
+        terms: [known, term],
+        sums: [this.#checksums[at], checksum],
+        nodes: [this.#firstSeenBy[at], id],
+      },
     );
   }
 
   /** Checks leader completeness against the log of a newly elected leader. */
   leaderElected(id: NodeId, term: number, log: LogView): void {
     for (let index = log.firstIndex(); index <= this.#terms.length; index++) {
-      if (this.#knownInTerm[index - 1]! >= term) continue;
-      const own = log.term(index);
-      if (own === this.#terms[index - 1]) continue;
+      if (this.#commitTerms[index - 1]! >= term) continue;
+      const localTerm = log.term(index);
+      if (localTerm === this.#terms[index - 1]) continue;
       this.#report(
         'leader completeness',
         id,
-        `node ${id} leads in term ${term}, but ${own === undefined ? 'its log lacks entry' : `its log has an entry of term ${own} at index`} ${index}, which was decided in term ${this.#terms[index - 1]} (node ${this.#knownBy[index - 1]} knew)`,
-        { index, term, own, decided: this.#terms[index - 1] },
+        `node ${id} leads in term ${term}, but ${localTerm === undefined ? 'its log lacks entry' : `its log has an entry of term ${localTerm} at index`} ${index}, which was decided in term ${this.#terms[index - 1]} (node ${this.#firstSeenBy[index - 1]} knew)`,
+        { index, term, own: localTerm, decided: this.#terms[index - 1] },
       );
       return;
     }
@@ -90,8 +95,9 @@ export class CommittedLog {
    * @param flushedTo The highest index that its tree covers.
    */
   opened(id: NodeId, heldTo: number, flushedTo: number, log: LogView): void {
-    const lost = this.lost(id, heldTo, flushedTo, log);
-    if (lost !== undefined) this.#report(lost.invariant, id, lost.message, lost.details);
+    const missingEntry = this.lost(id, heldTo, flushedTo, log);
+    if (missingEntry !== undefined)
+      this.#report(missingEntry.invariant, id, missingEntry.message, missingEntry.details);
   }
 
   /**
@@ -102,12 +108,12 @@ export class CommittedLog {
     const first = Math.max(log.firstIndex(), flushedTo + 1);
     const end = Math.min(heldTo, this.#terms.length);
     for (let index = first; index <= end; index++) {
-      const own = log.term(index);
-      if (own === this.#terms[index - 1]) continue;
+      const localTerm = log.term(index);
+      if (localTerm === this.#terms[index - 1]) continue;
       return {
         invariant: 'durability',
-        message: `node ${id} had entry ${index} of term ${this.#terms[index - 1]} on its disk, and starts ${own === undefined ? `with a log that ends at ${log.lastIndex()}` : `with one of term ${own} in its place`}`,
-        details: { index, heldTo, flushedTo, lastIndex: log.lastIndex(), own },
+        message: `node ${id} had entry ${index} of term ${this.#terms[index - 1]} on its disk, and starts ${localTerm === undefined ? `with a log that ends at ${log.lastIndex()}` : `with one of term ${localTerm} in its place`}`,
+        details: { index, heldTo, flushedTo, lastIndex: log.lastIndex(), own: localTerm },
       };
     }
     return undefined;

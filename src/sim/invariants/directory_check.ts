@@ -11,7 +11,7 @@ import type { MemoryDisk } from '../../storage/disk/memory_disk.ts';
  * disk.
  * REQUIRES: the directory is not in use, or the caller ignores torn writes at the ends of files.
  */
-export async function damagesOn(disk: MemoryDisk, path: string): Promise<readonly Damage[]> {
+export async function findDamage(disk: MemoryDisk, path: string): Promise<readonly Damage[]> {
   const fork = disk.fork({ instant: true });
   if (!(await fork.exists(path))) return [];
   try {
@@ -19,13 +19,13 @@ export async function damagesOn(disk: MemoryDisk, path: string): Promise<readonl
   } catch (error) {
     if (!(error instanceof KvError)) throw error;
     // The node crashed during bootstrap, before it stored any data. The next start bootstraps again.
-    if (error.code === 'NOT_FOUND' && !(await holdsFiles(fork, path))) return [];
+    if (error.code === 'NOT_FOUND' && !(await hasDataFiles(fork, path))) return [];
     return [{ file: path, offset: undefined, problem: `${error.code}: ${error.message}` }];
   }
 }
 
 /** Returns true if there are log, tree or snapshot files, which must not exist without node.json. */
-async function holdsFiles(disk: MemoryDisk, path: string): Promise<boolean> {
+async function hasDataFiles(disk: MemoryDisk, path: string): Promise<boolean> {
   for (const name of ['log', 'tree', 'snapshots']) {
     const directory = `${path}/${name}`;
     if ((await disk.exists(directory)) && (await disk.list(directory)).length > 0) return true;

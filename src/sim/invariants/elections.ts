@@ -8,7 +8,7 @@
 import type { HardState, NodeId } from '../../raft/types.ts';
 import type { Breach, Report } from './violation.ts';
 
-interface Promised {
+interface SentHardState {
   term: number;
   /** The candidate that the node voted for in `term`, or 0 if none. */
   vote: NodeId;
@@ -17,7 +17,7 @@ interface Promised {
 export class Elections {
   readonly #report: Report;
   readonly #leaders = new Map<number, NodeId>();
-  readonly #promised = new Map<NodeId, Promised>();
+  readonly #promised = new Map<NodeId, SentHardState>();
 
   constructor(report: Report) {
     this.#report = report;
@@ -44,7 +44,7 @@ export class Elections {
 
   /** Records and checks a granted vote. A vote request counts as a self-vote, with `to` equal to `from`. */
   voted(from: NodeId, to: NodeId, term: number): void {
-    const promised = this.#of(from);
+    const promised = this.#sentStateOf(from);
     if (term < promised.term) {
       this.#report('vote', from, `node ${from} votes in term ${term} after it was in term ${promised.term}`, {
         term,
@@ -64,7 +64,7 @@ export class Elections {
 
   /** Records that a node sent a message which requires `term` to be durable. */
   entered(id: NodeId, term: number): void {
-    const promised = this.#of(id);
+    const promised = this.#sentStateOf(id);
     if (term <= promised.term) return;
     promised.term = term;
     promised.vote = 0;
@@ -72,11 +72,12 @@ export class Elections {
 
   /** Checks the hard state that a node loaded at startup. */
   opened(id: NodeId, hardState: HardState): void {
-    const lost = this.lost(id, hardState);
-    if (lost !== undefined) this.#report(lost.invariant, id, lost.message, lost.details);
+    const missingState = this.lost(id, hardState);
+    if (missingState !== undefined)
+      this.#report(missingState.invariant, id, missingState.message, missingState.details);
     const { term, vote } = hardState;
     this.entered(id, term);
-    const promised = this.#of(id);
+    const promised = this.#sentStateOf(id);
     if (term === promised.term && vote !== 0) promised.vote = vote;
   }
 
@@ -85,7 +86,7 @@ export class Elections {
    * missing.
    */
   lost(id: NodeId, { term, vote }: HardState): Breach | undefined {
-    const promised = this.#of(id);
+    const promised = this.#sentStateOf(id);
     if (term < promised.term) {
       return {
         invariant: 'term goes back',
@@ -106,7 +107,7 @@ export class Elections {
     this.#promised.delete(id);
   }
 
-  #of(id: NodeId): Promised {
+  #sentStateOf(id: NodeId): SentHardState {
     let promised = this.#promised.get(id);
     if (promised === undefined) {
       promised = { term: 0, vote: 0 };

@@ -20,18 +20,18 @@ export interface ReadableNode {
   readonly engine: Engine;
 }
 
-export interface StateSum {
+export interface StateChecksum {
   readonly records: number;
   readonly sum: number;
 }
 
 /** @throws KvError CORRUPT or STORAGE_FAILED if the node cannot read all its records */
-export async function sumOfState({ engine }: ReadableNode, revision: number): Promise<StateSum> {
+export async function checksumState({ engine }: ReadableNode, revision: number): Promise<StateChecksum> {
   let records = 0;
   let sum = 0;
-  await eachRecord(engine, revision, (record) => {
+  await forEachRecord(engine, revision, (record) => {
     records++;
-    sum = sumOfRecord(record, sum);
+    sum = checksumRecord(record, sum);
   });
   return { records, sum };
 }
@@ -42,9 +42,9 @@ export async function compareStates(
   revision: number,
   report: Report,
 ): Promise<void> {
-  let first: { node: ReadableNode; state: StateSum } | undefined;
+  let first: { node: ReadableNode; state: StateChecksum } | undefined;
   for (const node of nodes) {
-    const state = await sumOfState(node, revision);
+    const state = await checksumState(node, revision);
     if (first === undefined) first = { node, state };
     else if (state.sum !== first.state.sum || state.records !== first.state.records) {
       const difference = await firstDifference(first.node.engine, node.engine, revision);
@@ -60,10 +60,10 @@ export async function compareStates(
 
 async function firstDifference(a: Engine, b: Engine, revision: number): Promise<string> {
   const rows: string[] = [];
-  await eachRecord(a, revision, (record) => rows.push(describe(record)));
+  await forEachRecord(a, revision, (record) => rows.push(describe(record)));
   let at = 0;
   let difference: string | undefined;
-  await eachRecord(b, revision, (record) => {
+  await forEachRecord(b, revision, (record) => {
     const row = describe(record);
     if (difference === undefined && rows[at] !== row) {
       difference = `it has ${row} where the other one has ${rows[at] ?? 'nothing'}`;
@@ -74,10 +74,10 @@ async function firstDifference(a: Engine, b: Engine, revision: number): Promise<
 }
 
 /** Visits every record at `revision`. The callback must copy a record to keep it after returning. */
-export async function eachRecord(
+export async function forEachRecord(
   engine: Engine,
   revision: number,
-  take: (record: StoredRecord) => void,
+  visit: (record: StoredRecord) => void,
 ): Promise<void> {
   let start = START;
   for (;;) {
@@ -92,7 +92,7 @@ export async function eachRecord(
     });
     // Do not await a synchronous page: its records are valid only in this event loop turn.
     const { records, more } = scanned instanceof Promise ? await scanned : scanned;
-    for (const record of records) take(record);
+    for (const record of records) visit(record);
     const last = records.at(-1);
     if (!more || last === undefined) return;
     start = new Uint8Array(last.key.length + 1);
@@ -100,10 +100,10 @@ export async function eachRecord(
   }
 }
 
-function sumOfRecord(record: StoredRecord, sum: number): number {
+function checksumRecord(record: StoredRecord, sum: number): number {
   const { modRevision, createRevision, version, subRevision, flags, lease, expiresAtMs } = record;
-  const facts = `${record.key.length} ${record.value.length} ${modRevision} ${createRevision} ${version} ${subRevision} ${flags} ${lease} ${expiresAtMs}`;
-  return crc32(record.value, crc32(record.key, crc32(facts, sum)));
+  const metadata = `${record.key.length} ${record.value.length} ${modRevision} ${createRevision} ${version} ${subRevision} ${flags} ${lease} ${expiresAtMs}`;
+  return crc32(record.value, crc32(record.key, crc32(metadata, sum)));
 }
 
 function describe({ key, value, modRevision, createRevision, version, expiresAtMs }: StoredRecord): string {

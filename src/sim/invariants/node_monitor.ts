@@ -7,7 +7,7 @@
  * - Inspecting an unchanged node costs only a few comparisons.
  */
 import type { Config } from '../../config.ts';
-import { TOTAL_QUEUES } from '../../node/calls/reads/watches.ts';
+import { TOTAL_QUEUE_FACTOR } from '../../node/calls/reads/watches.ts';
 import type { NodeParts } from '../../node/node_parts.ts';
 import { ENTRY_OVERHEAD_BYTES } from '../../raft/state/raft_log_view.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -18,11 +18,11 @@ import { MAX_QUEUED_BYTES } from '../machines/peer_network.ts';
 import type { AppliedState } from './applied_state.ts';
 import type { CommittedLog } from './committed_log.ts';
 import type { Elections } from './elections.ts';
-import { OneLife } from './one_life.ts';
+import { MonotonicityCheck } from './monotonicity_check.ts';
 import { checkQueues } from './queue_bounds.ts';
 import { QuorumContact } from './quorum_contact.ts';
-import { QuotaLimitsKept } from './quota_rules.ts';
-import { checkCommit, checkKept, type PromisedEntries } from './raft_rules.ts';
+import { QuotaLimitCheck } from './quota_rules.ts';
+import { type AcknowledgedEntries, checkAcknowledgedRetained, checkCommit } from './raft_rules.ts';
 import type { Report } from './violation.ts';
 
 /** The cluster-wide checks that all node monitors share. */
@@ -38,7 +38,7 @@ export interface SharedChecks {
 }
 
 /** The log positions that a node has reached, tracked across restarts. */
-export interface Held extends PromisedEntries {
+export interface DurableProgress extends AcknowledgedEntries {
   /** The last entry that was applied. */
   applied: number;
   /** The last entry that was acknowledged to a leader, and its term. */
@@ -48,55 +48,56 @@ export interface Held extends PromisedEntries {
 
 const READ_BYTES = 256 * 1024;
 /** Queue sizes are checked once per this many observed state changes. */
-const QUEUES_EVERY = 32;
+const QUEUE_CHECK_INTERVAL = 32;
 /** The state machine's metadata is checksummed at applied indexes that are multiples of this. */
-const FULL_EVERY = 16;
+const CHECKSUM_INTERVAL = 16;
 
 export class NodeMonitor {
   readonly id: NodeId;
   readonly parts: NodeParts;
   readonly contact: QuorumContact;
   readonly #checks: SharedChecks;
-  readonly #held: Held;
-  readonly #life: OneLife;
-  readonly #quotas: QuotaLimitsKept;
+  readonly #progress: DurableProgress;
+  readonly #monotonicity: MonotonicityCheck;
+  readonly #quotas: QuotaLimitCheck;
   #term = -1;
   #role = '';
   #commit = -1;
   #applied = -1;
   /** The last index reported to `CommittedLog`. */
-  #shownTo: number;
+  #reportedIndex: number;
   /** The latest term for which leader completeness was checked on this node. */
-  #ledIn = 0;
-  #looks = 0;
+  #checkedLeaderTerm = 0;
+  #changeCount = 0;
 
   /**
    * REQUIRES: the node has just started.
-   * @param mayLack True if injected damage may have cost the node durable data.
+   * @param mayHaveLostData True if injected damage may have cost the node durable data.
    */
   constructor(
     id: NodeId,
     parts: NodeParts,
     config: Config,
     checks: SharedChecks,
-    held: Held,
-    mayLack: boolean,
+    progress: DurableProgress,
+    mayHaveLostData: boolean,
   ) {
     this.id = id;
     this.parts = parts;
     this.#checks = checks;
-    this.#held = held;
-    this.#life = new OneLife(id, checks.report);
-    this.#quotas = new QuotaLimitsKept(id, checks.report);
+    this.#progress = progress;
+    this.#monotonicity = new MonotonicityCheck(id, checks.report);
+    this.#quotas = new QuotaLimitCheck(id, checks.report);
     this.contact = new QuorumContact(id, config.raft.electionTicks, checks.report);
-    this.#shownTo = parts.storage.appliedIndex;
+    this.#reportedIndex = parts.storage.appliedIndex;
     const { log, appliedIndex } = parts.storage;
     // An acknowledged entry that was never committed may legitimately have been overwritten.
-    const agreed = checks.log.termAt(held.acknowledged) === held.acknowledgedTerm ? held.acknowledged : 0;
-    const heldTo = Math.max(held.applied, agreed);
-    if (mayLack) {
-      held.promisedIn = 0;
-      held.promisedTo = 0;
+    const committedAck =
+      checks.log.termAt(progress.acknowledged) === progress.acknowledgedTerm ? progress.acknowledged : 0;
+    const heldTo = Math.max(progress.applied, committedAck);
+    if (mayHaveLostData) {
+      progress.promisedIn = 0;
+      progress.promisedTo = 0;
       const lost = checks.elections.lost(id, log.hardState) ?? checks.log.lost(id, heldTo, appliedIndex, log);
       checks.opened(id, lost?.message);
       return;
@@ -114,13 +115,14 @@ export class NodeMonitor {
     if (this.contact.hasTicked(readyLoop.sinceTickMs, nowMs))
       this.contact.ticked({ role, term, leader: raft.leader, quorums: this.#quorums });
     const { appliedIndex } = applier;
-    if (role === 'follower') checkKept(this.id, this.#held, raft.lastIndex, term, this.#checks.report);
+    if (role === 'follower')
+      checkAcknowledgedRetained(this.id, this.#progress, raft.lastIndex, term, this.#checks.report);
     if (
       commitIndex === this.#commit &&
       appliedIndex === this.#applied &&
       term === this.#term &&
       role === this.#role &&
-      (role !== 'leader' || this.#ledIn === term)
+      (role !== 'leader' || this.#checkedLeaderTerm === term)
     )
       return;
     // Check only if the node was already leader. A commit index that it learned as a follower is exempt from
@@ -130,12 +132,13 @@ export class NodeMonitor {
     this.#term = term;
     this.#role = role;
     this.#commit = commitIndex;
-    if (role === 'leader') this.#leads(term);
-    if (appliedIndex !== this.#applied) this.#hasApplied(appliedIndex, term);
-    if (role === 'leader') this.#show(Math.min(commitIndex, this.parts.storage.log.lastIndex()), term);
+    if (role === 'leader') this.#checkLeader(term);
+    if (appliedIndex !== this.#applied) this.#onApplied(appliedIndex, term);
+    if (role === 'leader')
+      this.#reportCommitted(Math.min(commitIndex, this.parts.storage.log.lastIndex()), term);
     const { revision, compactRevision } = this.parts.storage.stateMachine;
-    this.#life.seen({ term, commitIndex, appliedIndex, revision, compactRevision });
-    if (++this.#looks % QUEUES_EVERY === 0) this.#lookAtQueues();
+    this.#monotonicity.observe({ term, commitIndex, appliedIndex, revision, compactRevision });
+    if (++this.#changeCount % QUEUE_CHECK_INTERVAL === 0) this.#inspectQueues();
   }
 
   readonly #quorums = (): readonly (readonly NodeId[])[] => {
@@ -143,26 +146,27 @@ export class NodeMonitor {
     return votersOutgoing.length > 0 ? [voters, votersOutgoing] : [voters];
   };
 
-  #leads(term: number): void {
+  #checkLeader(term: number): void {
     const { log } = this.parts.storage;
     this.#checks.elections.leads(this.id, term);
     // Wait until the term's first entry is in the log, which implies that all earlier entries are too.
-    if (this.#ledIn === term || log.term(log.lastIndex()) !== term) return;
-    this.#ledIn = term;
+    if (this.#checkedLeaderTerm === term || log.term(log.lastIndex()) !== term) return;
+    this.#checkedLeaderTerm = term;
     this.#checks.log.leaderElected(this.id, term, log);
   }
 
-  #hasApplied(appliedIndex: number, term: number): void {
+  #onApplied(appliedIndex: number, term: number): void {
     const { storage, replication } = this.parts;
     this.#applied = appliedIndex;
-    this.#show(appliedIndex, term);
-    if (appliedIndex > this.#held.applied) this.#held.applied = appliedIndex;
+    this.#reportCommitted(appliedIndex, term);
+    if (appliedIndex > this.#progress.applied) this.#progress.applied = appliedIndex;
     // Until a corrupt store is repaired, its memory may hold a partly applied entry.
     if (replication.health.state === 'CORRUPT') return;
     const { revision, compactRevision, timeMs, sessionCount: sessions } = storage.stateMachine;
-    this.#quotas.look(storage.stateMachine.quotas.list);
+    this.#quotas.inspect(storage.stateMachine.quotas.list);
     this.#checks.state.at(this.id, appliedIndex, { revision, compactRevision, timeMs, sessions });
-    if (appliedIndex % FULL_EVERY === 0) this.#checks.state.sumAt(this.id, appliedIndex, this.stateSum());
+    if (appliedIndex % CHECKSUM_INTERVAL === 0)
+      this.#checks.state.sumAt(this.id, appliedIndex, this.stateSum());
   }
 
   /** Returns a checksum of the state machine's metadata, excluding records, at the applied index. */
@@ -171,9 +175,9 @@ export class NodeMonitor {
   }
 
   /** Reports the entries up to `to` as committed. */
-  #show(to: number, term: number): void {
+  #reportCommitted(to: number, term: number): void {
     const { log } = this.parts.storage;
-    let index = Math.max(this.#shownTo + 1, log.firstIndex());
+    let index = Math.max(this.#reportedIndex + 1, log.firstIndex());
     while (index <= to) {
       const entries = log.entries(index, to + 1, READ_BYTES);
       for (const entry of entries) {
@@ -181,21 +185,22 @@ export class NodeMonitor {
         index = entry.index + 1;
       }
     }
-    if (to > this.#shownTo) this.#shownTo = to;
+    if (to > this.#reportedIndex) this.#reportedIndex = to;
   }
 
-  #lookAtQueues(): void {
+  #inspectQueues(): void {
     const { replication, watches, storage } = this.parts;
-    const most = (pick: (config: Config) => number): number => Math.max(...this.#checks.configs.map(pick));
+    const maxOverConfigs = (pick: (config: Config) => number): number =>
+      Math.max(...this.#checks.configs.map(pick));
     const { uncommittedBytes } = replication.raft.status();
-    const largestCommand = most(({ limits }) => limits.maxCommandBytes);
+    const largestCommand = maxOverConfigs(({ limits }) => limits.maxCommandBytes);
     const largestEntry =
       Math.max(
-        most(({ raft }) => raft.maxAppendBytes),
+        maxOverConfigs(({ raft }) => raft.maxAppendBytes),
         largestCommand,
       ) +
       2 * ENTRY_OVERHEAD_BYTES;
-    const uncommitted = most(({ raft }) => raft.maxUncommittedBytes) + largestEntry;
+    const uncommitted = maxOverConfigs(({ raft }) => raft.maxUncommittedBytes) + largestEntry;
     checkQueues(
       this.id,
       [
@@ -209,7 +214,7 @@ export class NodeMonitor {
           name: 'pending writes',
           bytes: replication.proposals.pendingBytes,
           maxBytes: Math.max(
-            most(({ node }) => node.maxPendingBytes),
+            maxOverConfigs(({ node }) => node.maxPendingBytes),
             largestCommand,
           ),
         },
@@ -223,7 +228,7 @@ export class NodeMonitor {
         {
           name: 'log that waits to be written',
           bytes: storage.log.queuedBytes(),
-          maxBytes: SOFT_QUEUE_BYTES + most(({ raft }) => raft.maxInflightBytes) + largestEntry,
+          maxBytes: SOFT_QUEUE_BYTES + maxOverConfigs(({ raft }) => raft.maxInflightBytes) + largestEntry,
         },
         {
           name: 'frames to other nodes',
@@ -233,7 +238,7 @@ export class NodeMonitor {
         {
           name: 'events for slow watchers',
           bytes: watches.queuedBytes,
-          maxBytes: most(({ node }) => node.maxWatchQueueBytes) * (TOTAL_QUEUES + 1),
+          maxBytes: maxOverConfigs(({ node }) => node.maxWatchQueueBytes) * (TOTAL_QUEUE_FACTOR + 1),
         },
       ],
       this.#checks.report,

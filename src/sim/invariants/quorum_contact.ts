@@ -13,9 +13,9 @@ import type { NodeId, Role } from '../../raft/types.ts';
 import type { Report } from './violation.ts';
 
 /** Slack for a tick in progress during a clock change, and for the tick in which the frame arrived. */
-const SPARE_TICKS = 2;
+const SLACK_TICKS = 2;
 /** Times this close count as equal, to absorb floating-point error. */
-const SAME_MS = 0.001;
+const EPSILON_MS = 0.001;
 
 /** The node state that is inspected after each tick. */
 export interface ContactView {
@@ -32,24 +32,24 @@ export class QuorumContact {
   readonly #limitTicks: number;
   readonly #report: Report;
   /** The tick at which each peer was last heard from, or was first tracked. */
-  readonly #heard = new Map<NodeId, number>();
+  readonly #lastContactTick = new Map<NodeId, number>();
   #ticks = 0;
   #leader: NodeId = 0;
   #term = 0;
   #voters = '';
   #votersSince = 0;
   #sinceTickMs = 0;
-  #lookedMs = 0;
+  #lastInspectedMs = 0;
 
   constructor(id: NodeId, electionTicks: number, report: Report) {
     this.#id = id;
-    this.#limitTicks = 2 * electionTicks + SPARE_TICKS;
+    this.#limitTicks = 2 * electionTicks + SLACK_TICKS;
     this.#report = report;
   }
 
   /** Records that a Raft frame arrived from a peer. */
   heard(from: NodeId): void {
-    this.#heard.set(from, this.#ticks);
+    this.#lastContactTick.set(from, this.#ticks);
   }
 
   /**
@@ -57,9 +57,10 @@ export class QuorumContact {
    * @param sinceTickMs The time since the last tick, by the node's clock.
    */
   hasTicked(sinceTickMs: number, nowMs: number): boolean {
-    const ticked = sinceTickMs < this.#sinceTickMs || (sinceTickMs === 0 && nowMs - this.#lookedMs > SAME_MS);
+    const ticked =
+      sinceTickMs < this.#sinceTickMs || (sinceTickMs === 0 && nowMs - this.#lastInspectedMs > EPSILON_MS);
     this.#sinceTickMs = sinceTickMs;
-    this.#lookedMs = nowMs;
+    this.#lastInspectedMs = nowMs;
     return ticked;
   }
 
@@ -69,42 +70,49 @@ export class QuorumContact {
     if (leader !== this.#leader || term !== this.#term) {
       this.#leader = leader;
       this.#term = term;
-      this.#heard.clear();
+      this.#lastContactTick.clear();
     }
-    if (role === 'leader') this.#leads(term, quorums());
+    if (role === 'leader') this.#checkLeader(term, quorums());
     else if (leader !== 0 && this.#silentTicks(leader) > this.#limitTicks)
-      this.#blame(`names node ${leader} as the leader of term ${term}, and has heard nothing of it`, {
-        term,
-        leader,
-      });
+      this.#reportViolation(
+        `names node ${leader} as the leader of term ${term}, and has heard nothing of it`,
+        {
+          term,
+          leader,
+        },
+      );
   }
 
-  #leads(term: number, quorums: readonly (readonly NodeId[])[]): void {
+  #checkLeader(term: number, quorums: readonly (readonly NodeId[])[]): void {
     const now = JSON.stringify(quorums);
     if (now !== this.#voters) {
       this.#voters = now;
       this.#votersSince = this.#ticks;
     }
     for (const voters of quorums) {
-      const near = voters.filter((id) => id === this.#id || this.#silentTicks(id) <= this.#limitTicks);
-      if (2 * near.length > voters.length || this.#ticks - this.#votersSince <= this.#limitTicks) continue;
-      this.#blame(`leads in term ${term}, and has heard of ${near.length} of ${voters.length} voters only`, {
-        term,
-        voters,
-        near,
-      });
+      const reachable = voters.filter((id) => id === this.#id || this.#silentTicks(id) <= this.#limitTicks);
+      if (2 * reachable.length > voters.length || this.#ticks - this.#votersSince <= this.#limitTicks)
+        continue;
+      this.#reportViolation(
+        `leads in term ${term}, and has heard of ${reachable.length} of ${voters.length} voters only`,
+        {
+          term,
+          voters,
+          near: reachable,
+        },
+      );
       return;
     }
   }
 
   /** Returns the ticks since the last contact with a peer. A newly tracked peer starts at 0. */
   #silentTicks(id: NodeId): number {
-    const heard = this.#heard.get(id);
-    if (heard === undefined) this.#heard.set(id, this.#ticks);
+    const heard = this.#lastContactTick.get(id);
+    if (heard === undefined) this.#lastContactTick.set(id, this.#ticks);
     return this.#ticks - (heard ?? this.#ticks);
   }
 
-  #blame(what: string, details: Record<string, unknown>): void {
+  #reportViolation(what: string, details: Record<string, unknown>): void {
     this.#report(
       'contact with a quorum',
       this.#id,

@@ -11,21 +11,21 @@ import type { QuotaState } from '../../kv/quotas.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
-import { eachRecord } from './full_state.ts';
+import { forEachRecord } from './full_state.ts';
 import type { Report } from './violation.ts';
 
-interface Figures {
+interface Usage {
   readonly counted: boolean;
   readonly bytes: number;
   readonly keys: number;
 }
 
 /** Checks quota limits for one incarnation of a node. */
-export class QuotaLimitsKept {
+export class QuotaLimitCheck {
   readonly #id: NodeId;
   readonly #report: Report;
   #list: readonly QuotaState[] = [];
-  #figures: readonly Figures[] = [];
+  #usage: readonly Usage[] = [];
 
   constructor(id: NodeId, report: Report) {
     this.#id = id;
@@ -33,11 +33,11 @@ export class QuotaLimitsKept {
   }
 
   /** REQUIRES: no command is half applied. */
-  look(list: readonly QuotaState[]): void {
+  inspect(list: readonly QuotaState[]): void {
     if (list.length === 0 && this.#list.length === 0) return;
-    const before = this.#list === list ? this.#figures : undefined;
+    const before = this.#list === list ? this.#usage : undefined;
     this.#list = list;
-    this.#figures = list.map(({ countingFrom, bytes, keys }) => ({
+    this.#usage = list.map(({ countingFrom, bytes, keys }) => ({
       counted: countingFrom === 0,
       bytes,
       keys,
@@ -49,15 +49,15 @@ export class QuotaLimitsKept {
       if (!counted || quota.countingFrom !== 0) continue;
       // Usage may already exceed a limit, but any write that increases it must end within the limit.
       if (quota.maxBytes > 0 && quota.bytes > quota.maxBytes && quota.bytes > bytes)
-        this.#past(quota, `${bytes} to ${quota.bytes} bytes of ${quota.maxBytes}`);
+        this.#reportExceeded(quota, `${bytes} to ${quota.bytes} bytes of ${quota.maxBytes}`);
       if (quota.maxKeys > 0 && quota.keys > quota.maxKeys && quota.keys > keys)
-        this.#past(quota, `${keys} to ${quota.keys} keys of ${quota.maxKeys}`);
+        this.#reportExceeded(quota, `${keys} to ${quota.keys} keys of ${quota.maxKeys}`);
     }
   }
 
-  #past({ prefix }: QuotaState, how: string): void {
+  #reportExceeded({ prefix }: QuotaState, growth: string): void {
     const name = nameOf(prefix);
-    this.#report('quota', this.#id, `the quota of "${name}" was passed on node ${this.#id}: from ${how}`, {
+    this.#report('quota', this.#id, `the quota of "${name}" was passed on node ${this.#id}: from ${growth}`, {
       prefix: name,
     });
   }
@@ -80,7 +80,7 @@ export async function recountQuotas(
     .filter(({ countingFrom }) => countingFrom === 0)
     .map((quota) => ({ ...quota, foundBytes: 0, foundKeys: 0 }));
   if (quotas.length === 0) return;
-  await eachRecord(engine, revision, ({ key, value }) => {
+  await forEachRecord(engine, revision, ({ key, value }) => {
     for (const quota of quotas) {
       const { prefix } = quota;
       if (key.length < prefix.length || Buffer.compare(key.subarray(0, prefix.length), prefix) !== 0)

@@ -10,7 +10,7 @@ import { FRAME_RAFT } from '../../wire/peer_codec.ts';
 import { TYPE_NUMBERS } from '../../wire/raft_codec.ts';
 
 /** The claim that a frame makes for its sender: a vote, leadership, or a durable log up to an index. */
-export type Promised =
+export type FrameClaim =
   | { readonly type: 'vote'; readonly from: number; readonly to: number; readonly term: number }
   | { readonly type: 'leads'; readonly from: number; readonly term: number }
   | { readonly type: 'holds'; readonly from: number; readonly term: number; readonly index: number };
@@ -19,7 +19,7 @@ export type Promised =
  * Returns the claim that a frame makes, or undefined if it makes none.
  * REQUIRES: a node produced the frame, so it is well-formed.
  */
-export function promiseOf(payload: Uint8Array): Promised | undefined {
+export function parseFrameClaim(payload: Uint8Array): FrameClaim | undefined {
   if (payload[0] !== FRAME_RAFT) return undefined;
   const type = payload[2];
   switch (type) {

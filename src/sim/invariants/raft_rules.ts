@@ -6,7 +6,7 @@ import type { NodeId } from '../../raft/types.ts';
 import type { Report } from './violation.ts';
 
 /** Tracks the entries that a node has acknowledged to a leader. */
-export interface PromisedEntries {
+export interface AcknowledgedEntries {
   /** The latest term in which the node acknowledged entries, or 0 if there is none to check. */
   promisedIn: number;
   /** The highest index acknowledged in that term. */
@@ -14,29 +14,30 @@ export interface PromisedEntries {
 }
 
 /** Records that a node acknowledged entries up to `index` to the leader of `term`. */
-export function promiseEntries(promised: PromisedEntries, term: number, index: number): void {
-  promised.promisedTo = term === promised.promisedIn ? Math.max(promised.promisedTo, index) : index;
-  promised.promisedIn = term;
+export function recordAcknowledgement(acknowledged: AcknowledgedEntries, term: number, index: number): void {
+  acknowledged.promisedTo =
+    term === acknowledged.promisedIn ? Math.max(acknowledged.promisedTo, index) : index;
+  acknowledged.promisedIn = term;
 }
 
 /**
  * Checks that a leader advances its commit index only to an entry of its own term (Raft paper, section
  * 5.4.2).
- * @param own The term of the entry at `index`.
+ * @param entryTerm The term of the entry at `index`.
  */
 export function checkCommit(
   id: NodeId,
   index: number,
-  own: number | undefined,
+  entryTerm: number | undefined,
   term: number,
   report: Report,
 ): void {
-  if (own === term) return;
+  if (entryTerm === term) return;
   report(
     'commit rule',
     id,
-    `node ${id} leads in term ${term} and takes entry ${index} of term ${own} for decided: one that is not of its own term may still be replaced by a later leader`,
-    { index, own, term },
+    `node ${id} leads in term ${term} and takes entry ${index} of term ${entryTerm} for decided: one that is not of its own term may still be replaced by a later leader`,
+    { index, own: entryTerm, term },
   );
 }
 
@@ -44,9 +45,9 @@ export function checkCommit(
  * Checks that a follower still has the entries that it acknowledged in the current term.
  * REQUIRES: the node is a follower in `term`.
  */
-export function checkKept(
+export function checkAcknowledgedRetained(
   id: NodeId,
-  { promisedIn, promisedTo }: PromisedEntries,
+  { promisedIn, promisedTo }: AcknowledgedEntries,
   lastIndex: number,
   term: number,
   report: Report,

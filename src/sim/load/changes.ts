@@ -5,23 +5,26 @@ import { KvError } from '../../errors.ts';
 import type { Change, Outcome } from '../../history/events/observations.ts';
 
 /** Creates the record of a change that is in flight. */
-export function asked(invokedMs: number): Change {
+export function pendingChange(invokedMs: number): Change {
   return { invokedMs, settledMs: Number.POSITIVE_INFINITY, outcome: 'info' };
 }
 
-/** Runs a change and records its outcome. `done` is the error code that means it is already in effect. */
-export async function settle(
+/**
+ * Runs a change and records its outcome. `alreadyDoneCode` is the error code that means it is already in
+ * effect.
+ */
+export async function recordOutcome(
   change: Change,
   nowMs: () => number,
   run: () => Promise<void>,
-  done?: string,
+  alreadyDoneCode?: string,
 ): Promise<Outcome> {
   try {
     await run();
     change.outcome = 'ok';
   } catch (error) {
     if (!(error instanceof KvError)) throw error;
-    if (error.code === done) change.outcome = 'ok';
+    if (error.code === alreadyDoneCode) change.outcome = 'ok';
     else if (!error.maybeApplied) change.outcome = 'fail';
   }
   change.settledMs = nowMs();
@@ -29,7 +32,7 @@ export async function settle(
 }
 
 /** Runs a call and ignores any KvError. */
-export async function attempt(run: () => Promise<void>): Promise<void> {
+export async function ignoreKvError(run: () => Promise<void>): Promise<void> {
   try {
     await run();
   } catch (error) {

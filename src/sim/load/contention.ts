@@ -2,8 +2,8 @@
  * Workload for check/contention_check.ts. Clients contend for locks and elections through the real recipes
  * (`store.lock`, `store.election`), write with their fencing tokens, and lose ownership.
  *
- * Key prefixes: `LINES` (c/) holds the queue entries, which only the recipes write. g/ holds one guarded key
- * per queue.
+ * Key prefixes: `LOCK_QUEUE_PREFIX` (c/) holds the queue entries, which only the recipes write. g/ holds one
+ * guarded key per queue.
  *
  * Invariants:
  * - Every wait has a timeout.
@@ -13,25 +13,25 @@
 import type { Held } from '../../client/types/lock_types.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../errors.ts';
-import { LINES } from '../../history/events/observations.ts';
-import type { TxnAsked } from '../../history/events/reference_txn.ts';
+import { LOCK_QUEUE_PREFIX } from '../../history/events/observations.ts';
+import type { ModelTxn } from '../../history/events/reference_txn.ts';
 import type {
   ContentionRecord,
   HoldSeen,
-  LeaderLook,
+  LeaderQuery,
   LeaderSeen,
   LeadersSeen,
 } from '../../history/guarantees/contention_check.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
-import { attempt } from './changes.ts';
+import { ignoreKvError } from './changes.ts';
 import { writesOf } from './direct_calls.ts';
 import type { ClientRecorder } from './recorder.ts';
 import { tokenOf, valueBytes, valueToken } from './values.ts';
 
-const LOCKS = [`${LINES}lock-1`, `${LINES}lock-2`] as const;
-const OFFICES = [`${LINES}office`] as const;
+const LOCKS = [`${LOCK_QUEUE_PREFIX}lock-1`, `${LOCK_QUEUE_PREFIX}lock-2`] as const;
+const ELECTIONS = [`${LOCK_QUEUE_PREFIX}office`] as const;
 const VALUE_BYTES = 30;
-const MOST_IDLE_MS = 1_500;
+const MAX_IDLE_MS = 1_500;
 const decoder = new TextDecoder();
 
 /** One incarnation of a contending client. */
@@ -43,9 +43,9 @@ export interface Contender {
   readonly recorder: ClientRecorder;
   readonly random: SeededRandom;
   /** Returns true once the client has crashed. */
-  readonly gone: () => boolean;
+  readonly isDead: () => boolean;
   /** Takes one call from the workload's budget. Returns false if none is left. */
-  readonly takes: () => boolean;
+  readonly takeCall: () => boolean;
   /** Waits for a short think time. */
   readonly pause: (mean: number) => Promise<void>;
   readonly sleep: (delayMs: number) => Promise<void>;
@@ -54,7 +54,7 @@ export interface Contender {
 export class Contention {
   readonly record: ContentionRecord & {
     readonly holds: HoldSeen[];
-    readonly looks: LeaderLook[];
+    readonly looks: LeaderQuery[];
     readonly observers: LeadersSeen[];
     readonly fences: Map<string, number>;
   } = { holds: [], looks: [], observers: [], fences: new Map() };
@@ -66,51 +66,55 @@ export class Contention {
   }
 
   /** Contends for up to `calls` rounds, or until the workload's call budget is exhausted. */
-  async live(one: Contender, calls: number): Promise<void> {
-    const { random } = one;
+  async run(contender: Contender, calls: number): Promise<void> {
+    const { random } = contender;
     const stop = new AbortController();
-    if (random.chance(0.4)) void this.#observe(one, random.pick(OFFICES), stop.signal);
-    for (let done = 0; done < calls && !one.gone() && one.takes(); done++) {
-      if (random.chance(0.15)) await this.#look(one, random.pick(OFFICES));
-      else await this.#contend(one);
-      if (!one.gone()) await one.pause(random.chance(0.1) ? 10 : 1);
+    if (random.chance(0.4)) void this.#observe(contender, random.pick(ELECTIONS), stop.signal);
+    for (let done = 0; done < calls && !contender.isDead() && contender.takeCall(); done++) {
+      if (random.chance(0.15)) await this.#queryLeader(contender, random.pick(ELECTIONS));
+      else await this.#contend(contender);
+      if (!contender.isDead()) await contender.pause(random.chance(0.1) ? 10 : 1);
     }
     stop.abort();
   }
 
   /** Ends all holds of a client that has crashed. */
-  died(name: string): void {
-    for (const hold of this.record.holds) if (hold.client === name) this.#ended(hold);
+  onCrash(name: string): void {
+    for (const hold of this.record.holds) if (hold.client === name) this.#endHold(hold);
   }
 
-  async #contend(one: Contender): Promise<void> {
-    const { store, random } = one;
+  async #contend(contender: Contender): Promise<void> {
+    const { store, random } = contender;
     const isLock = random.chance(0.65);
-    const line = isLock ? random.pick(LOCKS) : random.pick(OFFICES);
+    const line = isLock ? random.pick(LOCKS) : random.pick(ELECTIONS);
     const ttlMs = random.chance(0.6) ? random.int(300, 1_500) : random.int(1_500, 6_000);
     const timeoutMs = random.chance(0.4) ? random.int(30, 400) : random.int(400, 4_000);
     const askedMs = this.#nowMs();
     try {
       if (isLock) {
         const lock = await store.lock(line, { ttlMs, timeoutMs });
-        const hold = this.#holds(one, line, lock, ttlMs, askedMs);
-        await this.#work(one, hold);
-        await this.#giveUp(one, hold, () => lock.release({ timeoutMs: 2_000 }));
+        const hold = this.#recordHold(contender, line, lock, ttlMs, askedMs);
+        await this.#writeWhileHeld(contender, hold);
+        await this.#release(contender, hold, () => lock.release({ timeoutMs: 2_000 }));
       } else {
-        const office = await store.election(line).campaign(this.#said(one), { ttlMs, timeoutMs });
-        const hold = this.#holds(one, line, office, ttlMs, askedMs);
-        await this.#work(one, hold, () => office.proclaim(this.#said(one), { timeoutMs: 1_000 }));
-        await this.#giveUp(one, hold, () => office.resign({ timeoutMs: 2_000 }));
+        const leadership = await store
+          .election(line)
+          .campaign(this.#newLeaderValue(contender), { ttlMs, timeoutMs });
+        const hold = this.#recordHold(contender, line, leadership, ttlMs, askedMs);
+        await this.#writeWhileHeld(contender, hold, () =>
+          leadership.proclaim(this.#newLeaderValue(contender), { timeoutMs: 1_000 }),
+        );
+        await this.#release(contender, hold, () => leadership.resign({ timeoutMs: 2_000 }));
       }
     } catch (error) {
       if (!(error instanceof KvError)) throw error;
     }
   }
 
-  #holds(one: Contender, line: string, held: Held, ttlMs: number, askedMs: number): HoldSeen {
+  #recordHold(contender: Contender, line: string, held: Held, ttlMs: number, askedMs: number): HoldSeen {
     const hold: HoldSeen = {
       line,
-      client: one.name,
+      client: contender.name,
       ttlMs,
       askedMs,
       toldMs: this.#nowMs(),
@@ -119,41 +123,43 @@ export class Contention {
       endMs: Number.POSITIVE_INFINITY,
     };
     this.record.holds.push(hold);
-    if (held.signal.aborted || one.gone()) this.#ended(hold);
-    else held.signal.addEventListener('abort', () => this.#ended(hold), { once: true });
+    if (held.signal.aborted || contender.isDead()) this.#endHold(hold);
+    else held.signal.addEventListener('abort', () => this.#endHold(hold), { once: true });
     return hold;
   }
 
-  #ended(hold: HoldSeen): void {
+  #endHold(hold: HoldSeen): void {
     hold.endMs = Math.min(hold.endMs, this.#nowMs());
   }
 
   /** Writes with the fencing token, even if ownership has been lost in the meantime. */
-  async #work(one: Contender, hold: HoldSeen, proclaim?: () => Promise<void>): Promise<void> {
-    const { random } = one;
+  async #writeWhileHeld(contender: Contender, hold: HoldSeen, proclaim?: () => Promise<void>): Promise<void> {
+    const { random } = contender;
     // Idle long enough for the lease to expire unless it is renewed.
-    if (random.chance(0.25)) await one.sleep(Math.min(MOST_IDLE_MS, hold.ttlMs * random.between(0.5, 1.5)));
+    if (random.chance(0.25))
+      await contender.sleep(Math.min(MAX_IDLE_MS, hold.ttlMs * random.between(0.5, 1.5)));
     const writes = random.int(0, 4);
-    for (let done = 0; done < writes && !one.gone() && one.takes(); done++) {
-      if (proclaim !== undefined && random.chance(0.4)) await attempt(proclaim);
-      else await this.#write(one, hold);
-      if (!one.gone()) await one.pause(random.chance(0.15) ? 10 : 0.5);
+    for (let done = 0; done < writes && !contender.isDead() && contender.takeCall(); done++) {
+      if (proclaim !== undefined && random.chance(0.4)) await ignoreKvError(proclaim);
+      else await this.#write(contender, hold);
+      if (!contender.isDead()) await contender.pause(random.chance(0.15) ? 10 : 0.5);
     }
   }
 
-  async #giveUp(one: Contender, hold: HoldSeen, release: () => Promise<void>): Promise<void> {
-    if (one.gone()) return;
-    this.#ended(hold);
-    await attempt(release);
+  async #release(contender: Contender, hold: HoldSeen, release: () => Promise<void>): Promise<void> {
+    if (contender.isDead()) return;
+    this.#endHold(hold);
+    await ignoreKvError(release);
     // The token is stale by now, or will be soon.
-    if (!one.gone() && one.random.chance(0.4) && one.takes()) await this.#write(one, hold);
+    if (!contender.isDead() && contender.random.chance(0.4) && contender.takeCall())
+      await this.#write(contender, hold);
   }
 
   async #write({ name, recorder, random }: Contender, { line, key, fence }: HoldSeen): Promise<void> {
     const value = this.#token(name);
     this.record.fences.set(value, fence);
-    const guarded = `g/${line.slice(LINES.length)}`;
-    const nested: TxnAsked = {
+    const guarded = `g/${line.slice(LOCK_QUEUE_PREFIX.length)}`;
+    const nested: ModelTxn = {
       compares: [{ target: 'createRevision', relation: '=', key, end: undefined, operand: fence }],
       success: [{ type: 'put', key: guarded, value, lease: '0', prevKv: random.chance(0.3) }],
       failure: [],
@@ -166,27 +172,27 @@ export class Contention {
     });
   }
 
-  async #look({ store }: Contender, line: string): Promise<void> {
+  async #queryLeader({ store }: Contender, line: string): Promise<void> {
     const askedMs = this.#nowMs();
-    await attempt(async () => {
+    await ignoreKvError(async () => {
       const leader = await store.election(line).leader({ timeoutMs: 2_000 });
-      const seen = leader === undefined ? undefined : this.#seen(leader);
+      const seen = leader === undefined ? undefined : this.#observedLeader(leader);
       this.record.looks.push({ line, askedMs, toldMs: this.#nowMs(), leader: seen });
     });
   }
 
-  async #observe({ store, name, gone }: Contender, line: string, signal: AbortSignal): Promise<void> {
+  async #observe({ store, name, isDead }: Contender, line: string, signal: AbortSignal): Promise<void> {
     const leaders: LeaderSeen[] = [];
     this.record.observers.push({ line, client: name, leaders });
-    await attempt(async () => {
+    await ignoreKvError(async () => {
       for await (const leader of store.election(line).observe({ signal })) {
-        if (gone()) return;
-        leaders.push(this.#seen(leader));
+        if (isDead()) return;
+        leaders.push(this.#observedLeader(leader));
       }
     });
   }
 
-  #seen(leader: {
+  #observedLeader(leader: {
     readonly key: Uint8Array;
     readonly value: Uint8Array;
     readonly fence: number;
@@ -197,7 +203,7 @@ export class Contention {
     return { key, value: tokenOf(leader.value), fence, revision, toldMs: this.#nowMs() };
   }
 
-  #said({ name }: Contender): Uint8Array {
+  #newLeaderValue({ name }: Contender): Uint8Array {
     return valueBytes(this.#token(name));
   }
 

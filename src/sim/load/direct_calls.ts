@@ -8,13 +8,13 @@ import type { Channel } from '../../client/types/channel.ts';
 import { KvError } from '../../errors.ts';
 import type { OperationRecord, Step, StepResult } from '../../history/events/observations.ts';
 import type {
-  CompareAsked,
   Entry,
-  RangeAsked,
-  TxnAnswer,
-  TxnAsked,
-  TxnStepAnswer,
-  TxnStepAsked,
+  ModelCompare,
+  ModelRange,
+  ModelStepResult,
+  ModelTxn,
+  ModelTxnResult,
+  ModelTxnStep,
 } from '../../history/events/reference_txn.ts';
 import type {
   Command,
@@ -32,9 +32,9 @@ import { tokenOf, valueBytes } from './values.ts';
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
-const NOTHING = new Uint8Array(0);
+const EMPTY_BYTES = new Uint8Array(0);
 
-export interface LeaseAsker {
+export interface LeaseClient {
   /**
    * Renews a lease. Returns its TTL in milliseconds, or 0 if the lease does not exist.
    * @throws KvError
@@ -51,13 +51,13 @@ export interface DirectCallsOptions {
   /** Uses the recording channel. */
   readonly core: StoreCore;
   readonly channel: Channel;
-  readonly leases: LeaseAsker;
+  readonly leases: LeaseClient;
 }
 
 export class DirectCalls {
   readonly #core: StoreCore;
   readonly #channel: Channel;
-  readonly #leases: LeaseAsker;
+  readonly #leases: LeaseClient;
 
   constructor({ core, channel, leases }: DirectCallsOptions) {
     this.#core = core;
@@ -76,7 +76,7 @@ export class DirectCalls {
           : await this.#txn(nested.asked, timeoutMs);
       const taken: Step[] = [];
       const results: StepResult[] = [];
-      takenOf(nested.asked, nested.answer, taken, results);
+      collectExecutedSteps(nested.asked, nested.answer, taken, results);
       operation.taken = taken;
       operation.succeeded = nested.answer.succeeded;
       return results;
@@ -122,14 +122,14 @@ export class DirectCalls {
     return result;
   }
 
-  async #txn(asked: TxnAsked, timeoutMs: number): Promise<TxnAnswer> {
-    const result = await this.#run({ type: 'txn', id: NO_WRITE_ID, ...txnOf(asked) }, timeoutMs);
+  async #txn(request: ModelTxn, timeoutMs: number): Promise<ModelTxnResult> {
+    const result = await this.#run({ type: 'txn', id: NO_WRITE_ID, ...txnOf(request) }, timeoutMs);
     if (result.type !== 'txn') throw unexpected(result);
     return answerOf(result);
   }
 
-  async #range(operation: OperationRecord, asked: TxnAsked, timeoutMs: number): Promise<TxnAnswer> {
-    const [step] = asked.success;
+  async #range(operation: OperationRecord, request: ModelTxn, timeoutMs: number): Promise<ModelTxnResult> {
+    const [step] = request.success;
     if (step?.type !== 'range') throw new Error('a range asks for one');
     const { level, seenRevision } = operation;
     const { records, more, count } = await this.#channel.range(
@@ -149,11 +149,11 @@ export class DirectCalls {
 }
 
 /** Returns the writes of all branches, that is, every write that the transaction might apply. */
-export function writesOf({ success, failure }: TxnAsked): Step[] {
+export function writesOf({ success, failure }: ModelTxn): Step[] {
   return [...success, ...failure].flatMap((step) => (step.type === 'txn' ? writesOf(step) : stepOf(step)));
 }
 
-function stepOf(step: Exclude<TxnStepAsked, { type: 'txn' }>): Step[] {
+function stepOf(step: Exclude<ModelTxnStep, { type: 'txn' }>): Step[] {
   if (step.type === 'range') return [];
   const { key } = step;
   if (step.type === 'delete')
@@ -164,13 +164,18 @@ function stepOf(step: Exclude<TxnStepAsked, { type: 'txn' }>): Step[] {
   return [{ type: 'put', key, value, ttlMs: 0, lease: lease === '0' ? undefined : lease }];
 }
 
-function takenOf(asked: TxnAsked, answer: TxnAnswer, steps: Step[], results: StepResult[]): void {
-  const branch = answer.succeeded ? asked.success : asked.failure;
+function collectExecutedSteps(
+  request: ModelTxn,
+  answer: ModelTxnResult,
+  steps: Step[],
+  results: StepResult[],
+): void {
+  const branch = answer.succeeded ? request.success : request.failure;
   for (let at = 0; at < branch.length; at++) {
     const step = branch[at]!;
     const result = answer.results[at];
     if (step.type === 'txn') {
-      if (result?.type === 'txn') takenOf(step, result, steps, results);
+      if (result?.type === 'txn') collectExecutedSteps(step, result, steps, results);
       continue;
     }
     steps.push(...stepOf(step));
@@ -197,7 +202,7 @@ function putOf({
   };
 }
 
-function txnOf({ compares, success, failure }: TxnAsked): {
+function txnOf({ compares, success, failure }: ModelTxn): {
   compares: Compare[];
   success: Operation[];
   failure: Operation[];
@@ -209,7 +214,7 @@ function txnOf({ compares, success, failure }: TxnAsked): {
   };
 }
 
-function operationOf(step: TxnStepAsked): Operation {
+function operationOf(step: ModelTxnStep): Operation {
   switch (step.type) {
     case 'txn':
       return { type: 'txn', ...txnOf(step) };
@@ -228,9 +233,9 @@ function operationOf(step: TxnStepAsked): Operation {
   }
 }
 
-function selectionOf(asked: RangeAsked): RangeSelection {
-  const { limit, sortTarget, sortOrder, keysOnly, countOnly, counted } = asked;
-  const { minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = asked;
+function selectionOf(request: ModelRange): RangeSelection {
+  const { limit, sortTarget, sortOrder, keysOnly, countOnly, counted } = request;
+  const { minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = request;
   return {
     limit,
     sortTarget,
@@ -245,24 +250,24 @@ function selectionOf(asked: RangeAsked): RangeSelection {
   };
 }
 
-function compareOf({ target, relation, key, end, operand }: CompareAsked): Compare {
+function compareOf({ target, relation, key, end, operand }: ModelCompare): Compare {
   const isNumber = target !== 'value' && target !== 'lease';
   return {
     target,
     result: relation,
     key: keyBytes(key),
     end: end === undefined ? undefined : keyBytes(end),
-    value: target === 'value' ? valueBytes(String(operand)) : NOTHING,
+    value: target === 'value' ? valueBytes(String(operand)) : EMPTY_BYTES,
     lease: target === 'lease' ? BigInt(operand) : 0n,
     number: isNumber ? Number(operand) : 0,
   };
 }
 
-function answerOf({ succeeded, results }: Extract<OperationResult, { type: 'txn' }>): TxnAnswer {
+function answerOf({ succeeded, results }: Extract<OperationResult, { type: 'txn' }>): ModelTxnResult {
   return { succeeded, results: results.map(stepAnswerOf) };
 }
 
-function stepAnswerOf(result: OperationResult): TxnStepAnswer {
+function stepAnswerOf(result: OperationResult): ModelStepResult {
   switch (result.type) {
     case 'put':
       return { type: 'put', previous: result.previous === undefined ? undefined : entryOf(result.previous) };

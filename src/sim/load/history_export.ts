@@ -2,25 +2,25 @@
  * Exports a run's single-key calls as a JSON Lines history for the linearizability checker (`kvorum
  * check-history --model kv`).
  *
- * It covers only keys under r/ (see choices.ts), which receive only single-key calls, and omits reads that
- * are not linearizable. Lines are in chronological order.
+ * It covers only keys under r/ (see call_generator.ts), which receive only single-key calls, and omits reads
+ * that are not linearizable. Lines are in chronological order.
  */
 
 import type { OperationRecord } from '../../history/events/observations.ts';
 import type { HistoryEvent } from '../../history/model/history.ts';
 import type { JournalLine } from './recorder.ts';
 
-type Shape = Pick<HistoryEvent, 'f' | 'key' | 'value'>;
+type RegisterOp = Pick<HistoryEvent, 'f' | 'key' | 'value'>;
 
 /** Returns the history events of all register calls. */
 export function registerEvents(journal: readonly JournalLine[]): HistoryEvent[] {
   const events: HistoryEvent[] = [];
   for (const { operation, ends } of journal) {
-    const shape = shapeOf(operation);
+    const shape = toRegisterOp(operation);
     if (shape === undefined) continue;
     const { client: process, outcome } = operation;
     if (!ends) events.push({ process, type: 'invoke', time: operation.invokedMs, ...shape });
-    else if (outcome === 'ok') events.push(answer(operation, shape));
+    else if (outcome === 'ok') events.push(okEvent(operation, shape));
     else events.push({ process, type: outcome, time: operation.settledMs, f: shape.f, key: shape.key });
   }
   return events;
@@ -33,7 +33,7 @@ export function registerLines(journal: readonly JournalLine[]): string {
     .join('');
 }
 
-function shapeOf(operation: OperationRecord): Shape | undefined {
+function toRegisterOp(operation: OperationRecord): RegisterOp | undefined {
   const [step] = operation.steps;
   if (step === undefined || !('key' in step) || !step.key.startsWith('r/')) return undefined;
   const { key } = step;
@@ -54,7 +54,7 @@ function shapeOf(operation: OperationRecord): Shape | undefined {
   }
 }
 
-function answer(operation: OperationRecord, { f, key, value }: Shape): HistoryEvent {
+function okEvent(operation: OperationRecord, { f, key, value }: RegisterOp): HistoryEvent {
   const { client: process, settledMs: time } = operation;
   const base = { process, type: 'ok', time, f, key } as const;
   if (f === 'cas') return { ...base, value, succeeded: operation.succeeded };

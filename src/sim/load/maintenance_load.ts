@@ -10,13 +10,13 @@
 import type { StoreMaintenance } from '../../client/types/maintenance_types.ts';
 import type { MaintenanceChange, MaintenanceRecord } from '../../history/guarantees/maintenance_check.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
-import { asked, attempt, settle } from './changes.ts';
+import { ignoreKvError, pendingChange, recordOutcome } from './changes.ts';
 
 /** Workload key prefixes, some of them nested. The empty prefix tracks usage but gets no limit. */
 const PREFIXES = ['', 'k/', 'k/0', 'k/1', 't/', 'l/', 'n/', 'n/0'] as const;
 const CHANGE_TIMEOUT_MS = 2_000;
-const CLEAR_EVERY_MS = 50;
-const TIDY_EVERY_MS = 500;
+const CLEAR_RETRY_MS = 50;
+const ALARM_SWEEP_INTERVAL_MS = 500;
 
 export class MaintenanceLoad {
   readonly record: MaintenanceRecord & { readonly changes: MaintenanceChange[] } = { changes: [] };
@@ -37,15 +37,15 @@ export class MaintenanceLoad {
     this.#maintenance = maintenance;
   }
 
-  /** Makes random changes until `going` returns false. */
-  async run(going: () => boolean): Promise<void> {
+  /** Makes random changes until `isRunning` returns false. */
+  async run(isRunning: () => boolean): Promise<void> {
     const random = this.#random;
-    while (going()) {
+    while (isRunning()) {
       await this.#sleep(random.between(10, 200));
       const chance = random.next();
       if (chance < 0.6) await this.#setQuota(random.pick(PREFIXES));
       else if (chance < 0.72) await this.#removeQuota(random.pick(PREFIXES));
-      else if (chance < 0.85) await this.#look();
+      else if (chance < 0.85) await this.#listQuotas();
       else await this.#alarm(random.chance(0.8) ? 'nospace' : 'corrupt');
     }
   }
@@ -55,19 +55,19 @@ export class MaintenanceLoad {
     const maxBytes = random.chance(0.5) ? random.int(100, 10_000) : 0;
     const maxKeys = random.chance(0.5) ? random.int(1, 15) : 0;
     const limits = prefix === '' ? {} : { maxBytes, maxKeys };
-    await this.#note({ about: { prefix }, to: 'on' }, async () => {
+    await this.#recordChange({ about: { prefix }, to: 'on' }, async () => {
       await this.#maintenance.setQuota(prefix, limits, { timeoutMs: CHANGE_TIMEOUT_MS });
     });
   }
 
   async #removeQuota(prefix: string): Promise<void> {
-    await this.#note({ about: { prefix }, to: 'off' }, async () => {
+    await this.#recordChange({ about: { prefix }, to: 'off' }, async () => {
       await this.#maintenance.removeQuota(prefix, { timeoutMs: CHANGE_TIMEOUT_MS });
     });
   }
 
-  #look(): Promise<void> {
-    return attempt(async () => {
+  #listQuotas(): Promise<void> {
+    return ignoreKvError(async () => {
       await this.#maintenance.quotas({ timeoutMs: CHANGE_TIMEOUT_MS });
     });
   }
@@ -75,38 +75,40 @@ export class MaintenanceLoad {
   async #alarm(type: 'nospace' | 'corrupt'): Promise<void> {
     const alarm = { type, member: 0 };
     const options = { timeoutMs: CHANGE_TIMEOUT_MS };
-    const raised = await this.#note({ about: { alarm: type }, to: 'on' }, async () => {
+    const raised = await this.#recordChange({ about: { alarm: type }, to: 'on' }, async () => {
       await this.#maintenance.changeAlarm('raise', alarm, options);
     });
     if (raised === 'fail') return;
     await this.#sleep(this.#random.between(5, 150));
     for (;;) {
-      const cleared = await this.#note({ about: { alarm: type }, to: 'off' }, async () => {
+      const cleared = await this.#recordChange({ about: { alarm: type }, to: 'off' }, async () => {
         await this.#maintenance.changeAlarm('clear', alarm, options);
       });
       if (cleared === 'ok') return;
-      await this.#sleep(CLEAR_EVERY_MS);
+      await this.#sleep(CLEAR_RETRY_MS);
     }
   }
 
-  /** Clears alarms until `going` returns false, because a call that timed out may raise its alarm late. */
-  async tidy(going: () => boolean): Promise<void> {
-    while (going()) {
+  /**
+   * Clears alarms until `isRunning` returns false, because a call that timed out may raise its alarm late.
+   */
+  async sweepAlarms(isRunning: () => boolean): Promise<void> {
+    while (isRunning()) {
       for (const type of ['nospace', 'corrupt'] as const) {
-        await attempt(async () => {
+        await ignoreKvError(async () => {
           await this.#maintenance.changeAlarm('clear', { type, member: 0 }, { timeoutMs: CHANGE_TIMEOUT_MS });
         });
       }
-      await this.#sleep(TIDY_EVERY_MS);
+      await this.#sleep(ALARM_SWEEP_INTERVAL_MS);
     }
   }
 
-  #note(
+  #recordChange(
     what: Pick<MaintenanceChange, 'about' | 'to'>,
     run: () => Promise<void>,
   ): Promise<MaintenanceChange['outcome']> {
-    const change: MaintenanceChange = { ...what, ...asked(this.#nowMs()) };
+    const change: MaintenanceChange = { ...what, ...pendingChange(this.#nowMs()) };
     this.record.changes.push(change);
-    return settle(change, this.#nowMs, run);
+    return recordOutcome(change, this.#nowMs, run);
   }
 }

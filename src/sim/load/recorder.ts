@@ -26,21 +26,21 @@ import type {
   StepResult,
   WatcherRecord,
 } from '../../history/events/observations.ts';
-import type { TxnAsked } from '../../history/events/reference_txn.ts';
+import type { ModelTxn } from '../../history/events/reference_txn.ts';
 import type { ContentionRecord } from '../../history/guarantees/contention_check.ts';
 import type { MaintenanceRecord } from '../../history/guarantees/maintenance_check.ts';
-import type { RightsRecord } from '../../history/guarantees/rights_check.ts';
+import type { PermissionRecord } from '../../history/guarantees/permission_check.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import type { WatchBatch } from '../../wire/messages/messages.ts';
 import type { DirectCalls } from './direct_calls.ts';
-import { type Listener, OverheardChannel } from './overheard_channel.ts';
+import { type ChannelObserver, RecordingChannel } from './recording_channel.ts';
 import { tokenOf, valueBytes } from './values.ts';
 
 const decoder = new TextDecoder();
 /** Read-only operations. An error never leaves their outcome unknown. */
 const READS: ReadonlySet<OperationRecord['kind']> = new Set(['get', 'scan', 'range', 'leaseLook']);
 /** Operations that bypass the Store API. */
-const DIRECT: ReadonlySet<OperationRecord['kind']> = new Set([
+const DIRECT_KINDS: ReadonlySet<OperationRecord['kind']> = new Set([
   'nested',
   'range',
   'leaseGrant',
@@ -59,7 +59,7 @@ export interface Call {
   readonly level?: OperationRecord['level'] | undefined;
   readonly atRevision?: number | undefined;
   /** Set for the kinds `nested` and `range`. */
-  readonly nested?: TxnAsked | undefined;
+  readonly nested?: ModelTxn | undefined;
   readonly timeoutMs: number;
 }
 
@@ -76,7 +76,7 @@ export class Recorder {
   /** Calls that threw something other than a KvError, which violates the Store's contract. */
   readonly strangeErrors: { readonly operation: string; readonly error: unknown }[] = [];
   /** Set if the run enforces permissions. */
-  rights: RightsRecord | undefined;
+  rights: PermissionRecord | undefined;
   /** Set if the run uses locks and elections. */
   contention: ContentionRecord | undefined;
   /** Set if the run uses quotas and alarms. */
@@ -110,7 +110,7 @@ export class Recorder {
   }
 }
 
-export class ClientRecorder implements Listener {
+export class ClientRecorder implements ChannelObserver {
   readonly name: string;
   /** The highest revision that this client has seen in a response. */
   seenRevision = 0;
@@ -134,7 +134,7 @@ export class ClientRecorder implements Listener {
 
   /** Wraps a channel so that its traffic is recorded. Pass the result to the store. */
   listen(channel: Channel): Channel {
-    return new OverheardChannel(channel, this);
+    return new RecordingChannel(channel, this);
   }
 
   /**
@@ -167,11 +167,11 @@ export class ClientRecorder implements Listener {
     recorder.journal.push({ operation, ends: false });
     this.#current = operation;
     try {
-      operation.results = await this.#carryOut(operation, call.timeoutMs);
+      operation.results = await this.#execute(operation, call.timeoutMs);
       operation.outcome = 'ok';
       this.saw(operation.revision);
     } catch (error) {
-      this.#failed(operation, error);
+      this.#recordFailure(operation, error);
     }
     operation.settledMs = recorder.nowMs();
     this.#current = undefined;
@@ -219,14 +219,14 @@ export class ClientRecorder implements Listener {
     const options = watchedRange(range.start, range.end);
     let batches = 0;
     try {
-      const events = this.#used().watch({ ...options, fromRevision, signal, prevKv: range.prevKv });
+      const events = this.#requireStore().watch({ ...options, fromRevision, signal, prevKv: range.prevKv });
       const iterator = events[Symbol.asyncIterator]();
       for (;;) {
         // The store opens the watch on its channel during the first `next()`.
         this.#opening = record;
-        const coming = iterator.next();
+        const nextEvent = iterator.next();
         this.#opening = undefined;
-        const next = await coming;
+        const next = await nextEvent;
         if (next.done === true || record.ended !== undefined) break;
         record.batches.at(-1)?.events.push(eventSeen(next.value));
         if (slow === undefined || record.batches.length === batches) continue;
@@ -282,7 +282,7 @@ export class ClientRecorder implements Listener {
     this.#recorder.saw(revision);
   }
 
-  #used(): Store {
+  #requireStore(): Store {
     if (this.#store === undefined) throw new Error(`client ${this.name} has no store`);
     return this.#store;
   }
@@ -293,7 +293,7 @@ export class ClientRecorder implements Listener {
     if (at >= 0) this.#open.splice(at, 1);
   }
 
-  #failed(operation: OperationRecord, error: unknown): void {
+  #recordFailure(operation: OperationRecord, error: unknown): void {
     if (!(error instanceof KvError)) {
       this.#recorder.strangeErrors.push({
         operation: `${operation.kind} ${operation.id} of ${this.name}`,
@@ -308,10 +308,13 @@ export class ClientRecorder implements Listener {
     operation.revision = 0;
   }
 
-  async #carryOut(operation: OperationRecord, timeoutMs: number): Promise<StepResult[]> {
-    const store = this.#used();
+  async #execute(operation: OperationRecord, timeoutMs: number): Promise<StepResult[]> {
+    const store = this.#requireStore();
     const { kind, level, atRevision } = operation;
-    if (DIRECT.has(kind) || operation.steps.some((one) => one.type === 'put' && one.lease !== undefined)) {
+    if (
+      DIRECT_KINDS.has(kind) ||
+      operation.steps.some((one) => one.type === 'put' && one.lease !== undefined)
+    ) {
       if (this.#direct === undefined) throw new Error(`client ${this.name} has no way past its store`);
       return this.#direct.carryOut(operation, timeoutMs);
     }
@@ -333,12 +336,12 @@ export class ClientRecorder implements Listener {
         ttlMs: step.ttlMs,
         timeoutMs,
       });
-      this.#answered(operation, revision);
+      this.#checkRevision(operation, revision);
       return [{ type: 'put' }];
     }
     if (step.type === 'delete' && kind === 'delete') {
       const { revision, deleted } = await store.delete(step.key, { timeoutMs });
-      this.#answered(operation, revision);
+      this.#checkRevision(operation, revision);
       return [{ type: 'delete', deleted: deleted ? 1 : 0 }];
     }
     if (step.type === 'touch' && kind === 'touch') {
@@ -347,7 +350,7 @@ export class ClientRecorder implements Listener {
     if (kind === 'batch') {
       const operations = operation.steps.map(batchStep);
       const { revision } = await store.batch(operations, { timeoutMs });
-      this.#answered(operation, revision);
+      this.#checkRevision(operation, revision);
       // Delete counts are only visible on the channel, which has already recorded them.
       return operation.results as StepResult[];
     }
@@ -359,7 +362,7 @@ export class ClientRecorder implements Listener {
       },
       { timeoutMs },
     );
-    this.#answered(operation, revision);
+    this.#checkRevision(operation, revision);
     operation.succeeded = succeeded;
     return results.map((result) => {
       if (result.type === 'range' || result.type === 'txn')
@@ -370,7 +373,7 @@ export class ClientRecorder implements Listener {
   }
 
   /** Checks that the Store returns the same revision as its channel. */
-  #answered(operation: OperationRecord, revision: number): void {
+  #checkRevision(operation: OperationRecord, revision: number): void {
     if (operation.revision === revision) return;
     const error = new Error(`the store says revision ${revision}, its channel said ${operation.revision}`);
     this.#recorder.strangeErrors.push({ operation: `${operation.kind} ${operation.id}`, error });

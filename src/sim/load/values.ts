@@ -14,13 +14,13 @@ const COLON = 0x3a;
 /** Longer than any token. */
 const MAX_TOKEN_BYTES = 200;
 /** Number of distinct offsets at which a filler can start. */
-const STARTS = 64 * 1024;
+const FILLER_OFFSETS = 64 * 1024;
 const MAX_FILLER_BYTES = 256 * 1024;
 /**
  * Text that compresses as poorly as real values. Each filler is a slice of it, so values are cheap to build
  * and compare.
  */
-const FILLER = fillerText(STARTS + MAX_FILLER_BYTES);
+const FILLER = fillerText(FILLER_OFFSETS + MAX_FILLER_BYTES);
 
 /** Returns the token for a value of `sizeBytes`. The value is larger if the token itself needs more. */
 export function valueToken(client: string, number: number, sizeBytes: number): string {
@@ -53,7 +53,7 @@ function fillerOf(token: string, headBytes: number): Uint8Array {
   if (!Number.isSafeInteger(size) || size <= headBytes) return FILLER.subarray(0, 0);
   let hash = 0x811c9dc5;
   for (let at = 0; at < token.length; at++) hash = Math.imul(hash ^ token.charCodeAt(at), 0x01000193);
-  const start = (hash ^ (hash >>> 15)) & (STARTS - 1);
+  const start = (hash ^ (hash >>> 15)) & (FILLER_OFFSETS - 1);
   return FILLER.subarray(start, start + Math.min(size - headBytes, MAX_FILLER_BYTES));
 }
 

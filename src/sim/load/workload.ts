@@ -16,14 +16,14 @@ import { lastCovered } from '../../history/events/event_history.ts';
 import type { WatcherRecord } from '../../history/events/observations.ts';
 import type { Ports } from '../../ports.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
-import { type CallSource, Choices, SharedKeys } from './choices.ts';
+import { CallGenerator, type CallSource, SharedKeys } from './call_generator.ts';
 import { Contention } from './contention.ts';
 import type { DirectCalls } from './direct_calls.ts';
-import { Lulls } from './lulls.ts';
+import { IdlePeriods } from './idle_periods.ts';
 import { MaintenanceLoad } from './maintenance_load.ts';
-import { type LoadPart, ModelChoices, SharedModel } from './model_choices.ts';
+import { type LoadPart, ModelCallGenerator, SharedModel } from './model_call_generator.ts';
+import { type Login, PermissionsLoad, ROOT_LOGIN, type SlotKind } from './permissions_load.ts';
 import { type ClientRecorder, Recorder } from './recorder.ts';
-import { type Login, RightsLoad, ROOT_LOGIN, type SlotKind } from './rights_load.ts';
 
 /** A simulated client as the workload uses it. */
 export interface WorkloadClient {
@@ -53,7 +53,7 @@ export interface WorkloadOptions {
    */
   readonly connect: (
     name: string,
-    listen: ((channel: Channel) => Channel) | undefined,
+    wrapChannel: ((channel: Channel) => Channel) | undefined,
     login: Login | undefined,
   ) => WorkloadClient;
   /** Returns the store's maintenance API. Required for the `quotas` part. */
@@ -68,21 +68,21 @@ export interface WorkloadOptions {
 /** Maximum concurrent watches per client. */
 const MAX_WATCHES = 2;
 /** Probability that a client opens a watch before a call. */
-const WATCH_SHARE = 0.04;
+const WATCH_CHANCE = 0.04;
 /** Pause ranges for slow watchers. `STUCK_MS` is long enough for compaction to overtake them. */
 const SLOW_MS: readonly [number, number] = [50, 1_500];
 const STUCK_MS: readonly [number, number] = [1_500, 6_000];
 const OBSERVERS = 2;
 /** How long to wait for watches to catch up. A healthy node reports progress every 5 s. */
-const PROGRESS_MS = 30_000;
+const CATCH_UP_TIMEOUT_MS = 30_000;
 const PROBE_TIMEOUT_MS = 5_000;
 /** Ranges for the number of concurrent clients of each specialized kind. */
 const MODEL_SLOTS: readonly [number, number] = [3, 5];
-const RIGHTS_SLOTS: readonly [number, number] = [3, 5];
+const RESTRICTED_SLOTS: readonly [number, number] = [3, 5];
 const LOCKS_SLOTS: readonly [number, number] = [3, 5];
 /** Factors applied to the normal pause between two calls. */
-const HASTE = 0.1;
-const HASTE_IN_LINE = 0.3;
+const RESTRICTED_PAUSE_FACTOR = 0.1;
+const CONTENDER_PAUSE_FACTOR = 0.3;
 
 interface Client {
   readonly name: string;
@@ -102,29 +102,29 @@ export class Workload {
   readonly #random: SeededRandom;
   readonly #keys = new SharedKeys();
   readonly #model = new SharedModel();
-  readonly #rights: RightsLoad | undefined;
+  readonly #permissions: PermissionsLoad | undefined;
   readonly #contention: Contention | undefined;
   readonly #kinds: readonly SlotKind[];
-  readonly #lulls: Lulls;
+  readonly #idlePeriods: IdlePeriods;
   readonly #stopWatches: AbortController[] = [];
-  #left: number;
-  #names = 0;
+  #callsLeft: number;
+  #clientCount = 0;
   #running = 0;
   #finish: () => void = () => undefined;
   #stopped = false;
-  #prober: { readonly recorder: ClientRecorder; readonly values: Choices } | undefined;
+  #prober: { readonly recorder: ClientRecorder; readonly values: CallGenerator } | undefined;
 
   constructor(options: WorkloadOptions) {
     this.#options = options;
     this.#random = options.random;
-    this.#left = options.ops;
+    this.#callsLeft = options.ops;
     const plain = options.clients ?? this.#random.int(8, 16);
     this.#kinds = slotKinds(plain, this.#parts, this.#random.fork('slots'));
     if (this.#parts.has('rights'))
-      this.#rights = new RightsLoad(this.#random.fork('rights'), options.nowMs, options.sleep);
-    this.#lulls = new Lulls(options.lullMs ?? 0, options.ops, this.#random.fork('lulls'));
+      this.#permissions = new PermissionsLoad(this.#random.fork('rights'), options.nowMs, options.sleep);
+    this.#idlePeriods = new IdlePeriods(options.lullMs ?? 0, options.ops, this.#random.fork('lulls'));
     this.recorder = new Recorder(options.nowMs);
-    this.recorder.rights = this.#rights?.record;
+    this.recorder.rights = this.#permissions?.record;
     if (this.#parts.has('locks')) this.#contention = new Contention(options.nowMs);
     this.recorder.contention = this.#contention?.record;
     this.done = new Promise((resolve) => {
@@ -137,37 +137,37 @@ export class Workload {
    */
   start(): void {
     this.#running = this.#kinds.length;
-    if (this.#rights === undefined) this.#begin();
-    else void this.#enforce(this.#rights).then(() => this.#begin());
+    if (this.#permissions === undefined) this.#startClients();
+    else void this.#enableAuth(this.#permissions).then(() => this.#startClients());
   }
 
-  #begin(): void {
+  #startClients(): void {
     for (let at = 1; at <= OBSERVERS; at++) {
       const client = this.#client(`observer-${at}`, 'plain');
       void this.#observe(client);
     }
-    if (this.#parts.has('quotas')) void this.#lookAfter();
+    if (this.#parts.has('quotas')) void this.#runMaintenance();
     this.#kinds.forEach((kind, at) => {
       void this.#runSlot(kind, this.#random.fork(`slot ${at}`));
     });
   }
 
   /** Changes quotas and alarms while clients run, then clears alarms so that they block nothing. */
-  async #lookAfter(): Promise<void> {
+  async #runMaintenance(): Promise<void> {
     const { nowMs, sleep, maintenance } = this.#options;
     if (maintenance === undefined) throw new Error('nobody looks after this store');
     const load = new MaintenanceLoad(this.#random.fork('upkeep'), nowMs, sleep, maintenance());
     this.recorder.maintenance = load.record;
     await load.run(() => this.#running > 0);
-    await load.tidy(() => !this.#stopped);
+    await load.sweepAlarms(() => !this.#stopped);
   }
 
-  async #enforce(rights: RightsLoad): Promise<void> {
+  async #enableAuth(permissions: PermissionsLoad): Promise<void> {
     const first = this.#options.connect('first', undefined, undefined);
-    await rights.setUp(first.store);
+    await permissions.setUp(first.store);
     first.crash();
     const root = this.#options.connect('root', undefined, ROOT_LOGIN);
-    void rights.change(root.store, () => this.#running > 0);
+    void permissions.change(root.store, () => this.#running > 0);
   }
 
   /** Describes the calls that still await a response. */
@@ -185,7 +185,7 @@ export class Workload {
    * @throws KvError if either call fails.
    */
   async probe(): Promise<void> {
-    const { recorder, values } = this.#theProber();
+    const { recorder, values } = this.#getProber();
     const put = await recorder.perform({
       kind: 'put',
       steps: [values.value('z/probe')],
@@ -208,7 +208,7 @@ export class Workload {
   async settle(): Promise<number> {
     this.#stopped = true;
     const { nowMs, sleep } = this.#options;
-    const { recorder } = this.#theProber();
+    const { recorder } = this.#getProber();
     for (let tries = 0; tries < 20; tries++) {
       try {
         await this.probe();
@@ -219,7 +219,7 @@ export class Workload {
       }
     }
     const mustReach = this.recorder.newestRevision;
-    const deadlineMs = nowMs() + PROGRESS_MS;
+    const deadlineMs = nowMs() + CATCH_UP_TIMEOUT_MS;
     const open = (): WatcherRecord[] => this.recorder.watchers.filter(({ ended }) => ended === undefined);
     while (nowMs() < deadlineMs && open().some((watcher) => !hasReached(watcher, mustReach))) await sleep(50);
     const everything = { type: 'scan', start: '', end: '~', limit: 0, reverse: false } as const;
@@ -232,43 +232,43 @@ export class Workload {
     return this.#options.parts ?? NO_PARTS;
   }
 
-  #theProber(): { readonly recorder: ClientRecorder; readonly values: Choices } {
+  #getProber(): { readonly recorder: ClientRecorder; readonly values: CallGenerator } {
     if (this.#prober === undefined) {
       const { recorder } = this.#client('prober', 'plain');
-      this.#prober = { recorder, values: this.#plainChoices('prober') };
+      this.#prober = { recorder, values: this.#plainGenerator('prober') };
     }
     return this.#prober;
   }
 
   #client(name: string, kind: SlotKind): Client {
     const recorder = this.recorder.client(name);
-    const rights = this.#rights;
-    const login = rights?.login(kind);
+    const permissions = this.#permissions;
+    const login = permissions?.login(kind);
     const real = this.#options.connect(name, (channel) => recorder.listen(channel), login);
     recorder.use(real.store, real.direct);
     const choices =
       kind === 'plain'
-        ? this.#plainChoices(name)
-        : kind === 'rights' && rights !== undefined && login !== undefined
-          ? rights.choices(name, login.user, this.#random.fork(name))
-          : new ModelChoices(name, this.#random.fork(name), this.#model, this.#parts);
+        ? this.#plainGenerator(name)
+        : kind === 'rights' && permissions !== undefined && login !== undefined
+          ? permissions.choices(name, login.user, this.#random.fork(name))
+          : new ModelCallGenerator(name, this.#random.fork(name), this.#model, this.#parts);
     return { name, recorder, real, choices, hasty: kind === 'rights', watches: 0, gone: false };
   }
 
-  #plainChoices(name: string): Choices {
-    return new Choices(name, this.#random.fork(name), this.#keys, this.#options.limits);
+  #plainGenerator(name: string): CallGenerator {
+    return new CallGenerator(name, this.#random.fork(name), this.#keys, this.#options.limits);
   }
 
   /** Runs one client after another until the call budget is exhausted. */
   async #runSlot(kind: SlotKind, random: SeededRandom): Promise<void> {
     const { sleep, spreadMs } = this.#options;
     await sleep(random.int(1, Math.max(1, Math.floor(spreadMs / 50))));
-    while (this.#left > 0) {
+    while (this.#callsLeft > 0) {
       if (kind === 'locks') {
-        await this.#contend(`c${++this.#names}`, random);
+        await this.#contend(`c${++this.#clientCount}`, random);
         continue;
       }
-      const client = this.#client(`c${++this.#names}`, kind);
+      const client = this.#client(`c${++this.#clientCount}`, kind);
       const calls = random.chance(0.3) ? random.int(10, 60) : Number.POSITIVE_INFINITY;
       const dies = await this.#runClient(client, calls, random);
       if (!dies) client.recorder.gone();
@@ -285,15 +285,15 @@ export class Workload {
   async #runClient(client: Client, calls: number, random: SeededRandom): Promise<boolean> {
     const { sleep, spreadMs, ops, nowMs } = this.#options;
     // Restricted users call more often, because races with permission changes have short windows.
-    const haste = client.hasty ? HASTE : 1;
-    const meanMs = (haste * spreadMs * this.#kinds.length) / Math.max(1, ops);
+    const pauseFactor = client.hasty ? RESTRICTED_PAUSE_FACTOR : 1;
+    const meanMs = (pauseFactor * spreadMs * this.#kinds.length) / Math.max(1, ops);
     let burst = 0;
-    for (let done = 0; done < calls && this.#left > 0; done++) {
-      this.#left--;
-      this.#lulls.call(nowMs());
-      if (client.watches < MAX_WATCHES && random.chance(WATCH_SHARE)) void this.#watch(client, random);
+    for (let done = 0; done < calls && this.#callsLeft > 0; done++) {
+      this.#callsLeft--;
+      this.#idlePeriods.countCall(nowMs());
+      if (client.watches < MAX_WATCHES && random.chance(WATCH_CHANCE)) void this.#watch(client, random);
       const call = client.choices.next(client.recorder.seenRevision);
-      client.choices.begins(call);
+      client.choices.onStart(call);
       const performed = client.recorder.perform(call);
       if (done + 1 >= calls && random.chance(0.5)) {
         // Crash roughly in the middle of the last call.
@@ -303,8 +303,8 @@ export class Workload {
         client.real.crash();
         return true;
       }
-      client.choices.settled(await performed);
-      const quietMs = this.#lulls.quietMs(nowMs(), random);
+      client.choices.onSettled(await performed);
+      const quietMs = this.#idlePeriods.quietMs(nowMs(), random);
       if (quietMs > 0) {
         burst = 0;
         await sleep(quietMs);
@@ -325,34 +325,34 @@ export class Workload {
     const contention = this.#contention;
     if (contention === undefined) throw new Error('nobody contends in this workload');
     const client = this.#client(name, 'locks');
-    const line = this.#options.connect(`${name}-line`, undefined, this.#rights?.login('locks'));
-    const meanMs = (HASTE_IN_LINE * spreadMs * this.#kinds.length) / Math.max(1, ops);
+    const lockClient = this.#options.connect(`${name}-line`, undefined, this.#permissions?.login('locks'));
+    const meanMs = (CONTENDER_PAUSE_FACTOR * spreadMs * this.#kinds.length) / Math.max(1, ops);
     const contender = {
       name,
-      store: line.store,
+      store: lockClient.store,
       recorder: client.recorder,
       random,
-      gone: () => client.gone,
-      takes: () => this.#left > 0 && this.#left-- > 0,
+      isDead: () => client.gone,
+      takeCall: () => this.#callsLeft > 0 && this.#callsLeft-- > 0,
       pause: (mean: number) => sleep(2 * mean * meanMs * random.next()),
       sleep,
     };
     const diesAfterMs = random.chance(0.4) ? random.int(50, spreadMs) : undefined;
     const calls = random.chance(0.5) ? random.int(3, 15) : Number.POSITIVE_INFINITY;
-    const strange = (operation: string) => (error: unknown) =>
+    const recordError = (operation: string) => (error: unknown) =>
       void this.recorder.strangeErrors.push({ operation, error });
-    const lives = contention.live(contender, calls).catch(strange('contending'));
+    const finished = contention.run(contender, calls).catch(recordError('contending'));
     const dies = diesAfterMs === undefined ? new Promise<void>(() => undefined) : sleep(diesAfterMs);
-    const dead = await Promise.race([lives.then(() => false), dies.then(() => true)]);
+    const dead = await Promise.race([finished.then(() => false), dies.then(() => true)]);
     client.gone = true;
-    contention.died(name);
+    contention.onCrash(name);
     client.recorder.gone();
     if (dead) {
       client.real.crash();
-      line.crash();
+      lockClient.crash();
       return;
     }
-    for (const real of [client.real, line]) await real.close().catch(strange('close'));
+    for (const real of [client.real, lockClient]) await real.close().catch(recordError('close'));
   }
 
   async #watch(client: Client, random: SeededRandom): Promise<void> {
@@ -394,14 +394,14 @@ export class Workload {
 }
 
 /** Parts that have their own dedicated clients. */
-const OWN_SLOTS: ReadonlySet<LoadPart> = new Set(['rights', 'locks', 'quotas']);
+const DEDICATED_PARTS: ReadonlySet<LoadPart> = new Set(['rights', 'locks', 'quotas']);
 const NO_PARTS: ReadonlySet<LoadPart> = new Set();
 
 function slotKinds(plain: number, parts: ReadonlySet<LoadPart>, random: SeededRandom): SlotKind[] {
   const kinds = new Array<SlotKind>(plain).fill('plain');
-  const hasModel = [...parts].some((part) => !OWN_SLOTS.has(part));
+  const hasModel = [...parts].some((part) => !DEDICATED_PARTS.has(part));
   if (hasModel) kinds.push(...new Array<SlotKind>(random.int(...MODEL_SLOTS)).fill('model'));
-  if (parts.has('rights')) kinds.push(...new Array<SlotKind>(random.int(...RIGHTS_SLOTS)).fill('rights'));
+  if (parts.has('rights')) kinds.push(...new Array<SlotKind>(random.int(...RESTRICTED_SLOTS)).fill('rights'));
   if (parts.has('locks')) kinds.push(...new Array<SlotKind>(random.int(...LOCKS_SLOTS)).fill('locks'));
   return kinds;
 }

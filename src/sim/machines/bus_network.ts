@@ -6,7 +6,7 @@
  */
 
 import { crc32 } from 'node:zlib';
-import { NatsWay } from '../../../transports/nats.ts';
+import { NatsConnector } from '../../../transports/nats.ts';
 import { StreamTransport } from '../../../transports/stream_transport.ts';
 import { joinParts, type TransportEvents, type TransportStats } from '../../../transports/transport.ts';
 import { natsNameOf } from '../../foundation/address.ts';
@@ -42,7 +42,7 @@ export class BusNetwork implements NodeNetwork {
   readonly #trace: Trace;
   readonly #links = new Map<string, LinkFault>();
   /** In-flight frames per link, oldest first. A lost frame stays until a later one arrives. */
-  readonly #underWay = new Map<string, SentFrame[]>();
+  readonly #inFlight = new Map<string, SentFrame[]>();
   #frames = 0;
 
   constructor(broker: MessageBroker, trace: Trace) {
@@ -58,10 +58,10 @@ export class BusNetwork implements NodeNetwork {
     const transport = new StreamTransport({
       id: identity.nodeId,
       clusterId: identity.clusterId,
-      ways: [new NatsWay({ bus, cluster: CLUSTER, name, ports })],
+      ways: [new NatsConnector({ bus, cluster: CLUSTER, name, ports })],
       ports,
     });
-    const end = (dark: boolean): void => this.#broker.processEnded(process, dark);
+    const end = (powerLost: boolean): void => this.#broker.processEnded(process, powerLost);
     return new ObservedTransport({ network: this, id: identity.nodeId, transport, bus, end });
   }
 
@@ -85,24 +85,24 @@ export class BusNetwork implements NodeNetwork {
     const text = this.#trace.recording ? describeFrame(payload) : undefined;
     this.#trace.add('send', laneOf(from), kindOfFrame(payload), frame.sum, laneOf(to), frame.id, text);
     const key = linkKey(from, to);
-    const underWay = this.#underWay.get(key);
-    if (underWay === undefined) this.#underWay.set(key, [frame]);
-    else underWay.push(frame);
+    const inFlight = this.#inFlight.get(key);
+    if (inFlight === undefined) this.#inFlight.set(key, [frame]);
+    else inFlight.push(frame);
     this.observer?.sent(from, payload);
   }
 
   /** @internal Called just before a transport delivers a frame. */
   delivered(to: NodeId, from: NodeId, payload: Uint8Array): void {
-    const underWay = this.#underWay.get(linkKey(from, to)) ?? [];
+    const inFlight = this.#inFlight.get(linkKey(from, to)) ?? [];
     const sum = crc32(payload);
-    const at = underWay.findIndex((frame) => frame.sum === sum && frame.sizeBytes === payload.length);
-    const frame = underWay[at];
+    const at = inFlight.findIndex((frame) => frame.sum === sum && frame.sizeBytes === payload.length);
+    const frame = inFlight[at];
     if (frame === undefined) {
       this.observer?.unexpected(to, from, payload);
       return;
     }
     // Frames arrive in order, so any earlier frame that is still pending was lost.
-    for (const { id } of underWay.splice(0, at + 1))
+    for (const { id } of inFlight.splice(0, at + 1))
       if (id !== frame.id) this.#trace.add('drop', laneOf(from), 'lost', 0, laneOf(to), id);
     this.#trace.add('deliver', laneOf(to), kindOfFrame(payload), payload.length, laneOf(from), frame.id);
     this.observer?.delivered(to, from, payload);
@@ -116,13 +116,13 @@ interface ObservedOptions {
   readonly id: NodeId;
   readonly transport: StreamTransport;
   readonly bus: Bus;
-  readonly end: (dark: boolean) => void;
+  readonly end: (powerLost: boolean) => void;
 }
 
 /** Wraps the transport of one node incarnation and reports its frames to the network. */
 class ObservedTransport implements NodeTransport {
   readonly #options: ObservedOptions;
-  readonly end: (dark: boolean) => void;
+  readonly end: (powerLost: boolean) => void;
 
   constructor(options: ObservedOptions) {
     this.#options = options;

@@ -36,9 +36,9 @@ type Range = readonly [number, number];
 const DEFAULT_DELAY_MS: Range = [0.05, 0.3];
 const NO_DELAY: Range = [0, 0];
 /** A client drops a silent connection after this time. Pings take up to 6 s; the OS may notice sooner. */
-const CLIENT_PATIENCE_MS: Range = [1_000, 6_000];
+const CLIENT_TIMEOUT_MS: Range = [1_000, 6_000];
 /** Time until the broker notices that a client is gone. */
-const BROKER_PATIENCE_MS: Range = [500, 10_000];
+const BROKER_TIMEOUT_MS: Range = [500, 10_000];
 const RECONNECT_MS: Range = [100, 250];
 const SLOW_CONSUMER = 'slow consumer';
 const NO_RESPONDERS = { code: 503, keys: () => [], get: () => '' };
@@ -53,7 +53,7 @@ export class MessageBroker {
   readonly #access = new Map<string, AccessFault>();
   readonly #routes = new Map<string, LinkFault>();
   /** Counter that assigns an ID to each access outage. */
-  #cuts = 0;
+  #lastOutageId = 0;
   #running = true;
 
   constructor(scheduler: Scheduler, trace: Trace, random: SeededRandom, limits: BrokerLimits) {
@@ -73,12 +73,12 @@ export class MessageBroker {
     const wasCutOff = this.#isCutOff(lane);
     this.#access.set(lane, fault);
     if (this.#isCutOff(lane) === wasCutOff) return;
-    this.#cuts++;
+    this.#lastOutageId++;
     for (const connection of this.#connections) {
       if (connection.lane !== lane) continue;
-      connection.cut = wasCutOff ? undefined : this.#cuts;
+      connection.cut = wasCutOff ? undefined : this.#lastOutageId;
       if (wasCutOff) connection.resume();
-      else this.#losePatience(connection, this.#cuts);
+      else this.#startTimeout(connection, this.#lastOutageId);
     }
   }
 
@@ -113,11 +113,11 @@ export class MessageBroker {
     this.#running = true;
   }
 
-  /** Handles a process exit. `dark` means power loss, which the broker detects only by timeout. */
-  processEnded(process: SimProcess, dark: boolean): void {
+  /** Handles a process exit. `powerLost` means power loss, which the broker detects only by timeout. */
+  processEnded(process: SimProcess, powerLost: boolean): void {
     for (const connection of [...this.#connections]) {
       if (connection.process !== process) continue;
-      if (dark) {
+      if (powerLost) {
         connection.goDark();
         this.#disconnectLater(connection);
       } else connection.toBroker(() => this.disconnect(connection, 'the process has ended'));
@@ -157,13 +157,13 @@ export class MessageBroker {
     if (!sender.open) return;
     this.#trace.mixNumber(crc32(message.data));
     const receivers = this.#receiversOf(message.subject);
-    for (const receiver of receivers) this.#pass(sender, receiver, message);
+    for (const receiver of receivers) this.#forward(sender, receiver, message);
     const { reply } = message;
     if (receivers.length > 0 || reply === undefined) return;
     const answer: BusMessage = { subject: reply, data: new Uint8Array(0), headers: NO_RESPONDERS };
     const tokens = reply.split('.');
     for (const subscription of sender.subscriptions)
-      if (subscription.matches(tokens)) this.#pass(sender, { connection: sender, subscription }, answer);
+      if (subscription.matches(tokens)) this.#forward(sender, { connection: sender, subscription }, answer);
   }
 
   /** Returns all matching plain subscriptions and one member of each matching queue group. */
@@ -184,7 +184,7 @@ export class MessageBroker {
     return receivers;
   }
 
-  #pass(sender: Connection, { connection, subscription }: Receiver, message: BusMessage): void {
+  #forward(sender: Connection, { connection, subscription }: Receiver, message: BusMessage): void {
     const { blocked, dropRate, duplicateRate } = this.#route(sender.lane, connection.lane);
     if (blocked === true || (dropRate !== undefined && this.#random.chance(dropRate))) return;
     const copies = duplicateRate !== undefined && this.#random.chance(duplicateRate) ? 2 : 1;
@@ -203,18 +203,18 @@ export class MessageBroker {
     }
   }
 
-  #losePatience(connection: Connection, cut: number): void {
+  #startTimeout(connection: Connection, outageId: number): void {
     const giveUp = (): void => {
-      if (connection.cut !== cut) return;
+      if (connection.cut !== outageId) return;
       this.#disconnectLater(connection);
       connection.client.lost(connection, 'the server does not answer');
     };
-    this.#scheduler.after(this.#drawMs(CLIENT_PATIENCE_MS), giveUp, connection.process);
+    this.#scheduler.after(this.#drawMs(CLIENT_TIMEOUT_MS), giveUp, connection.process);
   }
 
   #disconnectLater(connection: Connection): void {
     const disconnect = (): void => this.disconnect(connection, 'the client does not answer');
-    this.#scheduler.after(this.#drawMs(BROKER_PATIENCE_MS), disconnect);
+    this.#scheduler.after(this.#drawMs(BROKER_TIMEOUT_MS), disconnect);
   }
 
   #isCutOff(lane: string): boolean {
@@ -393,7 +393,7 @@ class BrokerBus implements Bus {
     const connection = this.#connection;
     if (connection === undefined) return;
     connection.toBroker(() => this.#broker.disconnect(connection, 'the client has closed it'));
-    this.#change(undefined);
+    this.#setConnection(undefined);
   }
 
   /** @internal */
@@ -406,7 +406,7 @@ class BrokerBus implements Bus {
   lost(connection: Connection, reason: string): void {
     if (this.#connection !== connection) return;
     this.#problem = reason;
-    this.#change(undefined);
+    this.#setConnection(undefined);
     this.#connectLater();
   }
 
@@ -420,7 +420,7 @@ class BrokerBus implements Bus {
     }
     for (const subscription of this.#subscriptions) connection.subscribe(subscription);
     this.#problem = undefined;
-    this.#change(connection);
+    this.#setConnection(connection);
   }
 
   #connectLater(): void {
@@ -429,7 +429,7 @@ class BrokerBus implements Bus {
     timers.after(from + random.next() * (to - from), () => this.#connect());
   }
 
-  #change(connection: Connection | undefined): void {
+  #setConnection(connection: Connection | undefined): void {
     this.#connection = connection;
     for (const resolve of this.#flushing) resolve();
     this.#flushing.clear();

@@ -27,8 +27,10 @@ export const HEALTHY: LinkFault = {};
 
 /** The transport of one node incarnation. */
 export interface NodeTransport extends Transport {
-  /** Called when the process ends. `dark` means that the machine lost power, so peers are not notified. */
-  end(dark: boolean): void;
+  /**
+   * Called when the process ends. `powerLost` means that the machine lost power, so peers are not notified.
+   */
+  end(powerLost: boolean): void;
 }
 
 export interface FrameObserver {

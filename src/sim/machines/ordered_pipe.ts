@@ -17,7 +17,7 @@ export interface PipeOptions {
 
 export class OrderedPipe {
   readonly #options: PipeOptions;
-  #underWay: (() => void)[] = [];
+  #inFlight: (() => void)[] = [];
   /** Arrivals that came due while the pipe was stopped. */
   #overdue = 0;
   #lastArrivalMs = 0;
@@ -28,7 +28,7 @@ export class OrderedPipe {
 
   send(arrive: () => void): void {
     const { scheduler, receiver, delayMs } = this.#options;
-    this.#underWay.push(arrive);
+    this.#inFlight.push(arrive);
     this.#lastArrivalMs = Math.max(scheduler.nowMs + delayMs(), this.#lastArrivalMs);
     scheduler.at(this.#lastArrivalMs, this.#arrive, receiver);
   }
@@ -43,11 +43,11 @@ export class OrderedPipe {
 
   /** Drops all messages in flight. */
   clear(): void {
-    this.#underWay = [];
+    this.#inFlight = [];
   }
 
   readonly #arrive = (): void => {
     if (this.#options.isStopped()) this.#overdue++;
-    else this.#underWay.shift()?.();
+    else this.#inFlight.shift()?.();
   };
 }

@@ -35,10 +35,10 @@ const MIB = 1024 * 1024;
 const MAX_FRAME_BYTES = 64 * MIB;
 export const MAX_QUEUED_BYTES = 64 * MIB;
 /** A node closes a connection after its peer has been silent for this long. */
-const PATIENCE_MS: readonly [number, number] = [1_500, 3_000];
+const IDLE_TIMEOUT_MS: readonly [number, number] = [1_500, 3_000];
 const RECONNECT_MS: readonly [number, number] = [20, 300];
 /** Extra delay of a reordered or duplicated frame. */
-const STRAY_MS: readonly [number, number] = [0, 20];
+const REORDER_DELAY_MS: readonly [number, number] = [0, 20];
 
 /** One direction between two nodes. */
 interface Link {
@@ -68,7 +68,7 @@ export class PeerNetwork implements NodeNetwork {
   observer: FrameObserver | undefined;
   readonly #random: SeededRandom;
   readonly #links = new Map<string, Link>();
-  readonly #ends = new Map<NodeId, PeerEnd>();
+  readonly #endpoints = new Map<NodeId, PeerEndpoint>();
   #frames = 0;
 
   constructor(scheduler: Scheduler, trace: Trace, random: SeededRandom) {
@@ -79,7 +79,7 @@ export class PeerNetwork implements NodeNetwork {
 
   /** Creates the network endpoint of one node incarnation. */
   transport({ nodeId }: Identity, address: string, process: SimProcess): NodeTransport {
-    return new PeerEnd(this, nodeId, address, process);
+    return new PeerEndpoint(this, nodeId, address, process);
   }
 
   /** Replaces the fault on the link from one node to another. */
@@ -90,13 +90,13 @@ export class PeerNetwork implements NodeNetwork {
     const isBlocked = fault.blocked === true;
     if (isBlocked !== wasBlocked) {
       link.cuts++;
-      if (isBlocked) this.#losePatience(link);
+      if (isBlocked) this.#startIdleTimeout(link);
       else this.#reconnect(from, to);
     }
     if (fault.held !== true) {
       const waiting = link.waiting;
       link.waiting = [];
-      for (const go of waiting) go();
+      for (const resume of waiting) resume();
     }
   }
 
@@ -115,30 +115,30 @@ export class PeerNetwork implements NodeNetwork {
   }
 
   /** @internal */
-  endOf(id: NodeId, address: string): PeerEnd | undefined {
-    const end = this.#ends.get(id);
+  endpointOf(id: NodeId, address: string): PeerEndpoint | undefined {
+    const end = this.#endpoints.get(id);
     return end?.address === address ? end : undefined;
   }
 
   /** @internal Makes a node reachable and schedules connections with its peers. */
-  register(end: PeerEnd): void {
-    const other = this.#ends.get(end.id);
+  register(end: PeerEndpoint): void {
+    const other = this.#endpoints.get(end.id);
     if (other !== undefined)
       throw new KvError('UNAVAILABLE', `another node is reachable at ${other.address}`);
-    this.#ends.set(end.id, end);
-    for (const peer of this.#ends.values()) {
+    this.#endpoints.set(end.id, end);
+    for (const peer of this.#endpoints.values()) {
       if (peer === end) continue;
       this.#reconnect(end.id, peer.id);
     }
   }
 
   /** @internal Removes an endpoint. Peers notice a process exit promptly, and power loss after a timeout. */
-  unregister(end: PeerEnd, dark: boolean): void {
-    if (this.#ends.get(end.id) !== end) return;
-    this.#ends.delete(end.id);
-    for (const peer of this.#ends.values()) {
-      const [from, to] = dark ? PATIENCE_MS : DEFAULT_DELAY_MS;
-      this.scheduler.after(this.#random.between(from, to), () => peer.lost(end), peer.process);
+  unregister(end: PeerEndpoint, powerLost: boolean): void {
+    if (this.#endpoints.get(end.id) !== end) return;
+    this.#endpoints.delete(end.id);
+    for (const peer of this.#endpoints.values()) {
+      const [from, to] = powerLost ? IDLE_TIMEOUT_MS : DEFAULT_DELAY_MS;
+      this.scheduler.after(this.#random.between(from, to), () => peer.onPeerClosed(end), peer.process);
     }
   }
 
@@ -148,43 +148,47 @@ export class PeerNetwork implements NodeNetwork {
       [a, b],
       [b, a],
     ] as const) {
-      const end = this.#ends.get(from);
+      const end = this.#endpoints.get(from);
       if (end === undefined) continue;
       this.reconnectLater(end, to);
     }
   }
 
   /** @internal */
-  reconnectLater(end: PeerEnd, to: NodeId): void {
+  reconnectLater(end: PeerEndpoint, to: NodeId): void {
     const delayMs = this.#random.between(RECONNECT_MS[0], RECONNECT_MS[1]);
     this.scheduler.after(delayMs, () => end.connect(to), end.process);
   }
 
   /** @internal A node closes its connection to a peer. */
-  hangUp(end: PeerEnd, id: NodeId): void {
-    const peer = this.#ends.get(id);
-    if (peer === undefined || !this.passable(end.id, id)) return;
-    this.scheduler.after(this.#random.between(...DEFAULT_DELAY_MS), () => peer.lost(end), peer.process);
+  hangUp(end: PeerEndpoint, id: NodeId): void {
+    const peer = this.#endpoints.get(id);
+    if (peer === undefined || !this.canConnect(end.id, id)) return;
+    this.scheduler.after(
+      this.#random.between(...DEFAULT_DELAY_MS),
+      () => peer.onPeerClosed(end),
+      peer.process,
+    );
   }
 
-  #losePatience(link: Link): void {
+  #startIdleTimeout(link: Link): void {
     const { cuts } = link;
     for (const [from, to] of [
       [link.from, link.to],
       [link.to, link.from],
     ] as const) {
-      const end = this.#ends.get(from);
+      const end = this.#endpoints.get(from);
       if (end === undefined) continue;
-      const delayMs = this.#random.between(PATIENCE_MS[0], PATIENCE_MS[1]);
-      const lapse = (): void => {
+      const delayMs = this.#random.between(IDLE_TIMEOUT_MS[0], IDLE_TIMEOUT_MS[1]);
+      const onTimeout = (): void => {
         if (link.cuts === cuts) end.disconnect(to, 'nothing was heard from it');
       };
-      this.scheduler.after(delayMs, lapse, end.process);
+      this.scheduler.after(delayMs, onTimeout, end.process);
     }
   }
 
   /** @internal Returns true if neither direction is blocked, as a handshake requires. */
-  passable(a: NodeId, b: NodeId): boolean {
+  canConnect(a: NodeId, b: NodeId): boolean {
     return this.fault(a, b).blocked !== true && this.fault(b, a).blocked !== true;
   }
 
@@ -194,7 +198,7 @@ export class PeerNetwork implements NodeNetwork {
   }
 
   /** @internal Sends a frame. Returns false if a fault drops it immediately. */
-  carry(sender: PeerEnd, target: PeerEnd, payload: Uint8Array): boolean {
+  transmit(sender: PeerEndpoint, target: PeerEndpoint, payload: Uint8Array): boolean {
     const link = this.#link(sender.id, target.id);
     const { fault } = link;
     const id = ++this.#frames;
@@ -206,22 +210,28 @@ export class PeerNetwork implements NodeNetwork {
       this.trace.add('drop', sender.process.lane, 'lost', 0, target.process.lane, id);
       return false;
     }
-    this.#fly(link, target, payload, id);
+    this.#scheduleDelivery(link, target, payload, id);
     const isRaft = payload[0] === FRAME_RAFT;
     if (isRaft && fault.duplicateRate !== undefined && this.#random.chance(fault.duplicateRate)) {
-      this.#fly(link, target, new Uint8Array(payload), id, this.#random.between(...STRAY_MS));
+      this.#scheduleDelivery(
+        link,
+        target,
+        new Uint8Array(payload),
+        id,
+        this.#random.between(...REORDER_DELAY_MS),
+      );
     }
     return true;
   }
 
-  #fly(link: Link, target: PeerEnd, payload: Uint8Array, id: number, extraMs = 0): void {
+  #scheduleDelivery(link: Link, target: PeerEndpoint, payload: Uint8Array, id: number, extraMs = 0): void {
     const { fault } = link;
     const [fromMs, toMs] = fault.delayMs ?? DEFAULT_DELAY_MS;
     let arrivalMs = this.scheduler.nowMs + this.#random.between(fromMs, toMs) + extraMs;
     const isRaft = payload[0] === FRAME_RAFT;
-    const strays =
+    const reordered =
       extraMs > 0 || (isRaft && fault.reorderRate !== undefined && this.#random.chance(fault.reorderRate));
-    if (strays) arrivalMs += this.#random.between(...STRAY_MS);
+    if (reordered) arrivalMs += this.#random.between(...REORDER_DELAY_MS);
     else {
       if (arrivalMs < link.lastArrivalMs) arrivalMs = link.lastArrivalMs;
       link.lastArrivalMs = arrivalMs;
@@ -245,7 +255,7 @@ export class PeerNetwork implements NodeNetwork {
   }
 
   /** @internal Discards the frames in flight to a node whose process has ended. */
-  forgetTo(id: NodeId): void {
+  dropFramesTo(id: NodeId): void {
     for (const link of this.#links.values()) {
       if (link.to !== id) continue;
       link.queuedBytes = 0;
@@ -266,14 +276,14 @@ export class PeerNetwork implements NodeNetwork {
 }
 
 /** The network endpoint of one node incarnation. */
-class PeerEnd implements NodeTransport {
+class PeerEndpoint implements NodeTransport {
   readonly id: NodeId;
   readonly address: string;
   readonly process: SimProcess;
   readonly #network: PeerNetwork;
   readonly #peers = new Map<NodeId, string>();
   /** The endpoints of the currently connected peers. */
-  readonly #connected = new Map<NodeId, PeerEnd>();
+  readonly #connected = new Map<NodeId, PeerEndpoint>();
   #events: TransportEvents | undefined;
   #closed = false;
   #framesSent = 0;
@@ -320,7 +330,7 @@ class PeerEnd implements NodeTransport {
       return false;
     }
     const payload = joinParts(parts, length);
-    if (this.#network.carry(this, target, payload)) {
+    if (this.#network.transmit(this, target, payload)) {
       this.#framesSent++;
       this.#bytesSent += length;
     } else this.#framesDropped++;
@@ -348,12 +358,12 @@ class PeerEnd implements NodeTransport {
     this.end(false);
   }
 
-  end(dark: boolean): void {
+  end(powerLost: boolean): void {
     if (this.#closed) return;
     this.#closed = true;
     this.#connected.clear();
-    this.#network.unregister(this, dark);
-    this.#network.forgetTo(this.id);
+    this.#network.unregister(this, powerLost);
+    this.#network.dropFramesTo(this.id);
   }
 
   /** @internal */
@@ -377,10 +387,10 @@ class PeerEnd implements NodeTransport {
   connect(id: NodeId): void {
     const address = this.#peers.get(id);
     if (this.#closed || this.#events === undefined || address === undefined) return;
-    const target = this.#network.endOf(id, address);
+    const target = this.#network.endpointOf(id, address);
     const known = this.#connected.get(id);
     if (known !== undefined && known !== target) this.disconnect(id, 'it was started anew');
-    if (this.#connected.has(id) || !this.#network.passable(this.id, id)) return;
+    if (this.#connected.has(id) || !this.#network.canConnect(this.id, id)) return;
     if (target === undefined) {
       this.#events.unreachable?.(id);
       return;
@@ -394,7 +404,7 @@ class PeerEnd implements NodeTransport {
   }
 
   /** @internal Called when the remote endpoint has closed. */
-  lost(end: PeerEnd): void {
+  onPeerClosed(end: PeerEndpoint): void {
     if (this.#connected.get(end.id) !== end) return;
     this.disconnect(end.id, 'it closed');
     this.#network.reconnectLater(this, end.id);

@@ -79,15 +79,15 @@ export function simConfig(input: ConfigInput = {}): Config {
   });
 }
 
-/** Merges two sets of settings. Values in `by` take precedence. */
-export function overridden(settings: ConfigInput, by: ConfigInput = {}): ConfigInput {
+/** Merges two sets of settings. Values in `overrides` take precedence. */
+export function mergeSettings(settings: ConfigInput, overrides: ConfigInput = {}): ConfigInput {
   return {
-    limits: { ...settings.limits, ...by.limits },
-    storage: { ...settings.storage, ...by.storage },
-    raft: { ...settings.raft, ...by.raft },
-    membership: { ...settings.membership, ...by.membership },
-    server: { ...settings.server, ...settings.door, ...by.server, ...by.door },
-    node: { ...settings.node, ...by.node },
+    limits: { ...settings.limits, ...overrides.limits },
+    storage: { ...settings.storage, ...overrides.storage },
+    raft: { ...settings.raft, ...overrides.raft },
+    membership: { ...settings.membership, ...overrides.membership },
+    server: { ...settings.server, ...settings.door, ...overrides.server, ...overrides.door },
+    node: { ...settings.node, ...overrides.node },
   };
 }
 

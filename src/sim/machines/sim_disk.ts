@@ -78,7 +78,7 @@ export class SimDisk {
     if (stuck) return;
     const waiting = this.#waiting;
     this.#waiting = [];
-    for (const go of waiting) go();
+    for (const resume of waiting) resume();
   }
 
   /**
@@ -110,7 +110,8 @@ export class SimDisk {
       return operation();
     };
     return {
-      open: (path, mode) => alive(path, async () => fileOfLife(await memory.open(path, mode), process)),
+      open: (path, mode) =>
+        alive(path, async () => bindFileToProcess(await memory.open(path, mode), process)),
       readFile: (path) => alive(path, () => memory.readFile(path)),
       list: (path) => alive(path, () => memory.list(path)),
       exists: (path) => alive(path, () => memory.exists(path)),
@@ -155,7 +156,7 @@ export class SimDisk {
 }
 
 /** Wraps an open file so that it performs no I/O once its process is dead. */
-function fileOfLife(file: DiskFile, process: SimProcess): DiskFile {
+function bindFileToProcess(file: DiskFile, process: SimProcess): DiskFile {
   const forever = new Promise<never>(() => undefined);
   const dead = (): DiskError => new DiskError('IO', file.path, `${file.path}: the process has ended`);
   return {

@@ -11,9 +11,9 @@ import type { Config } from '../../config.ts';
 import { asError, isError, type KvError } from '../../errors.ts';
 import { VERSION } from '../../foundation/version.ts';
 import type { Identity } from '../../node/directory/identity.ts';
-import { keepPromoting } from '../../node/directory/joining.ts';
+import { startAutoPromotion } from '../../node/directory/joining.ts';
 import { KvorumNode } from '../../node/node.ts';
-import type { Facts, Logger } from '../../observability/logger.ts';
+import type { LogFields, Logger } from '../../observability/logger.ts';
 import type { Configuration, Member } from '../../raft/types.ts';
 import { ScryptPasswords } from '../../security/passwords.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
@@ -68,7 +68,7 @@ export class SimNode {
   /** The current incarnation, whether it is running or has failed. */
   node: KvorumNode | undefined;
   /** The Raft configuration of the previous incarnation when it ended. */
-  #configurationBefore: Configuration | undefined;
+  #lastConfiguration: Configuration | undefined;
   readonly #options: SimNodeOptions;
   #transport: NodeTransport | undefined;
   #door: TcpDoor | undefined;
@@ -91,7 +91,7 @@ export class SimNode {
 
   /** The node's current or last known Raft configuration. Undefined if the node has never run. */
   get configuration(): Configuration | undefined {
-    return this.node?.parts.replication.raft.status().configuration ?? this.#configurationBefore;
+    return this.node?.parts.replication.raft.status().configuration ?? this.#lastConfiguration;
   }
 
   get isUp(): boolean {
@@ -110,13 +110,13 @@ export class SimNode {
   async start(disk: (view: Disk) => Disk = (view) => view): Promise<KvorumNode> {
     const { scheduler, network, trace, random, member } = this.#options;
     const { config } = this;
-    if (this.state === 'failed' || this.state === 'removed') this.#bury('process', false);
+    if (this.state === 'failed' || this.state === 'removed') this.#killProcess('process', false);
     if (this.state !== 'down') throw new Error(`${this.lane} is ${this.state}`);
     this.lives++;
     this.state = 'starting';
     this.endedBy = undefined;
-    const life = new SimProcess(this.lane, scheduler, this.clock, random.fork(`life ${this.lives}`));
-    this.process = life;
+    const incarnation = new SimProcess(this.lane, scheduler, this.clock, random.fork(`life ${this.lives}`));
+    this.process = incarnation;
     trace.add('start', this.lane, 'start', this.lives);
     this.#options.streams.powerOn(this.lane);
     const logger = traceLogger(trace, this.lane);
@@ -124,8 +124,8 @@ export class SimNode {
       const node = await KvorumNode.start({
         path: this.path,
         config,
-        ports: life.ports,
-        disk: disk(this.disk.view(life)),
+        ports: incarnation.ports,
+        disk: disk(this.disk.view(incarnation)),
         logger,
         version: VERSION,
         pid: this.id,
@@ -133,18 +133,18 @@ export class SimNode {
         passwords: PASSWORDS,
         create: this.#options.create,
         transport: (identity) => {
-          this.#transport = network.transport(identity, member.peerAddress, life);
+          this.#transport = network.transport(identity, member.peerAddress, incarnation);
           return this.#transport;
         },
         endpoints: [member.clientAddress],
         batching: 'io',
         onEnd: (error) => {
-          if (this.process === life) this.#ended(error);
+          if (this.process === incarnation) this.#onEnd(error);
         },
       });
       this.node = node;
-      this.#door = await this.#openDoor(node, life);
-      this.#promotion = keepPromoting(node, life.ports, logger);
+      this.#door = await this.#openDoor(node, incarnation);
+      this.#promotion = startAutoPromotion(node, incarnation.ports, logger);
       if (this.state === 'starting') this.state = 'up';
       return node;
     } catch (error) {
@@ -167,48 +167,48 @@ export class SimNode {
   crash(rule: LossRule | 'process'): void {
     if (this.state === 'down') return;
     this.#options.trace.add('crash', this.lane, rule, this.lives);
-    this.#bury(rule, rule !== 'process');
+    this.#killProcess(rule, rule !== 'process');
   }
 
   /** Shuts the node down gracefully. */
   async stop(): Promise<void> {
-    const life = this.process;
+    const incarnation = this.process;
     const { node } = this;
     this.#options.trace.add('crash', this.lane, 'stop', this.lives);
     this.#promotion?.stop();
     await this.#door?.close();
     await node?.stop();
-    if (this.process === life) this.#bury('process', false);
+    if (this.process === incarnation) this.#killProcess('process', false);
   }
 
-  #openDoor(node: KvorumNode, life: SimProcess): Promise<TcpDoor> {
+  #openDoor(node: KvorumNode, incarnation: SimProcess): Promise<TcpDoor> {
     const { member, streams } = this.#options;
     const { config } = this;
     return startTcpDoor({
       service: node.service,
       config: { ...config.server, clientListen: member.clientAddress },
       limits: config.limits,
-      ports: life.ports,
-      listen: streams.listenFor(life),
+      ports: incarnation.ports,
+      listen: streams.listenFor(incarnation),
     });
   }
 
-  #ended(error: KvError | undefined): void {
+  #onEnd(error: KvError | undefined): void {
     this.state = error === undefined ? 'removed' : 'failed';
     this.endedBy = error;
     const text = error === undefined ? 'removed' : `failed: ${error.message}`;
     this.#options.trace.add('note', this.lane, error?.code ?? 'removed', 0, undefined, 0, text);
   }
 
-  #bury(rule: LossRule | 'process', dark: boolean): void {
+  #killProcess(rule: LossRule | 'process', powerLost: boolean): void {
     const { node, process } = this;
-    this.#configurationBefore = this.configuration;
+    this.#lastConfiguration = this.configuration;
     this.state = 'down';
     this.node = undefined;
     this.process = undefined;
     process?.kill();
-    if (process !== undefined) this.#options.streams.processEnded(process, dark);
-    this.#transport?.end(dark);
+    if (process !== undefined) this.#options.streams.processEnded(process, powerLost);
+    this.#transport?.end(powerLost);
     this.#transport = undefined;
     this.#door = undefined;
     node?.halt();
@@ -222,7 +222,7 @@ export class SimNode {
 /** Returns a logger that records warnings, errors and role changes in the trace. */
 function traceLogger(trace: Trace, lane: string): Logger {
   const nothing = (): void => undefined;
-  const note = (level: string) => (message: string, facts?: Facts) => {
+  const note = (level: string) => (message: string, facts?: LogFields) => {
     trace.add(
       'note',
       lane,
@@ -230,7 +230,7 @@ function traceLogger(trace: Trace, lane: string): Logger {
       0,
       undefined,
       0,
-      trace.recording ? `${level}: ${told(message, facts)}` : undefined,
+      trace.recording ? `${level}: ${formatMessage(message, facts)}` : undefined,
     );
   };
   return {
@@ -246,7 +246,7 @@ function traceLogger(trace: Trace, lane: string): Logger {
   };
 }
 
-function told(message: string, facts: Facts | undefined): string {
+function formatMessage(message: string, facts: LogFields | undefined): string {
   const error = facts?.['error'];
   return isError(error) ? `${message}: ${error.message}` : message;
 }

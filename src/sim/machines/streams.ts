@@ -32,7 +32,7 @@ const DEFAULT_DELAY_MS: readonly [number, number] = [0.1, 0.6];
 /** Bytes that can be in flight in one direction before the sender must wait. */
 const WINDOW_BYTES = 64 * 1024;
 
-interface Way {
+interface StreamLink {
   fault: StreamFault;
   /** Deliveries that are deferred until `blocked` is cleared. */
   waiting: (() => void)[];
@@ -47,10 +47,10 @@ export class StreamNetwork {
   readonly scheduler: Scheduler;
   readonly trace: Trace;
   readonly #random: SeededRandom;
-  readonly #ways = new Map<string, Way>();
+  readonly #links = new Map<string, StreamLink>();
   readonly #listening = new Map<string, Listening>();
   /** Lanes of powered-off machines. Connection attempts to them get no response. */
-  readonly #dark = new Set<string>();
+  readonly #poweredOff = new Set<string>();
   readonly #open = new Set<SimStream>();
   #sent = 0;
 
@@ -77,7 +77,7 @@ export class StreamNetwork {
     return (address) => {
       const stream = new SimStream(this, process, address.replace(/:\d+$/, ''));
       this.#open.add(stream);
-      this.#call(stream, address);
+      this.#connect(stream, address);
       return stream;
     };
   }
@@ -99,12 +99,12 @@ export class StreamNetwork {
 
   /** Replaces the fault on the link from one lane to another. */
   setWay(from: string, to: string, fault: StreamFault): void {
-    const way = this.way(from, to);
-    way.fault = fault;
+    const link = this.way(from, to);
+    link.fault = fault;
     if (fault.blocked === true) return;
-    const { waiting } = way;
-    way.waiting = [];
-    for (const go of waiting) go();
+    const { waiting } = link;
+    link.waiting = [];
+    for (const resume of waiting) resume();
   }
 
   fault(from: string, to: string): StreamFault {
@@ -113,7 +113,7 @@ export class StreamNetwork {
 
   /** Clears all faults. */
   heal(): void {
-    for (const [key, way] of this.#ways) {
+    for (const [key, way] of this.#links) {
       if (way.fault === HEALTHY) continue;
       const [from, to] = key.split('>');
       this.setWay(from!, to!, HEALTHY);
@@ -131,41 +131,41 @@ export class StreamNetwork {
     return broken;
   }
 
-  /** Removes a dead process's listeners and streams. With `dark`, peers are not notified. */
-  processEnded(process: SimProcess, dark: boolean): void {
-    if (dark) this.#dark.add(process.lane);
+  /** Removes a dead process's listeners and streams. With `powerLost`, peers are not notified. */
+  processEnded(process: SimProcess, powerLost: boolean): void {
+    if (powerLost) this.#poweredOff.add(process.lane);
     for (const [address, listening] of [...this.#listening]) {
       if (listening.process === process) this.#listening.delete(address);
     }
     for (const stream of [...this.#open]) {
-      if (stream.process === process) stream.vanish(dark);
+      if (stream.process === process) stream.vanish(powerLost);
     }
   }
 
   /** Powers a machine on, so that it refuses or resets connections to dead processes. */
   powerOn(lane: string): void {
-    this.#dark.delete(lane);
+    this.#poweredOff.delete(lane);
   }
 
   /** @internal */
   isDark(lane: string): boolean {
-    return this.#dark.has(lane);
+    return this.#poweredOff.has(lane);
   }
 
   /** @internal */
-  way(from: string, to: string): Way {
+  way(from: string, to: string): StreamLink {
     const key = `${from}>${to}`;
-    let way = this.#ways.get(key);
-    if (way === undefined) {
-      way = { fault: HEALTHY, waiting: [] };
-      this.#ways.set(key, way);
+    let link = this.#links.get(key);
+    if (link === undefined) {
+      link = { fault: HEALTHY, waiting: [] };
+      this.#links.set(key, link);
     }
-    return way;
+    return link;
   }
 
   /** @internal */
-  delayMs(way: Way): number {
-    const [from, to] = way.fault.delayMs ?? DEFAULT_DELAY_MS;
+  delayMs(link: StreamLink): number {
+    const [from, to] = link.fault.delayMs ?? DEFAULT_DELAY_MS;
     return this.#random.between(from, to);
   }
 
@@ -180,18 +180,18 @@ export class StreamNetwork {
   }
 
   /** Sends the SYN. The remote machine accepts it even while the listening process is paused. */
-  #call(stream: SimStream, address: string): void {
-    const there = this.way(stream.process.lane, stream.peerLane);
-    const back = this.way(stream.peerLane, stream.process.lane);
+  #connect(stream: SimStream, address: string): void {
+    const outbound = this.way(stream.process.lane, stream.peerLane);
+    const inbound = this.way(stream.peerLane, stream.process.lane);
     const arrive = (): void => {
-      if (there.fault.blocked === true) {
-        there.waiting.push(() => void this.scheduler.after(this.delayMs(there), arrive));
+      if (outbound.fault.blocked === true) {
+        outbound.waiting.push(() => void this.scheduler.after(this.delayMs(outbound), arrive));
         return;
       }
       const listening = this.#listening.get(address);
-      if (listening === undefined || there.fault.refused === true) {
-        if (this.#dark.has(stream.peerLane)) return;
-        stream.process.after(this.delayMs(back), () => stream.fail(`connect ECONNREFUSED ${address}`));
+      if (listening === undefined || outbound.fault.refused === true) {
+        if (this.#poweredOff.has(stream.peerLane)) return;
+        stream.process.after(this.delayMs(inbound), () => stream.fail(`connect ECONNREFUSED ${address}`));
         return;
       }
       const { process, events } = listening;
@@ -203,18 +203,18 @@ export class StreamNetwork {
         else end.destroy();
       });
       const established = (): void => {
-        if (back.fault.blocked === true) {
-          back.waiting.push(() => void stream.process.after(this.delayMs(back), established));
+        if (inbound.fault.blocked === true) {
+          inbound.waiting.push(() => void stream.process.after(this.delayMs(inbound), established));
         } else stream.joinTo(end);
       };
-      stream.process.after(this.delayMs(back), established);
+      stream.process.after(this.delayMs(inbound), established);
     };
-    this.scheduler.after(this.delayMs(there), arrive);
+    this.scheduler.after(this.delayMs(outbound), arrive);
   }
 }
 
 /** A chunk of stream data. Undefined marks the end of the stream. */
-type Piece = Uint8Array | undefined;
+type Chunk = Uint8Array | undefined;
 
 /** One end of a stream. */
 class SimStream extends StreamEvents implements ByteStream {
@@ -222,29 +222,29 @@ class SimStream extends StreamEvents implements ByteStream {
   readonly peerLane: string;
   destroyed = false;
   readonly #network: StreamNetwork;
-  readonly #way: Way;
+  readonly #link: StreamLink;
   #peer: SimStream | undefined;
   /** Chunks that are written but not yet sent. */
-  #outgoing: Piece[] = [];
+  #outgoing: Chunk[] = [];
   #outgoingBytes = 0;
   /** Bytes that are sent but not yet read by the peer. */
-  #underWayBytes = 0;
+  #inFlightBytes = 0;
   /** Chunks that are sent but have not arrived, oldest first. */
-  readonly #underWay: (readonly [piece: Piece, id: number])[] = [];
+  readonly #inFlight: (readonly [piece: Chunk, id: number])[] = [];
   #lastArrivalMs = 0;
   /** Chunks that arrived while this end was paused. */
-  #arrived: Piece[] = [];
+  #arrived: Chunk[] = [];
   #reading = true;
-  #owesDrain = false;
+  #needsDrain = false;
   #ending = false;
-  #passedOn: (() => void) | undefined;
+  #onFlushed: (() => void) | undefined;
 
   constructor(network: StreamNetwork, process: SimProcess, peerLane: string) {
     super();
     this.#network = network;
     this.process = process;
     this.peerLane = peerLane;
-    this.#way = network.way(process.lane, peerLane);
+    this.#link = network.way(process.lane, peerLane);
   }
 
   get writableLength(): number {
@@ -253,7 +253,7 @@ class SimStream extends StreamEvents implements ByteStream {
 
   /** Outgoing bytes that are buffered or in flight. */
   get heldBytes(): number {
-    return this.#outgoingBytes + this.#underWayBytes;
+    return this.#outgoingBytes + this.#inFlightBytes;
   }
 
   write(bytes: Uint8Array): void {
@@ -261,13 +261,13 @@ class SimStream extends StreamEvents implements ByteStream {
     this.#outgoing.push(new Uint8Array(bytes));
     this.#outgoingBytes += bytes.length;
     this.#send();
-    if (this.#outgoingBytes > 0) this.#owesDrain = true;
+    if (this.#outgoingBytes > 0) this.#needsDrain = true;
   }
 
-  end(passedOn?: () => void): void {
+  end(onFlushed?: () => void): void {
     if (this.destroyed || this.#ending) return;
     this.#ending = true;
-    this.#passedOn = passedOn;
+    this.#onFlushed = onFlushed;
     this.#outgoing.push(undefined);
     this.#send();
   }
@@ -286,7 +286,7 @@ class SimStream extends StreamEvents implements ByteStream {
   resume(): void {
     if (this.#reading) return;
     this.#reading = true;
-    if (this.#arrived.length > 0) this.process.after(0, () => this.#readOn());
+    if (this.#arrived.length > 0) this.process.after(0, () => this.#deliverBuffered());
   }
 
   /** @internal Marks the connection as established at this end. */
@@ -313,22 +313,22 @@ class SimStream extends StreamEvents implements ByteStream {
   }
 
   /** @internal Called when the owning process ends. */
-  vanish(dark: boolean): void {
+  vanish(powerLost: boolean): void {
     const peer = this.#peer;
     this.destroyed = true;
     this.#network.over(this);
-    if (!dark && peer !== undefined) this.#resetFrom(peer);
+    if (!powerLost && peer !== undefined) this.#sendReset(peer);
   }
 
   /** Delivers a reset to the peer after the link's latency. */
-  #resetFrom(peer: SimStream): void {
-    const way = this.#way;
+  #sendReset(peer: SimStream): void {
+    const link = this.#link;
     const arrive = (): void => {
-      if (way.fault.blocked === true) {
-        way.waiting.push(() => void peer.process.after(this.#network.delayMs(way), arrive));
+      if (link.fault.blocked === true) {
+        link.waiting.push(() => void peer.process.after(this.#network.delayMs(link), arrive));
       } else peer.fail('read ECONNRESET');
     };
-    peer.process.after(this.#network.delayMs(way), arrive);
+    peer.process.after(this.#network.delayMs(link), arrive);
   }
 
   #closeSoon(): void {
@@ -347,52 +347,52 @@ class SimStream extends StreamEvents implements ByteStream {
     if (this.#peer === undefined) return;
     while (
       this.#outgoing.length > 0 &&
-      (this.#underWayBytes < WINDOW_BYTES || this.#outgoing[0] === undefined)
+      (this.#inFlightBytes < WINDOW_BYTES || this.#outgoing[0] === undefined)
     ) {
-      const piece = this.#outgoing.shift();
-      this.#outgoingBytes -= piece?.length ?? 0;
-      this.#transmit(piece);
+      const chunk = this.#outgoing.shift();
+      this.#outgoingBytes -= chunk?.length ?? 0;
+      this.#transmit(chunk);
     }
     if (this.#outgoing.length > 0) return;
-    if (this.#owesDrain) {
-      this.#owesDrain = false;
+    if (this.#needsDrain) {
+      this.#needsDrain = false;
       this.process.after(0, () => {
         if (!this.destroyed) this.emit('drain');
       });
     }
-    const passedOn = this.#passedOn;
-    if (passedOn === undefined) return;
-    this.#passedOn = undefined;
-    this.process.after(0, passedOn);
+    const onFlushed = this.#onFlushed;
+    if (onFlushed === undefined) return;
+    this.#onFlushed = undefined;
+    this.process.after(0, onFlushed);
   }
 
-  #transmit(piece: Piece): void {
+  #transmit(chunk: Chunk): void {
     const peer = this.#peer;
     if (peer === undefined) return;
-    const way = this.#way;
+    const link = this.#link;
     const network = this.#network;
     const id = network.nextId();
     const lane = this.process.lane;
-    const size = piece?.length ?? 0;
-    const text = network.trace.recording ? (piece === undefined ? 'bytes end' : `bytes ${size}`) : undefined;
-    const sum = piece === undefined ? -1 : crc32(piece);
+    const size = chunk?.length ?? 0;
+    const text = network.trace.recording ? (chunk === undefined ? 'bytes end' : `bytes ${size}`) : undefined;
+    const sum = chunk === undefined ? -1 : crc32(chunk);
     network.trace.add('send', lane, 'bytes', sum, this.peerLane, id, text);
-    this.#underWayBytes += size;
-    this.#underWay.push([piece, id]);
+    this.#inFlightBytes += size;
+    this.#inFlight.push([chunk, id]);
     // Always deliver the oldest chunk, so that a newer one cannot overtake a chunk delayed by a fault.
     const arrive = (): void => {
-      if (way.fault.blocked === true) {
-        way.waiting.push(depart);
+      if (link.fault.blocked === true) {
+        link.waiting.push(depart);
         return;
       }
-      const [oldest, oldestId] = this.#underWay.shift()!;
+      const [oldest, oldestId] = this.#inFlight.shift()!;
       const length = oldest?.length ?? 0;
       network.trace.add('deliver', this.peerLane, 'bytes', length, lane, oldestId);
-      if (peer.destroyed) this.#answeredByReset(length);
-      else peer.#take(oldest);
+      if (peer.destroyed) this.#receiveReset(length);
+      else peer.#receive(oldest);
     };
     const depart = (): void => {
-      const dueMs = network.scheduler.nowMs + network.delayMs(way);
+      const dueMs = network.scheduler.nowMs + network.delayMs(link);
       this.#lastArrivalMs = Math.max(dueMs, this.#lastArrivalMs);
       // A dead process receives no events, but its machine sends a reset once it is up again.
       network.scheduler.at(this.#lastArrivalMs, arrive, peer.process.alive ? peer.process : undefined);
@@ -400,26 +400,26 @@ class SimStream extends StreamEvents implements ByteStream {
     depart();
   }
 
-  #answeredByReset(size: number): void {
-    this.#underWayBytes -= size;
+  #receiveReset(size: number): void {
+    this.#inFlightBytes -= size;
     if (this.destroyed || this.#network.isDark(this.peerLane)) return;
-    this.process.after(this.#network.delayMs(this.#way), () => this.fail('read ECONNRESET'));
+    this.process.after(this.#network.delayMs(this.#link), () => this.fail('read ECONNRESET'));
   }
 
-  #take(piece: Piece): void {
+  #receive(chunk: Chunk): void {
     if (!this.#reading || this.#arrived.length > 0) {
-      this.#arrived.push(piece);
+      this.#arrived.push(chunk);
       return;
     }
-    this.#deliver(piece);
+    this.#deliver(chunk);
   }
 
-  #readOn(): void {
+  #deliverBuffered(): void {
     while (this.#reading && !this.destroyed && this.#arrived.length > 0) this.#deliver(this.#arrived.shift());
   }
 
-  #deliver(piece: Piece): void {
-    if (piece === undefined) {
+  #deliver(chunk: Chunk): void {
+    if (chunk === undefined) {
       this.emit('end');
       // Like a socket without `allowHalfOpen`, end this side when the peer ends.
       if (this.destroyed) return;
@@ -427,13 +427,13 @@ class SimStream extends StreamEvents implements ByteStream {
       else this.end(() => this.destroy());
       return;
     }
-    this.#peer?.taken(piece.length);
-    this.emit('data', piece);
+    this.#peer?.taken(chunk.length);
+    this.emit('data', chunk);
   }
 
   /** @internal Opens the window by the number of bytes that the peer has read. */
   taken(size: number): void {
-    this.#underWayBytes -= size;
+    this.#inFlightBytes -= size;
     if (this.#outgoing.length > 0 && !this.destroyed) this.process.after(0, () => this.#send());
   }
 }

@@ -20,12 +20,12 @@ import type { Lane, Trace } from '../core/trace.ts';
 import {
   describeCommand,
   describeGet,
-  describeGot,
+  describeGetResponse,
   describeRange,
-  describeRanged,
+  describeRangeResponse,
   describeResult,
   describeScan,
-  describeScanned,
+  describeScanResponse,
 } from '../timeline/call_text.ts';
 
 export class TracedChannel implements Channel {
@@ -48,28 +48,46 @@ export class TracedChannel implements Channel {
 
   write(command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {
     const text = this.#trace.recording ? describeCommand(command) : undefined;
-    return this.#told('write', text, command.length, this.#inner.write(command, options), describeResult);
+    return this.#traceCall(
+      'write',
+      text,
+      command.length,
+      this.#inner.write(command, options),
+      describeResult,
+    );
   }
 
   get(request: GetRequest, options: ChannelOptions): Promise<GetResponse> {
     const text = this.#trace.recording ? describeGet(request) : undefined;
-    return this.#told('get', text, request.key.length, this.#inner.get(request, options), describeGot);
+    return this.#traceCall(
+      'get',
+      text,
+      request.key.length,
+      this.#inner.get(request, options),
+      describeGetResponse,
+    );
   }
 
   scan(request: ScanPageRequest, options: ChannelOptions): Promise<ScanPageResponse> {
     const text = this.#trace.recording ? describeScan(request) : undefined;
-    return this.#told(
+    return this.#traceCall(
       'scan',
       text,
       request.start.length,
       this.#inner.scan(request, options),
-      describeScanned,
+      describeScanResponse,
     );
   }
 
   range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse> {
     const text = this.#trace.recording ? describeRange(request) : undefined;
-    return this.#told('range', text, request.key.length, this.#inner.range(request, options), describeRanged);
+    return this.#traceCall(
+      'range',
+      text,
+      request.key.length,
+      this.#inner.range(request, options),
+      describeRangeResponse,
+    );
   }
 
   watch(request: WatchRequest, options: ChannelOptions): AsyncIterable<WatchBatch> {
@@ -81,7 +99,7 @@ export class TracedChannel implements Channel {
     return this.#inner.close();
   }
 
-  async #told<T>(
+  async #traceCall<T>(
     kind: string,
     text: string | undefined,
     size: number,

@@ -91,15 +91,15 @@ function ttlText(ttlMs: number): string {
   return ttlMs === 0 ? '' : ` for ${ttlMs} ms`;
 }
 
-export function describeGot({ revision, record }: GetResponse): string {
+export function describeGetResponse({ revision, record }: GetResponse): string {
   return record === undefined ? `nothing at ${revision}` : `${describeRecord(record)}, at ${revision}`;
 }
 
-export function describeRanged({ revision, records, more, count }: RangeResponse): string {
+export function describeRangeResponse({ revision, records, more, count }: RangeResponse): string {
   return `${describeRecords(records)}${more ? ' and more' : ''}, ${count} in all, at ${revision}`;
 }
 
-export function describeScanned({ revision, records, more }: ScanPageResponse): string {
+export function describeScanResponse({ revision, records, more }: ScanPageResponse): string {
   return `${describeRecords(records)}${more ? ' and more' : ''}, at ${revision}`;
 }
 

@@ -7,14 +7,14 @@
 import { KvError } from '../../errors.ts';
 import type { AppendRequest, AppendResponse, Message } from '../../raft/types.ts';
 import {
-  decodeAnswer,
   decodeIntroduction,
   decodeRequest,
+  decodeResponse,
   decodeStoreTime,
-  FRAME_ANSWER,
   FRAME_INTRODUCTION,
   FRAME_RAFT,
   FRAME_REQUEST,
+  FRAME_RESPONSE,
   FRAME_TIME,
   PEER_LEASE_RENEW,
   PEER_MEMBER_ADD,
@@ -60,7 +60,7 @@ const OPERATIONS: ReadonlyMap<number, string> = new Map([
 ]);
 
 /** Maps the first word of each description below to its message kind. */
-const KIND_OF_WORD: ReadonlyMap<string, MessageKind> = new Map<string, MessageKind>([
+const KIND_BY_FIRST_WORD: ReadonlyMap<string, MessageKind> = new Map<string, MessageKind>([
   ['pre-vote', 'vote'],
   ['vote', 'vote'],
   ['elect', 'vote'],
@@ -78,7 +78,7 @@ const KIND_OF_WORD: ReadonlyMap<string, MessageKind> = new Map<string, MessageKi
 /** Derives a message's kind from its trace text. */
 export function messageKindOf(text: string): MessageKind {
   const space = text.indexOf(' ');
-  return KIND_OF_WORD.get(space < 0 ? text : text.slice(0, space)) ?? 'other';
+  return KIND_BY_FIRST_WORD.get(space < 0 ? text : text.slice(0, space)) ?? 'other';
 }
 
 /** Returns a short description of a frame between two nodes. */
@@ -91,8 +91,8 @@ export function describeFrame(payload: Uint8Array): string {
         const { id, operation, body } = decodeRequest(payload);
         return `rpc ${id}: ${OPERATIONS.get(operation) ?? operation}, ${body.length} bytes`;
       }
-      case FRAME_ANSWER: {
-        const answer = decodeAnswer(payload);
+      case FRAME_RESPONSE: {
+        const answer = decodeResponse(payload);
         return `rpc ${answer.id}: ${answer.ok ? `answer, ${answer.body.length} bytes` : answer.error.code}`;
       }
       case FRAME_TIME:
@@ -124,7 +124,7 @@ function describeMessage(message: Message): string {
     case 'appendRequest':
       return describeAppend(message);
     case 'appendResponse':
-      return describeAppended(message);
+      return describeAppendResponse(message);
     case 'heartbeatRequest': {
       const round = message.readRound === 0 ? '' : `, read round ${message.readRound}`;
       return `heartbeat term ${term}, commit ${message.commit}${round}`;
@@ -154,7 +154,7 @@ function describeAppend({ term, prevIndex, prevTerm, commit, entries }: AppendRe
   return `append ${what} after ${prevIndex} (term ${prevTerm}), commit ${commit}, term ${term}`;
 }
 
-function describeAppended({ term, rejected, index, hintIndex, hintTerm }: AppendResponse): string {
+function describeAppendResponse({ term, rejected, index, hintIndex, hintTerm }: AppendResponse): string {
   return rejected
     ? `append refused after ${index}, try ${hintIndex} (term ${hintTerm}), term ${term}`
     : `appended up to ${index}, term ${term}`;

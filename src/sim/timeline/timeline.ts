@@ -11,11 +11,11 @@
 
 import type { Lane, TraceEvent } from '../core/trace.ts';
 import { type MessageKind, messageKindOf } from './frame_text.ts';
-import { type CutSpan, Links } from './timeline_links.ts';
+import { type CutSpan, LinkHistory } from './timeline_links.ts';
 
 export type LaneKind = 'faults' | 'node' | 'client' | 'world';
 
-export type Fate = 'delivered' | 'repeated' | 'lost' | 'under way';
+export type DeliveryStatus = 'delivered' | 'repeated' | 'lost' | 'under way';
 
 export interface TimelineMessage {
   /** Sequence number of the send event. */
@@ -25,7 +25,7 @@ export interface TimelineMessage {
   readonly sentMs: number;
   /** When the message arrived or was lost. Undefined if it is still in flight. */
   readonly endMs: number | undefined;
-  readonly fate: Fate;
+  readonly fate: DeliveryStatus;
   readonly kind: MessageKind;
   readonly text: string;
 }
@@ -80,7 +80,7 @@ export interface Timeline {
   readonly marks: readonly Mark[];
 }
 
-const END_OF = 'end of ';
+const FAULT_END_PREFIX = 'end of ';
 const ROLES: ReadonlyMap<string, NodeState> = new Map<string, NodeState>([
   ['follower', 'follower'],
   ['preCandidate', 'preCandidate'],
@@ -90,9 +90,9 @@ const ROLES: ReadonlyMap<string, NodeState> = new Map<string, NodeState>([
 
 /** Builds the timeline of a recorded run. */
 export function timelineOf(events: readonly TraceEvent[]): Timeline {
-  const reader = new Reader(events.at(-1)?.atMs ?? 0);
-  for (const event of events) reader.take(event);
-  return reader.finish(events[0]?.atMs ?? 0);
+  const builder = new TimelineBuilder(events.at(-1)?.atMs ?? 0);
+  for (const event of events) builder.add(event);
+  return builder.finish(events[0]?.atMs ?? 0);
 }
 
 /** Classifies a lane by its name. */
@@ -114,7 +114,7 @@ function compareLanes(a: Lane, b: Lane): number {
 }
 
 /** A node's state as of the last event processed. */
-interface NodeNow {
+interface CurrentNodeState {
   state: NodeState;
   text: string;
   paused: boolean;
@@ -127,19 +127,19 @@ interface OpenCall {
   readonly text: string;
 }
 
-class Reader {
+class TimelineBuilder {
   readonly #endMs: number;
   /** The time at which each lane first appears. */
   readonly #lanes = new Map<Lane, number>();
   readonly #messages: TimelineMessage[] = [];
   readonly #sent = new Map<string, TraceEvent>();
   /** Keys of the messages that were delivered or lost. */
-  readonly #taken = new Set<string>();
+  readonly #settledSends = new Set<string>();
   readonly #calls: TimelineCall[] = [];
   readonly #openCalls = new Map<string, OpenCall & { readonly lane: Lane }>();
-  readonly #nodes = new Map<Lane, NodeNow>();
+  readonly #nodes = new Map<Lane, CurrentNodeState>();
   readonly #spans: NodeSpan[] = [];
-  readonly #links = new Links();
+  readonly #links = new LinkHistory();
   readonly #faults: FaultSpan[] = [];
   readonly #openFaults: TraceEvent[] = [];
   readonly #marks: Mark[] = [];
@@ -148,7 +148,7 @@ class Reader {
     this.#endMs = endMs;
   }
 
-  take(event: TraceEvent): void {
+  add(event: TraceEvent): void {
     const { lane, to, atMs } = event;
     if (!this.#lanes.has(lane)) this.#lanes.set(lane, atMs);
     if (to !== undefined && !this.#lanes.has(to)) this.#lanes.set(to, atMs);
@@ -162,12 +162,12 @@ class Reader {
         return this.#arrived(`${event.lane}>${event.to}#${event.id}`, event, 'lost');
       case 'invoke':
         if (event.id === undefined) return this.#mark(event, event.kind);
-        this.#invoked(event, event.id);
+        this.#openCall(event, event.id);
         return;
       case 'ok':
       case 'fail':
       case 'info':
-        return this.#answered(event, event.kind);
+        return this.#closeCall(event, event.kind);
       case 'fault':
         return this.#fault(event);
       default:
@@ -184,34 +184,34 @@ class Reader {
     const send = this.#sent.get(key);
     // The message was sent before the trace starts.
     if (send === undefined) return;
-    const again = fate === 'delivered' && this.#taken.has(key);
-    this.#taken.add(key);
+    const again = fate === 'delivered' && this.#settledSends.has(key);
+    this.#settledSends.add(key);
     this.#message(send, event.atMs, again ? 'repeated' : fate);
   }
 
-  #message(send: TraceEvent, endMs: number | undefined, fate: Fate): void {
+  #message(send: TraceEvent, endMs: number | undefined, fate: DeliveryStatus): void {
     const { seq, lane, to = lane, atMs, label } = send;
     const kind = messageKindOf(label);
     this.#messages.push({ seq, from: lane, to, sentMs: atMs, endMs, fate, kind, text: label });
   }
 
-  #invoked({ seq, lane, atMs, label }: TraceEvent, id: number): void {
+  #openCall({ seq, lane, atMs, label }: TraceEvent, id: number): void {
     const key = `${lane}#${id}`;
-    this.#unanswered(key);
+    this.#closeUnanswered(key);
     this.#openCalls.set(key, { seq, lane, fromMs: atMs, text: label });
   }
 
   /**
    * Records an open call as unanswered. Call IDs can repeat, because a restarted client counts from 1 again.
    */
-  #unanswered(key: string): void {
+  #closeUnanswered(key: string): void {
     const open = this.#openCalls.get(key);
     if (open === undefined) return;
     this.#openCalls.delete(key);
     this.#calls.push({ ...open, toMs: undefined, outcome: 'open' });
   }
 
-  #answered(event: TraceEvent, outcome: 'ok' | 'fail' | 'info'): void {
+  #closeCall(event: TraceEvent, outcome: 'ok' | 'fail' | 'info'): void {
     const key = `${event.lane}#${event.id}`;
     const open = this.#openCalls.get(key);
     if (open === undefined) return;
@@ -224,8 +224,8 @@ class Reader {
     if (to !== undefined && label.startsWith('{') && this.#links.set(lane, to, label, atMs)) return;
     if (label === 'heal') this.#links.heal(atMs);
     if (label === 'pause' || label === 'resume') this.#pause(lane, label === 'pause', atMs);
-    if (label.startsWith(END_OF)) {
-      const kind = label.slice(END_OF.length);
+    if (label.startsWith(FAULT_END_PREFIX)) {
+      const kind = label.slice(FAULT_END_PREFIX.length);
       const at = this.#openFaults.findIndex((open) => firstWord(open.label) === kind);
       const [open] = at < 0 ? [] : this.#openFaults.splice(at, 1);
       if (open === undefined) return;
@@ -238,17 +238,17 @@ class Reader {
 
   #node({ kind, lane, label, atMs }: TraceEvent): void {
     if (laneKindOf(lane) !== 'node') return;
-    if (kind === 'start') this.#become(lane, 'starting', 'starting', atMs);
-    else if (kind === 'crash') this.#become(lane, 'down', `down: ${label}`, atMs);
+    if (kind === 'start') this.#setState(lane, 'starting', 'starting', atMs);
+    else if (kind === 'crash') this.#setState(lane, 'down', `down: ${label}`, atMs);
     else if (kind === 'role') {
       const role = ROLES.get(firstWord(label));
-      if (role !== undefined) this.#become(lane, role, label, atMs);
+      if (role !== undefined) this.#setState(lane, role, label, atMs);
     } else if (kind === 'note' && /^(failed|removed|did not start)\b/.test(label)) {
-      this.#become(lane, 'down', label, atMs);
+      this.#setState(lane, 'down', label, atMs);
     }
   }
 
-  #become(lane: Lane, state: NodeState, text: string, atMs: number): void {
+  #setState(lane: Lane, state: NodeState, text: string, atMs: number): void {
     const now = this.#nodes.get(lane);
     if (now !== undefined) this.#closeSpan(lane, now, atMs);
     const paused = state !== 'down' && state !== 'starting' && now?.paused === true;
@@ -263,19 +263,19 @@ class Reader {
     now.sinceMs = atMs;
   }
 
-  #closeSpan(lane: Lane, { state, text, paused, sinceMs }: NodeNow, toMs: number): void {
+  #closeSpan(lane: Lane, { state, text, paused, sinceMs }: CurrentNodeState, toMs: number): void {
     if (toMs <= sinceMs) return;
     const shown = paused ? 'paused' : state;
-    const told = paused ? `paused (${text})` : text;
-    this.#spans.push({ lane, fromMs: sinceMs, toMs, state: shown, text: told });
+    const spanText = paused ? `paused (${text})` : text;
+    this.#spans.push({ lane, fromMs: sinceMs, toMs, state: shown, text: spanText });
   }
 
   finish(beginMs: number): Timeline {
     const endMs = this.#endMs;
     for (const [key, send] of this.#sent) {
-      if (!this.#taken.has(key)) this.#message(send, undefined, 'under way');
+      if (!this.#settledSends.has(key)) this.#message(send, undefined, 'under way');
     }
-    for (const key of [...this.#openCalls.keys()]) this.#unanswered(key);
+    for (const key of [...this.#openCalls.keys()]) this.#closeUnanswered(key);
     for (const [lane, now] of this.#nodes) this.#closeSpan(lane, now, endMs);
     const lanes = [...this.#lanes.keys()]
       .sort(compareLanes)

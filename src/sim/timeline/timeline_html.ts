@@ -21,13 +21,13 @@ import {
   addMarks,
   addMessages,
   addNodes,
-  lanesIn,
+  axisTicks,
+  formatTimeSpan,
+  layoutLanes,
+  layoutShapes,
   type PageData,
   shapeAt,
-  shapesIn,
-  ticksIn,
-  timeSpan,
-  zoomed,
+  zoomRange,
 } from './timeline_shapes.ts';
 
 export interface HtmlTimelineOptions {
@@ -44,7 +44,7 @@ export interface HtmlTimelineOptions {
 
 const DEFAULT_MAX_EVENTS = 100_000;
 /** Maximum length of an event's text. */
-const MAX_TEXT = 500;
+const MAX_TEXT_LENGTH = 500;
 const MARK_KINDS: readonly Mark['kind'][] = [
   'fault',
   'start',
@@ -57,22 +57,22 @@ const MARK_KINDS: readonly Mark['kind'][] = [
   'violation',
 ];
 const KINDS: readonly string[] = [...MESSAGE_KINDS, ...MARK_KINDS];
-const FATES = { delivered: 0, repeated: 1, lost: 2, 'under way': 3 } as const;
+const DELIVERY_CODES = { delivered: 0, repeated: 1, lost: 2, 'under way': 3 } as const;
 const OUTCOMES = { ok: 0, fail: 1, info: 2, open: 3 } as const;
 /** The page's script consists of the source text of these functions and a call to `showTimeline`. */
 const SCRIPT_FUNCTIONS: readonly ((...args: never[]) => unknown)[] = [
-  lanesIn,
-  ticksIn,
-  timeSpan,
+  layoutLanes,
+  axisTicks,
+  formatTimeSpan,
   addFrame,
   addNodes,
   addCalls,
   addArrow,
   addMessages,
   addMarks,
-  shapesIn,
+  layoutShapes,
   shapeAt,
-  zoomed,
+  zoomRange,
   paint,
   showTimeline,
 ];
@@ -115,72 +115,72 @@ showTimeline(document, window, JSON.parse(document.getElementById('data').textCo
 /** Converts a timeline to the compact form that is embedded in the page. */
 export function pageData(timeline: Timeline, options: HtmlTimelineOptions = {}): PageData {
   const { title = 'A simulated run', notes = [], maxEvents = DEFAULT_MAX_EVENTS, failure } = options;
-  const strings = new Strings();
+  const strings = new StringTable();
   const { lanes } = timeline;
   const laneNumbers = new Map(lanes.map(({ name }, i) => [name, i]));
   const lane = (name: Lane): number => laneNumbers.get(name) ?? 0;
-  const calls = bounded(timeline.calls, maxEvents, () => false);
-  const rows = rowsOf(calls, timeline.endMs);
-  const messages = bounded(
+  const calls = trimToLimit(timeline.calls, maxEvents, () => false);
+  const rows = assignRows(calls, timeline.endMs);
+  const messages = trimToLimit(
     timeline.messages,
     maxEvents,
     ({ kind, fate }) => fate === 'delivered' && (kind === 'heartbeat' || kind === 'client'),
   );
-  const marks = bounded(marksWith(timeline, failure), maxEvents, ({ kind }) => kind === 'disk');
+  const marks = trimToLimit(marksWithFailure(timeline, failure), maxEvents, ({ kind }) => kind === 'disk');
   const left =
     timeline.calls.length + timeline.messages.length - calls.length - messages.length + timeline.marks.length;
   const missing = Math.max(0, left - marks.length);
-  const told =
+  const failureNotes =
     failure === undefined
       ? []
-      : [`VIOLATION of ${failure.invariant} at ${ms(failure.atMs)} ms: ${failure.message}`];
+      : [`VIOLATION of ${failure.invariant} at ${roundMs(failure.atMs)} ms: ${failure.message}`];
   return {
     title,
-    notes: [...notes, ...told, ...(missing === 0 ? [] : [`${missing} events are not in this page`])],
-    beginMs: ms(timeline.beginMs),
-    endMs: ms(Math.max(timeline.endMs, timeline.beginMs + 0.001)),
+    notes: [...notes, ...failureNotes, ...(missing === 0 ? [] : [`${missing} events are not in this page`])],
+    beginMs: roundMs(timeline.beginMs),
+    endMs: roundMs(Math.max(timeline.endMs, timeline.beginMs + 0.001)),
     lanes: lanes.map(({ name, kind }) => ({ name, kind, rows: rows.count.get(name) ?? 0 })),
     kinds: KINDS,
     messages: messages.map((message) => [
       lane(message.from),
       lane(message.to),
-      ms(message.sentMs),
-      message.endMs === undefined ? -1 : ms(message.endMs),
+      roundMs(message.sentMs),
+      message.endMs === undefined ? -1 : roundMs(message.endMs),
       KINDS.indexOf(message.kind),
-      FATES[message.fate],
+      DELIVERY_CODES[message.fate],
       strings.number(message.text),
     ]),
     calls: calls.map((call, i) => [
       lane(call.lane),
-      ms(call.fromMs),
-      call.toMs === undefined ? -1 : ms(call.toMs),
+      roundMs(call.fromMs),
+      call.toMs === undefined ? -1 : roundMs(call.toMs),
       OUTCOMES[call.outcome],
       rows.rows[i] ?? 0,
       strings.number(call.text),
     ]),
     spans: timeline.spans.map((span) => [
       lane(span.lane),
-      ms(span.fromMs),
-      ms(span.toMs),
+      roundMs(span.fromMs),
+      roundMs(span.toMs),
       span.state,
       strings.number(span.text),
     ]),
     cuts: timeline.cuts.map((cut) => [
       lane(cut.lane),
-      ms(cut.fromMs),
-      ms(cut.toMs),
+      roundMs(cut.fromMs),
+      roundMs(cut.toMs),
       cut.apart ? 1 : 0,
       strings.number(cut.text),
     ]),
     faults: timeline.faults.map((fault) => [
       lane(fault.lane),
-      ms(fault.fromMs),
-      ms(fault.toMs),
+      roundMs(fault.fromMs),
+      roundMs(fault.toMs),
       strings.number(fault.text),
     ]),
     marks: marks.map((mark) => [
       lane(mark.lane),
-      ms(mark.atMs),
+      roundMs(mark.atMs),
       // In `KINDS`, the mark kinds follow the message kinds.
       MESSAGE_KINDS.length + MARK_KINDS.indexOf(mark.kind),
       strings.number(mark.text),
@@ -190,12 +190,12 @@ export function pageData(timeline: Timeline, options: HtmlTimelineOptions = {}):
 }
 
 /** Interns strings so that the page stores each text once. */
-class Strings {
+class StringTable {
   readonly list: string[] = [];
   readonly #numbers = new Map<string, number>();
 
   number(text: string): number {
-    const short = text.length <= MAX_TEXT ? text : `${text.slice(0, MAX_TEXT)}…`;
+    const short = text.length <= MAX_TEXT_LENGTH ? text : `${text.slice(0, MAX_TEXT_LENGTH)}…`;
     let number = this.#numbers.get(short);
     if (number === undefined) {
       number = this.list.push(short) - 1;
@@ -205,7 +205,7 @@ class Strings {
   }
 }
 
-function marksWith(
+function marksWithFailure(
   { marks, lanes, endMs }: Timeline,
   failure: HtmlTimelineOptions['failure'],
 ): readonly Mark[] {
@@ -220,7 +220,7 @@ function marksWith(
 }
 
 /** Trims a list to `max` items. Drops noise first, then the oldest items. */
-function bounded<T>(list: readonly T[], max: number, isNoise: (item: T) => boolean): readonly T[] {
+function trimToLimit<T>(list: readonly T[], max: number, isNoise: (item: T) => boolean): readonly T[] {
   let excess = list.length - max;
   if (excess <= 0) return list;
   const kept = list.filter((item) => excess <= 0 || !isNoise(item) || excess-- <= 0);
@@ -228,7 +228,10 @@ function bounded<T>(list: readonly T[], max: number, isNoise: (item: T) => boole
 }
 
 /** Assigns each call a row in its lane, so that concurrent calls do not overlap. */
-function rowsOf(calls: readonly TimelineCall[], endMs: number): { rows: number[]; count: Map<Lane, number> } {
+function assignRows(
+  calls: readonly TimelineCall[],
+  endMs: number,
+): { rows: number[]; count: Map<Lane, number> } {
   const busyUntil = new Map<Lane, number[]>();
   const rows = calls.map(({ lane, fromMs, toMs = endMs }) => {
     let taken = busyUntil.get(lane);
@@ -244,7 +247,7 @@ function rowsOf(calls: readonly TimelineCall[], endMs: number): { rows: number[]
   return { rows, count: new Map([...busyUntil].map(([lane, taken]) => [lane, taken.length])) };
 }
 
-function ms(value: number): number {
+function roundMs(value: number): number {
   return Math.round(value * 1000) / 1000;
 }
 

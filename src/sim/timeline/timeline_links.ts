@@ -21,7 +21,7 @@ interface Change {
   readonly cut: boolean;
 }
 
-export class Links {
+export class LinkHistory {
   readonly #changes: Change[] = [];
   readonly #cut = new Map<string, Change>();
 
@@ -68,10 +68,10 @@ export class Links {
         else cut.delete(`${from}>${to}`);
       }
       const nodes = [...since.keys()].filter((lane) => (since.get(lane) ?? 0) <= atMs);
-      const together = greatestGroup(nodes, cut);
+      const mainGroup = largestConnectedGroup(nodes, cut);
       for (const lane of nodes) {
         const text = describeCut(lane, nodes, cut);
-        const apart = !together.has(lane);
+        const apart = !mainGroup.has(lane);
         const now = open.get(lane);
         if (now?.text === text && now.apart === apart) continue;
         if (now !== undefined) spans.push({ ...now, toMs: atMs });
@@ -97,7 +97,7 @@ function describeCut(lane: Lane, nodes: readonly Lane[], cut: ReadonlySet<string
  * Returns the largest group of nodes connected by two-way links, directly or transitively. On a tie, the
  * group with the earliest node wins.
  */
-function greatestGroup(nodes: readonly Lane[], cut: ReadonlySet<string>): Set<Lane> {
+function largestConnectedGroup(nodes: readonly Lane[], cut: ReadonlySet<string>): Set<Lane> {
   let greatest = new Set<Lane>();
   const seen = new Set<Lane>();
   for (const start of nodes) {

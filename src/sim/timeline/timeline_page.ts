@@ -6,7 +6,14 @@
  * - Text from the run is shown only through `textContent` and the canvas, never as markup.
  * - The page redraws at most once per animation frame.
  */
-import { lanesIn, type PageData, type Shape, shapeAt, shapesIn, zoomed } from './timeline_shapes.ts';
+import {
+  layoutLanes,
+  layoutShapes,
+  type PageData,
+  type Shape,
+  shapeAt,
+  zoomRange,
+} from './timeline_shapes.ts';
 
 /** The subset of the DOM element API that the script uses. */
 export interface PageElement {
@@ -117,30 +124,31 @@ export function showTimeline(document: PageDocument, window: PageWindow, data: P
   let fromMs = data.beginMs;
   let toMs = data.beginMs + wholeMs;
   let shapes: Shape[] = [];
-  let due = false;
+  let redrawPending = false;
   let dragX: number | undefined;
   let searchedMs = -1;
 
   const msAt = (x: number): number =>
     fromMs + ((x - leftPx) / Math.max(1, surface.clientWidth - leftPx)) * (toMs - fromMs);
   const redraw = (): void => {
-    if (due) return;
-    due = true;
+    if (redrawPending) return;
+    redrawPending = true;
     window.requestAnimationFrame(draw);
   };
   const show = (range: readonly [number, number]): void => {
     [fromMs, toMs] = range;
     redraw();
   };
-  const zoom = (aroundMs: number, factor: number): void => show(zoomed(data, fromMs, toMs, aroundMs, factor));
-  const move = (byMs: number): void => show(zoomed(data, fromMs + byMs, toMs + byMs, fromMs + byMs, 1));
+  const zoom = (aroundMs: number, factor: number): void =>
+    show(zoomRange(data, fromMs, toMs, aroundMs, factor));
+  const move = (byMs: number): void => show(zoomRange(data, fromMs + byMs, toMs + byMs, fromMs + byMs, 1));
   const goTo = (ms: number, aroundMs: number): void =>
-    show(zoomed(data, ms - aroundMs, ms + aroundMs, ms, 1));
+    show(zoomRange(data, ms - aroundMs, ms + aroundMs, ms, 1));
 
   function draw(): void {
-    due = false;
+    redrawPending = false;
     const widthPx = Math.max(300, surface.clientWidth);
-    const lanes = lanesIn(data, hiddenLanes);
+    const lanes = layoutLanes(data, hiddenLanes);
     const heightPx = lanes.reduce((sum, lane) => Math.max(sum, lane.topPx + lane.heightPx), 24) + 8;
     const ratio = window.devicePixelRatio || 1;
     surface.width = Math.round(widthPx * ratio);
@@ -148,7 +156,7 @@ export function showTimeline(document: PageDocument, window: PageWindow, data: P
     surface.style['height'] = `${heightPx}px`;
     canvas.setTransform(ratio, 0, 0, ratio, 0, 0);
     canvas.clearRect(0, 0, widthPx, heightPx);
-    const drawn = shapesIn(data, {
+    const drawn = layoutShapes(data, {
       fromMs,
       toMs,
       widthPx,
@@ -172,7 +180,12 @@ export function showTimeline(document: PageDocument, window: PageWindow, data: P
     status.textContent = `${fromMs.toFixed(3)} – ${toMs.toFixed(3)} ms: ${shapes.length} shapes${more}`;
   }
 
-  function switches(id: string, names: readonly string[], hidden: Set<number>, off: readonly string[]): void {
+  function addCheckboxes(
+    id: string,
+    names: readonly string[],
+    hidden: Set<number>,
+    off: readonly string[],
+  ): void {
     const box = document.getElementById(id);
     names.forEach((name, i) => {
       const input = document.createElement('input');
@@ -196,15 +209,15 @@ export function showTimeline(document: PageDocument, window: PageWindow, data: P
     if (wanted === '') return;
     let nextMs = Number.POSITIVE_INFINITY;
     let text = -1;
-    const look = (ms: number, string: number): void => {
+    const consider = (ms: number, string: number): void => {
       if (ms <= searchedMs || ms >= nextMs) return;
       if (!(data.strings[string] ?? '').toLowerCase().includes(wanted)) return;
       nextMs = ms;
       text = string;
     };
-    for (const [, , sent, , , , string] of data.messages) look(sent, string);
-    for (const [, begin, , , , string] of data.calls) look(begin, string);
-    for (const [, atMs, , string] of data.marks) look(atMs, string);
+    for (const [, , sent, , , , string] of data.messages) consider(sent, string);
+    for (const [, begin, , , , string] of data.calls) consider(begin, string);
+    for (const [, atMs, , string] of data.marks) consider(atMs, string);
     if (text < 0) {
       found.textContent = searchedMs < 0 ? 'not found' : 'no more; from the start again';
       searchedMs = -1;
@@ -217,21 +230,21 @@ export function showTimeline(document: PageDocument, window: PageWindow, data: P
 
   document.getElementById('title').textContent = data.title;
   document.getElementById('notes').textContent = data.notes.join('\n');
-  switches(
+  addCheckboxes(
     'lanes',
     data.lanes.map(({ name }) => name),
     hiddenLanes,
     [],
   );
-  switches('kinds', data.kinds, hiddenKinds, quietKinds);
-  const press = (id: string, action: () => void): void =>
+  addCheckboxes('kinds', data.kinds, hiddenKinds, quietKinds);
+  const onClick = (id: string, action: () => void): void =>
     document.getElementById(id).addEventListener('click', action);
-  press('in', () => zoom((fromMs + toMs) / 2, 0.5));
-  press('out', () => zoom((fromMs + toMs) / 2, 2));
-  press('all', () => show([data.beginMs, data.beginMs + wholeMs]));
-  press('find', search);
+  onClick('in', () => zoom((fromMs + toMs) / 2, 0.5));
+  onClick('out', () => zoom((fromMs + toMs) / 2, 2));
+  onClick('all', () => show([data.beginMs, data.beginMs + wholeMs]));
+  onClick('find', search);
   document.getElementById('last').hidden = violation === undefined;
-  press('last', () => {
+  onClick('last', () => {
     if (violation !== undefined) goTo(violation[1], 20);
   });
   query.addEventListener('keydown', (event) => {

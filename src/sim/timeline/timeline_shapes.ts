@@ -71,7 +71,7 @@ export interface PageLane {
 }
 
 /** Returns the positions of the visible lanes, from top to bottom. */
-export function lanesIn(data: PageData, hiddenLanes: ReadonlySet<number>): PageLane[] {
+export function layoutLanes(data: PageData, hiddenLanes: ReadonlySet<number>): PageLane[] {
   const lanes: PageLane[] = [];
   let topPx = 24;
   data.lanes.forEach(({ kind, rows }, lane) => {
@@ -84,7 +84,7 @@ export function lanesIn(data: PageData, hiddenLanes: ReadonlySet<number>): PageL
 }
 
 /** Returns up to about ten round timestamps for the time axis. */
-export function ticksIn(fromMs: number, toMs: number): number[] {
+export function axisTicks(fromMs: number, toMs: number): number[] {
   const wantedMs = (toMs - fromMs) / 8;
   const scale = 10 ** Math.floor(Math.log10(Math.max(wantedMs, 1e-6)));
   const stepMs = [1, 2, 5, 10].map((factor) => factor * scale).find((ms) => ms >= wantedMs) ?? scale * 10;
@@ -95,7 +95,7 @@ export function ticksIn(fromMs: number, toMs: number): number[] {
 }
 
 /** The drawing context shared by the functions below. */
-export interface Stage {
+export interface DrawContext {
   readonly data: PageData;
   readonly view: PageView;
   readonly byLane: ReadonlyMap<number, PageLane>;
@@ -114,12 +114,12 @@ export interface Stage {
 }
 
 /** Returns the visible shapes in drawing order, and the number of omitted arrows and marks. */
-export function shapesIn(data: PageData, view: PageView): { shapes: Shape[]; leftOut: number } {
+export function layoutShapes(data: PageData, view: PageView): { shapes: Shape[]; leftOut: number } {
   const { fromMs, toMs, widthPx, leftPx } = view;
   const scale = (widthPx - leftPx) / (toMs - fromMs);
-  const lanes = lanesIn(data, view.hiddenLanes);
+  const lanes = layoutLanes(data, view.hiddenLanes);
   const shapes: Shape[] = [];
-  const stage: Stage = {
+  const stage: DrawContext = {
     data,
     view,
     byLane: new Map(lanes.map((lane) => [lane.lane, lane])),
@@ -136,13 +136,13 @@ export function shapesIn(data: PageData, view: PageView): { shapes: Shape[]; lef
   return { shapes, leftOut };
 }
 
-export function timeSpan(fromMs: number, toMs: number): string {
+export function formatTimeSpan(fromMs: number, toMs: number): string {
   return `${fromMs.toFixed(3)} – ${toMs.toFixed(3)} ms (${(toMs - fromMs).toFixed(1)} ms)`;
 }
 
 /** Adds the time axis, the lane separators and the lane names. */
-export function addFrame({ data, view, byLane, bottomPx, xOf, add }: Stage): void {
-  for (const ms of ticksIn(view.fromMs, view.toMs)) {
+export function addFrame({ data, view, byLane, bottomPx, xOf, add }: DrawContext): void {
+  for (const ms of axisTicks(view.fromMs, view.toMs)) {
     add('line', xOf(ms), 20, xOf(ms), bottomPx, 'grid', '');
     add('note', xOf(ms) + 3, 14, 0, 0, 'soft', `${Number(ms.toPrecision(12))} ms`);
   }
@@ -153,35 +153,35 @@ export function addFrame({ data, view, byLane, bottomPx, xOf, add }: Stage): voi
 }
 
 /** Adds bands for blocked links, and boxes for node states and for faults with a duration. */
-export function addNodes({ data, view, byLane, xOf, add }: Stage): void {
+export function addNodes({ data, view, byLane, xOf, add }: DrawContext): void {
   const { fromMs, toMs } = view;
   for (const [lane, begin, end, apart, text] of data.cuts) {
     const at = byLane.get(lane);
     if (at === undefined || end < fromMs || begin > toMs) continue;
-    const told = `cut, ${timeSpan(begin, end)}: ${data.strings[text]}`;
+    const tooltip = `cut, ${formatTimeSpan(begin, end)}: ${data.strings[text]}`;
     const tone = apart === 1 ? 'apart' : 'cut';
-    add('box', xOf(begin), at.topPx + 1, xOf(end), at.topPx + at.heightPx - 1, tone, told);
+    add('box', xOf(begin), at.topPx + 1, xOf(end), at.topPx + at.heightPx - 1, tone, tooltip);
   }
   for (const [lane, begin, end, tone, text] of data.spans) {
     const at = byLane.get(lane);
     if (at === undefined || end < fromMs || begin > toMs) continue;
     const middle = at.topPx + at.heightPx / 2;
-    const told = `${data.lanes[lane]?.name}: ${data.strings[text]}, ${timeSpan(begin, end)}`;
+    const tooltip = `${data.lanes[lane]?.name}: ${data.strings[text]}, ${formatTimeSpan(begin, end)}`;
     // A node that is down leaves a gap in its lane, with a dotted line through it.
-    if (tone === 'down') add('line', xOf(begin), middle, xOf(end), middle, 'down', told);
-    else add('box', xOf(begin), middle - 8, xOf(end), middle + 8, tone, told);
+    if (tone === 'down') add('line', xOf(begin), middle, xOf(end), middle, 'down', tooltip);
+    else add('box', xOf(begin), middle - 8, xOf(end), middle + 8, tone, tooltip);
     if (tone === 'leader' && xOf(end) - xOf(begin) > 100)
       add('note', xOf(begin) + 4, middle + 4, 0, 0, 'onLeader', data.strings[text] ?? '');
   }
   for (const [lane, begin, end, text] of data.faults) {
     const at = byLane.get(lane);
     if (at === undefined || end < fromMs || begin > toMs) continue;
-    const told = `${data.strings[text]}, ${timeSpan(begin, end)}`;
-    add('box', xOf(begin), at.topPx + 3, xOf(end), at.topPx + 9, 'fault', told);
+    const tooltip = `${data.strings[text]}, ${formatTimeSpan(begin, end)}`;
+    add('box', xOf(begin), at.topPx + 3, xOf(end), at.topPx + 9, 'fault', tooltip);
   }
 }
 
-export function addCalls({ data, view, byLane, xOf, add }: Stage): void {
+export function addCalls({ data, view, byLane, xOf, add }: DrawContext): void {
   const outcomes = ['ok', 'fail', 'info', 'open'];
   for (const [lane, begin, end, outcome, row, text] of data.calls) {
     const at = byLane.get(lane);
@@ -189,13 +189,13 @@ export function addCalls({ data, view, byLane, xOf, add }: Stage): void {
     if (at === undefined || until < view.fromMs || begin > view.toMs) continue;
     const top = at.topPx + 6 + (row % 12) * 9;
     const tone = outcomes[outcome] ?? 'open';
-    const told = `${data.strings[text]}: ${end < 0 ? 'never answered' : tone}, ${timeSpan(begin, until)}`;
-    add('box', xOf(begin), top, Math.max(xOf(until), xOf(begin) + 1.5), top + 7, tone, told);
+    const tooltip = `${data.strings[text]}: ${end < 0 ? 'never answered' : tone}, ${formatTimeSpan(begin, until)}`;
+    add('box', xOf(begin), top, Math.max(xOf(until), xOf(begin) + 1.5), top + 7, tone, tooltip);
   }
 }
 
 /** Adds arrows for the visible messages, sampling them if there are too many. Returns the number omitted. */
-export function addMessages(stage: Stage): number {
+export function addMessages(stage: DrawContext): number {
   const { data, view, byLane } = stage;
   const { fromMs, toMs, hiddenKinds } = view;
   // This scans all messages on every redraw. Indexing is many times faster than destructuring.
@@ -222,7 +222,7 @@ export function addMessages(stage: Stage): number {
 
 /** Adds one arrow, clipped to the view. The arrow of a lost message stops short of its target. */
 export function addArrow(
-  { data, view, byLane, xOf, add }: Stage,
+  { data, view, byLane, xOf, add }: DrawContext,
   [from, to, sent, end, kind, fate, text]: PageData['messages'][number],
 ): void {
   const a = byLane.get(from);
@@ -239,14 +239,14 @@ export function addArrow(
   const y2 = instant ? fromY + length : fromY + (length * (ends - sent)) / (until - sent);
   const names = `${data.lanes[from]?.name} → ${data.lanes[to]?.name}`;
   const ending = [',', ', again', ', LOST', ', never arrived'][fate] ?? ',';
-  const times = end < 0 ? `${sent.toFixed(3)} ms` : timeSpan(sent, until);
-  const told = `${names}: ${data.strings[text]}${ending} ${times}`;
-  add('arrow', xOf(begins), y1, xOf(ends), y2, lost ? 'lost' : (data.kinds[kind] ?? 'other'), told);
-  if (lost) add('cross', xOf(ends), y2, 4, 0, 'lost', told);
+  const times = end < 0 ? `${sent.toFixed(3)} ms` : formatTimeSpan(sent, until);
+  const tooltip = `${names}: ${data.strings[text]}${ending} ${times}`;
+  add('arrow', xOf(begins), y1, xOf(ends), y2, lost ? 'lost' : (data.kinds[kind] ?? 'other'), tooltip);
+  if (lost) add('cross', xOf(ends), y2, 4, 0, 'lost', tooltip);
 }
 
 /** Adds point events, at most one per lane, kind and pixel. Returns the number omitted. */
-export function addMarks({ data, view, byLane, bottomPx, xOf, add }: Stage): number {
+export function addMarks({ data, view, byLane, bottomPx, xOf, add }: DrawContext): number {
   const taken = new Set<number>();
   let leftOut = 0;
   for (const mark of data.marks) {
@@ -263,12 +263,12 @@ export function addMarks({ data, view, byLane, bottomPx, xOf, add }: Stage): num
     }
     taken.add(place);
     const name = data.kinds[kind] ?? 'note';
-    const told = `${data.lanes[lane]?.name}: ${name} ${data.strings[text]}, ${atMs.toFixed(3)} ms`;
+    const tooltip = `${data.lanes[lane]?.name}: ${name} ${data.strings[text]}, ${atMs.toFixed(3)} ms`;
     const middle = at.topPx + at.heightPx / 2;
     const bottom = at.topPx + at.heightPx - 3;
-    if (name === 'violation') add('line', x, 20, x, bottomPx, 'violation', told);
-    if (name === 'crash' || name === 'violation') add('cross', x, middle, 7, 0, name, told);
-    else add('tick', x, bottom - 9, x, bottom, name, told);
+    if (name === 'violation') add('line', x, 20, x, bottomPx, 'violation', tooltip);
+    if (name === 'crash' || name === 'violation') add('cross', x, middle, 7, 0, name, tooltip);
+    else add('tick', x, bottom - 9, x, bottom, name, tooltip);
   }
   return leftOut;
 }
@@ -296,7 +296,7 @@ export function shapeAt(shapes: readonly Shape[], x: number, y: number): Shape |
 }
 
 /** Returns the time range zoomed around `aroundMs` and clamped to the run. A factor below 1 zooms in. */
-export function zoomed(
+export function zoomRange(
   data: PageData,
   fromMs: number,
   toMs: number,

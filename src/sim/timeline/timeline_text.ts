@@ -34,25 +34,25 @@ export interface TextTimelineOptions {
 
 const DEFAULT_MAX_LINES = 2_000;
 const DEFAULT_CONTEXT_EVENTS = 200;
-const MAX_TEXT = 300;
+const MAX_TEXT_LENGTH = 300;
 const MAX_VERDICT_LINES = 40;
 /** A message or response that takes at least this long gets an extra line when it arrives. */
 const LATE_MS = 20;
 /** Minimum number of folded events for a summary line. */
 const MIN_FOLD = 10;
-const CALLS_IN_A_FOLD = 10;
+const MAX_CALLS_PER_FOLD = 10;
 /** Fraction of the lines taken from the start of the run when the output is truncated. */
 const HEAD_SHARE = 0.25;
 
 /** Returns the timeline as newline-terminated lines. */
 export function textTimeline(events: readonly TraceEvent[], options: TextTimelineOptions = {}): string {
   const writer = new Writer(events, options);
-  const lines = bounded(writer.lines(), options.maxLines ?? DEFAULT_MAX_LINES);
-  const header = (options.header ?? []).map((line) => shown(line, 2_000));
+  const lines = truncateLines(writer.lines(), options.maxLines ?? DEFAULT_MAX_LINES);
+  const header = (options.header ?? []).map((line) => sanitizeLine(line, 2_000));
   return `${[...header, ...lines, ...writer.verdict()].join('\n')}\n`;
 }
 
-function bounded(lines: readonly string[], maxLines: number): readonly string[] {
+function truncateLines(lines: readonly string[], maxLines: number): readonly string[] {
   if (lines.length <= maxLines) return lines;
   const head = Math.floor((maxLines - 1) * HEAD_SHARE);
   const tail = Math.max(0, maxLines - 1 - head);
@@ -76,7 +76,7 @@ class Writer {
   readonly #lines: string[] = [];
   #lateMessages: Map<string, TimelineMessage> | undefined;
   #lateAnswers: Set<string> | undefined;
-  #callsOver = 0;
+  #callsInFold = 0;
   #fold: Fold = { messages: 0, disk: 0, kinds: new Map() };
 
   constructor(events: readonly TraceEvent[], options: TextTimelineOptions) {
@@ -105,10 +105,10 @@ class Writer {
     const contextEnds = ends < 0 ? events.length : ends;
     const contextBegins = Math.max(0, contextEnds - contextEvents);
     events.forEach((event, at) => {
-      if (at === contextBegins) this.#unfold(1);
-      this.#take(event, at >= contextBegins && at <= contextEnds);
+      if (at === contextBegins) this.#flushFold(1);
+      this.#addEvent(event, at >= contextBegins && at <= contextEnds);
     });
-    this.#unfold(1);
+    this.#flushFold(1);
     return this.#lines;
   }
 
@@ -117,29 +117,29 @@ class Writer {
     const { failure } = this.#options;
     if (failure === undefined) return [];
     const { invariant, message, atMs } = failure;
-    const told = message.split('\n').slice(0, MAX_VERDICT_LINES);
-    const title = `VIOLATION of ${shown(invariant, MAX_TEXT)} at ${atMs.toFixed(3)} ms:`;
-    return ['', title, ...told.map((line) => shown(line, 2_000))];
+    const messageLines = message.split('\n').slice(0, MAX_VERDICT_LINES);
+    const title = `VIOLATION of ${sanitizeLine(invariant, MAX_TEXT_LENGTH)} at ${atMs.toFixed(3)} ms:`;
+    return ['', title, ...messageLines.map((line) => sanitizeLine(line, 2_000))];
   }
 
-  #take(event: TraceEvent, whole: boolean): void {
+  #addEvent(event: TraceEvent, inDetail: boolean): void {
     const { kind, label, to } = event;
     switch (kind) {
       case 'send':
-        return this.#sent(event, whole);
+        return this.#onSend(event, inDetail);
       case 'deliver':
       case 'drop':
-        return this.#ended(event);
+        return this.#onArrival(event);
       case 'disk':
-        if (whole) this.#line(event, `disk ${label}`);
+        if (inDetail) this.#line(event, `disk ${label}`);
         else this.#fold.disk++;
         return;
       case 'invoke':
-        return this.#invoked(event, whole);
+        return this.#onInvoke(event, inDetail);
       case 'ok':
       case 'fail':
       case 'info':
-        return this.#answered(event);
+        return this.#onResponse(event);
       case 'fault':
         if (to === undefined) return this.#line(event, `FAULT ${label}`);
         return this.#line(
@@ -157,22 +157,22 @@ class Writer {
     }
   }
 
-  #sent(event: TraceEvent, whole: boolean): void {
-    const fates = this.#messages.get(event.seq) ?? [];
-    const [first] = fates;
+  #onSend(event: TraceEvent, inDetail: boolean): void {
+    const deliveries = this.#messages.get(event.seq) ?? [];
+    const [first] = deliveries;
     if (first === undefined) return;
     const matters = first.kind === 'vote' || first.kind === 'other';
-    if (!whole && !matters) {
+    if (!inDetail && !matters) {
       const { kinds } = this.#fold;
       this.#fold.messages++;
       kinds.set(first.kind, (kinds.get(first.kind) ?? 0) + 1);
       return;
     }
-    this.#line(event, `-> ${event.to}  ${event.label}  [${fates.map(fateOf).join(', ')}]`);
+    this.#line(event, `-> ${event.to}  ${event.label}  [${deliveries.map(describeDelivery).join(', ')}]`);
   }
 
   /** Prints the arrival of a late message. Other messages are printed only when sent. */
-  #ended(event: TraceEvent): void {
+  #onArrival(event: TraceEvent): void {
     if (event.kind !== 'deliver' || event.id === undefined) return;
     const message = this.#lateMessage(event);
     if (message === undefined) return;
@@ -183,8 +183,8 @@ class Writer {
   #lateMessage({ lane, atMs, to }: TraceEvent): TimelineMessage | undefined {
     if (this.#lateMessages === undefined) {
       this.#lateMessages = new Map();
-      for (const fates of this.#messages.values()) {
-        for (const message of fates) {
+      for (const deliveries of this.#messages.values()) {
+        for (const message of deliveries) {
           const { from, to: target, sentMs, endMs } = message;
           if (endMs === undefined || message.fate === 'lost' || endMs - sentMs < LATE_MS) continue;
           this.#lateMessages.set(`${from}>${target}@${endMs}`, message);
@@ -194,22 +194,22 @@ class Writer {
     return this.#lateMessages.get(`${to}>${lane}@${atMs}`);
   }
 
-  #invoked(event: TraceEvent, whole: boolean): void {
+  #onInvoke(event: TraceEvent, inDetail: boolean): void {
     const call = this.#calls.get(event.seq);
     if (call === undefined) return this.#line(event, event.label);
     if (call.toMs === undefined) return this.#line(event, `${event.label}  [never answered]`);
     const tookMs = call.toMs - call.fromMs;
-    const soon = tookMs < LATE_MS;
+    const isFast = tookMs < LATE_MS;
     const answer = answerOf(call.text, event.label);
     const outcome = answer === '' ? call.outcome : `${call.outcome}: ${answer}`;
-    const text = `${event.label}  [${soon ? `${outcome}, ` : ''}after ${tookMs.toFixed(1)} ms]`;
+    const text = `${event.label}  [${isFast ? `${outcome}, ` : ''}after ${tookMs.toFixed(1)} ms]`;
     // A fold may span a limited number of fast, successful calls.
-    if (soon && call.outcome === 'ok' && !whole && ++this.#callsOver < CALLS_IN_A_FOLD)
+    if (isFast && call.outcome === 'ok' && !inDetail && ++this.#callsInFold < MAX_CALLS_PER_FOLD)
       this.#write(event, text);
     else this.#line(event, text);
   }
 
-  #answered(event: TraceEvent): void {
+  #onResponse(event: TraceEvent): void {
     const { id, lane, kind, label } = event;
     this.#lateAnswers ??= new Set(
       [...this.#calls.values()]
@@ -221,20 +221,22 @@ class Writer {
   }
 
   #line(event: TraceEvent, text: string): void {
-    this.#unfold(MIN_FOLD);
+    this.#flushFold(MIN_FOLD);
     this.#write(event, text);
   }
 
   #write({ atMs, lane }: TraceEvent, text: string): void {
     const time = atMs.toFixed(3).padStart(12);
-    this.#lines.push(`${time}  ${shown(lane, 40).padEnd(this.#nameWidth)}  ${shown(text, MAX_TEXT)}`);
+    this.#lines.push(
+      `${time}  ${sanitizeLine(lane, 40).padEnd(this.#nameWidth)}  ${sanitizeLine(text, MAX_TEXT_LENGTH)}`,
+    );
   }
 
-  /** Prints a summary line once the number of folded events reaches `least`. */
-  #unfold(least: number): void {
-    this.#callsOver = 0;
+  /** Prints a summary line once the number of folded events reaches `minEvents`. */
+  #flushFold(minEvents: number): void {
+    this.#callsInFold = 0;
     const { messages, disk, kinds } = this.#fold;
-    if (messages + disk < least) return;
+    if (messages + disk < minEvents) return;
     const parts: string[] = [];
     if (messages > 0) {
       const detail = [...kinds].map(([kind, count]) => `${count} ${kind}`).join(', ');
@@ -246,7 +248,7 @@ class Writer {
   }
 }
 
-function fateOf({ fate, sentMs, endMs }: TimelineMessage): string {
+function describeDelivery({ fate, sentMs, endMs }: TimelineMessage): string {
   if (fate === 'lost') return 'lost';
   if (endMs === undefined) return 'never arrives';
   return `${fate === 'repeated' ? 'again ' : ''}after ${(endMs - sentMs).toFixed(1)} ms`;
@@ -259,7 +261,7 @@ function answerOf(text: string, call: string): string {
 }
 
 /** Escapes control characters and truncates the text, so that it prints safely on one line. */
-function shown(text: string, maxLength: number): string {
+function sanitizeLine(text: string, maxLength: number): string {
   // biome-ignore lint/suspicious/noControlCharactersInRegex: these are what must not get out
   const plain = text.replace(/[\u0000-\u001f\u007f-\u009f\u2028-\u202e\u2066-\u2069]/g, (character) => {
     return `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`;

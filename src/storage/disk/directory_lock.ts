@@ -18,9 +18,16 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { messageOf } from '../../errors.ts';
 import { DiskError } from './disk.ts';
-import { type FileLock, isAt, openLocked } from './file_lock.ts';
-import { errnoOf, type Holder, type LockKind, lifeOf, readHolder, thisProcess } from './lock_holder.ts';
-import { claimSocket, hasLivingSocket, listen, type Release, stopListening } from './lock_socket.ts';
+import { type FileLock, isSameFile, openLocked } from './file_lock.ts';
+import {
+  errnoOf,
+  type Holder,
+  holderLiveness,
+  type LockKind,
+  readHolder,
+  thisProcess,
+} from './lock_holder.ts';
+import { claimSocket, hasLiveSocket, listen, type Release, stopListening } from './lock_socket.ts';
 
 /**
  * A killed process looks dead before its last thread exits and releases its files. An immediate restart
@@ -46,29 +53,29 @@ export async function lockDirectory(
   lockFile: string,
   options: LockOptions = {},
 ): Promise<{ release(): Promise<void> }> {
-  const kernelName = options.sockets === false ? undefined : kernelNameOf(path);
-  const before = readHolder(lockFile);
+  const socketName = options.sockets === false ? undefined : abstractSocketName(path);
+  const initialHolder = readHolder(lockFile);
   for (let waitMs = FIRST_WAIT_MS; ; waitMs *= 2) {
-    const taken = new Taken();
+    const acquired = new AcquiredLocks();
     try {
-      if (await takeAll(taken, path, lockFile, kernelName, before)) return taken;
+      if (await acquireAll(acquired, path, lockFile, socketName, initialHolder)) return acquired;
     } catch (error) {
-      await taken.release();
+      await acquired.release();
       throw error;
     }
-    await taken.release();
+    await acquired.release();
     const holder = readHolder(lockFile);
     const mayBeDying =
       holder !== undefined &&
-      isDeepStrictEqual(holder, before) &&
-      (await lifeOf(holder, lockFile)) !== 'alive';
-    if (!mayBeDying || waitMs > LAST_WAIT_MS) throw locked(path, holder);
+      isDeepStrictEqual(holder, initialHolder) &&
+      (await holderLiveness(holder, lockFile)) !== 'alive';
+    if (!mayBeDying || waitMs > LAST_WAIT_MS) throw lockedError(path, holder);
     await sleep(waitMs);
   }
 }
 
 /** The resources acquired so far. They are released in reverse order. */
-class Taken {
+class AcquiredLocks {
   readonly #releases: (() => void | Promise<void>)[] = [];
 
   add(release: () => void | Promise<void>): void {
@@ -89,48 +96,48 @@ class Taken {
 }
 
 /** Acquires all locks. Returns false if another opener holds the directory. */
-async function takeAll(
-  taken: Taken,
+async function acquireAll(
+  acquired: AcquiredLocks,
   path: string,
   lockFile: string,
-  kernelName: string | undefined,
-  before: Holder | undefined,
+  socketName: string | undefined,
+  initialHolder: Holder | undefined,
 ): Promise<boolean> {
-  if (kernelName !== undefined) {
-    const server = await listen(kernelName);
+  if (socketName !== undefined) {
+    const server = await listen(socketName);
     if (server === undefined) return false;
-    taken.add(() => stopListening(server));
+    acquired.add(() => stopListening(server));
   }
   const file = await openLockFile(lockFile);
   if (file.state === 'held') return false;
   const { fd } = file;
   const close = once(() => fd !== undefined && fs.closeSync(fd));
-  taken.add(close);
+  acquired.add(close);
   let lock: LockKind = 'file';
   if (file.state === 'locked') {
-    if (await hasLivingSocket(path)) return false;
+    if (await hasLiveSocket(path)) return false;
   } else {
-    const socket = await claimSocketOrWarn(path, file.why, kernelName);
+    const socket = await claimSocketOrWarn(path, file.why, socketName);
     if (socket === undefined) return false;
     lock = socket === 'impossible' ? 'process' : 'socket';
-    if (socket !== 'impossible') taken.add(socket);
+    if (socket !== 'impossible') acquired.add(socket);
   }
   const holder = readHolder(lockFile);
   // The holder changed during this call. Fail even if the directory is free again, so that the result does
   // not depend on how long locking takes.
-  if (before !== undefined && !isDeepStrictEqual(holder, before)) return false;
-  if (holder !== undefined) await assertLeftBehind(path, lockFile, holder, lock, kernelName);
+  if (initialHolder !== undefined && !isDeepStrictEqual(holder, initialHolder)) return false;
+  if (holder !== undefined) await assertHolderIsStale(path, lockFile, holder, lock, socketName);
   if (fd !== undefined) {
-    taken.add(() => {
+    acquired.add(() => {
       // The path may refer to a different directory by now.
-      if (!isAt(lockFile, fd)) return;
+      if (!isSameFile(lockFile, fd)) return;
       // Windows cannot remove an open file.
       if (process.platform === 'win32') close();
       fs.rmSync(lockFile, { force: true });
     });
     writeHolder(fd, { ...thisProcess(), lock });
   }
-  sweep(path);
+  removeLeftovers(path);
   return true;
 }
 
@@ -149,12 +156,12 @@ async function openLockFile(
   try {
     return await openLocked(lockFile);
   } catch (error) {
-    if (!isFull(error)) throw error;
+    if (!isDiskFull(error)) throw error;
     return { state: 'unlocked', fd: undefined, why: String(error) };
   }
 }
 
-function isFull(error: unknown): boolean {
+function isDiskFull(error: unknown): boolean {
   return ['ENOSPC', 'EDQUOT'].includes(errnoOf(error));
 }
 
@@ -165,13 +172,13 @@ function isFull(error: unknown): boolean {
 async function claimSocketOrWarn(
   path: string,
   why: string,
-  kernelName: string | undefined,
+  socketName: string | undefined,
 ): Promise<Release | undefined | 'impossible'> {
   try {
     return await claimSocket(path);
   } catch (error) {
     const problem = `${path} can neither be locked by a file (${why}) nor by a socket (${messageOf(error)})`;
-    if (kernelName === undefined) throw new DiskError('IO', path, problem, error);
+    if (socketName === undefined) throw new DiskError('IO', path, problem, error);
     process.emitWarning(`${problem}: never open it from two containers or hosts at once`, 'KvorumWarning');
     return 'impossible';
   }
@@ -181,27 +188,27 @@ async function claimSocketOrWarn(
  * Throws LOCKED unless the holder recorded in LOCK is stale. Acquiring the locks does not prove that: the
  * holder may run an earlier release, or use a lock that this process cannot test.
  */
-async function assertLeftBehind(
+async function assertHolderIsStale(
   path: string,
   lockFile: string,
   holder: Holder,
   lock: LockKind,
-  kernelName: string | undefined,
+  socketName: string | undefined,
 ): Promise<void> {
   // Without a start time, a reused PID cannot be detected, so trust the locks.
   if (holder.startTime === '' && holder.lock !== '') return;
-  const life = await lifeOf(holder, lockFile);
-  // Our own PID is a stale record: if this process still held the directory, binding `kernelName` would have
+  const life = await holderLiveness(holder, lockFile);
+  // Our own PID is a stale record: if this process still held the directory, binding `socketName` would have
   // failed.
-  const isOwn = kernelName !== undefined && holder.pid === process.pid;
-  if (life === 'alive' && !isOwn) throw locked(path, holder);
+  const isOwn = socketName !== undefined && holder.pid === process.pid;
+  if (life === 'alive' && !isOwn) throw lockedError(path, holder);
   if (life === 'unknown' && holder.lock === 'file' && lock !== 'file') {
     const problem = 'and nothing here can tell whether it has ended: install the command flock';
-    throw locked(path, holder, `, ${problem}, or remove ${lockFile} if it has`);
+    throw lockedError(path, holder, `, ${problem}, or remove ${lockFile} if it has`);
   }
 }
 
-function locked(path: string, holder: Holder | undefined, hint = ''): DiskError {
+function lockedError(path: string, holder: Holder | undefined, hint = ''): DiskError {
   let who = holder === undefined ? 'another process' : `process ${holder.pid}`;
   if (holder?.pid === process.pid && ['', thisProcess().pidNamespace].includes(holder.pidNamespace)) {
     who += ' (this one)';
@@ -219,14 +226,14 @@ function writeHolder(fd: number, holder: Holder): void {
   try {
     fs.writeSync(fd, `${JSON.stringify(holder)}\n`.padEnd(fs.fstatSync(fd).size), 0);
   } catch (error) {
-    if (!isFull(error)) throw error;
+    if (!isDiskFull(error)) throw error;
   }
 }
 
 /** Matches temporary files that this or an earlier release leaves behind if it is killed while locking. */
 const LEFTOVER = /^LOCK\.(?:[0-9a-f]{12}|(?:\d+|stale)\.[0-9a-f-]{36})$/;
 
-function sweep(path: string): void {
+function removeLeftovers(path: string): void {
   for (const name of fs.readdirSync(path)) {
     if (LEFTOVER.test(name)) fs.rmSync(join(path, name), { recursive: true, force: true });
   }
@@ -236,7 +243,7 @@ function sweep(path: string): void {
  * Returns the directory's abstract socket or named pipe address, or undefined if the platform has neither. It
  * needs no file and is released as soon as the holder dies.
  */
-function kernelNameOf(path: string): string | undefined {
+function abstractSocketName(path: string): string | undefined {
   if (process.platform !== 'linux' && process.platform !== 'win32') return undefined;
   const { dev, ino } = fs.statSync(path, { bigint: true });
   return `${process.platform === 'linux' ? '\0' : '\\\\.\\pipe\\'}kvorum-${dev}-${ino}`;

@@ -23,7 +23,7 @@ const LOCK_AT_OPEN: Readonly<Partial<Record<NodeJS.Platform, number>>> = {
 const OPEN_OR_CREATE = fs.constants.O_RDWR | fs.constants.O_CREAT;
 
 /** Error codes with which `open` reports that the lock is already held. */
-const IN_USE = ['EAGAIN', 'EWOULDBLOCK', 'EBUSY'];
+const LOCK_HELD_CODES = ['EAGAIN', 'EWOULDBLOCK', 'EBUSY'];
 
 /**
  * The result of a lock attempt. `unlocked` means that the file is open but locking is unavailable, for the
@@ -41,7 +41,7 @@ export async function openLocked(path: string): Promise<FileLock> {
   for (;;) {
     const lock = lockAtOpen(path) ?? (await lockByCommand(path));
     // A holder unlinks its file before unlocking it. A lock on an unlinked file excludes nobody, so retry.
-    const isCurrent = lock.fd === undefined || isAt(path, lock.fd);
+    const isCurrent = lock.fd === undefined || isSameFile(path, lock.fd);
     if (lock.fd !== undefined && (lock.state === 'held' || !isCurrent)) fs.closeSync(lock.fd);
     if (isCurrent) return lock;
   }
@@ -79,16 +79,16 @@ function openUnlessInUse(path: string, flags: number): number | undefined {
   try {
     return fs.openSync(path, flags, 0o600);
   } catch (error) {
-    if (IN_USE.includes(errnoOf(error))) return undefined;
+    if (LOCK_HELD_CODES.includes(errnoOf(error))) return undefined;
     throw error;
   }
 }
 
 /** Returns true if `path` still refers to the open file. */
-export function isAt(path: string, fd: number): boolean {
+export function isSameFile(path: string, fd: number): boolean {
   const open = fs.fstatSync(fd, { bigint: true });
-  const named = fs.statSync(path, { bigint: true, throwIfNoEntry: false });
-  return named !== undefined && named.ino === open.ino && named.dev === open.dev;
+  const atPath = fs.statSync(path, { bigint: true, throwIfNoEntry: false });
+  return atPath !== undefined && atPath.ino === open.ino && atPath.dev === open.dev;
 }
 
 /**
@@ -105,13 +105,13 @@ function runFlock(fd: number): Promise<{ readonly status: number | string; reado
     };
     try {
       const child = spawn('flock', ['-n', '3'], { stdio: ['ignore', 'ignore', 'pipe', fd] });
-      let complaint = '';
+      let stderr = '';
       child.stderr?.setEncoding('utf8').on('data', (text: string) => {
-        complaint += text;
+        stderr += text;
       });
       child.once('error', failed);
       child.once('close', (code, signal) =>
-        resolve({ status: code ?? signal ?? '', complaint: complaint.trim() }),
+        resolve({ status: code ?? signal ?? '', complaint: stderr.trim() }),
       );
     } catch (error) {
       failed(error);

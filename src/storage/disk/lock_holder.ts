@@ -26,7 +26,7 @@ export interface Holder {
   readonly lock: LockKind;
 }
 
-const LSOF_LIMIT_MS = 5_000;
+const LSOF_TIMEOUT_MS = 5_000;
 
 /**
  * Returns an error's `code`, or ''. Avoids `instanceof Error`, which fails for Node's errors in test runners
@@ -92,7 +92,10 @@ export function readHolder(lockFile: string): Holder | undefined {
 }
 
 /** Checks whether the holder is still running. Returns `unknown` if it is in another PID namespace. */
-export async function lifeOf(holder: Holder, lockFile: string): Promise<'alive' | 'dead' | 'unknown'> {
+export async function holderLiveness(
+  holder: Holder,
+  lockFile: string,
+): Promise<'alive' | 'dead' | 'unknown'> {
   const me = thisProcess();
   if (holder.bootId !== me.bootId) return 'dead';
   if (me.startTime !== '') {
@@ -116,8 +119,8 @@ export async function lifeOf(holder: Holder, lockFile: string): Promise<'alive' 
 async function hasDirectoryOpen({ pid, lock }: Holder, lockFile: string): Promise<boolean> {
   const path = fs.realpathSync(lockFile);
   const files = await openFilesOf(pid);
-  const isBeside = (file: string): boolean => file !== path && file.startsWith(join(dirname(path), '/'));
-  return files?.some((file) => isBeside(file) || (lock !== '' && file === path)) ?? true;
+  const isSibling = (file: string): boolean => file !== path && file.startsWith(join(dirname(path), '/'));
+  return files?.some((file) => isSibling(file) || (lock !== '' && file === path)) ?? true;
 }
 
 async function openFilesOf(pid: number): Promise<readonly string[] | undefined> {
@@ -131,7 +134,7 @@ async function openFilesOf(pid: number): Promise<readonly string[] | undefined> 
     return undefined;
   }
   return new Promise((resolve) => {
-    const options = { timeout: LSOF_LIMIT_MS, maxBuffer: 64 * 1024 * 1024 };
+    const options = { timeout: LSOF_TIMEOUT_MS, maxBuffer: 64 * 1024 * 1024 };
     // With -Fn, lsof prints one line per file: 'n' followed by the path.
     execFile('lsof', ['-nPw', '-Fn', '-p', String(pid)], options, (error, stdout) => {
       const lines = stdout.split('\n').filter((line) => line.startsWith('n'));

@@ -18,11 +18,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { errnoOf } from './lock_holder.ts';
 
-const HOLDERS = 'LOCK.socket';
+const HOLDER_DIRECTORY = 'LOCK.socket';
 /** The socket path limit on macOS (107 on Linux). Node silently truncates longer paths. */
 const MAX_SOCKET_PATH_BYTES = 103;
 
-const LOST_RACE = ['ENOTEMPTY', 'EEXIST', 'ENOENT'];
+const LOST_RACE_CODES = ['ENOTEMPTY', 'EEXIST', 'ENOENT'];
 
 const newId = (): string => randomBytes(6).toString('hex');
 
@@ -55,39 +55,40 @@ export function stopListening(server: Server): Promise<void> {
  * or does not support sockets.
  */
 export async function claimSocket(directory: string): Promise<Release | undefined> {
-  if (await hasLivingSocket(directory)) return undefined;
+  if (await hasLiveSocket(directory)) return undefined;
   const id = newId();
-  const own = join(directory, `LOCK.${id}`);
-  fs.mkdirSync(own, { mode: 0o700 });
+  const privateDirectory = join(directory, `LOCK.${id}`);
+  fs.mkdirSync(privateDirectory, { mode: 0o700 });
   let server: Server | undefined;
-  const giveUp = async (): Promise<void> => {
+  const cleanUp = async (): Promise<void> => {
     if (server !== undefined) await stopListening(server);
-    fs.rmSync(own, { recursive: true, force: true });
+    fs.rmSync(privateDirectory, { recursive: true, force: true });
   };
   try {
     server = await withShortPath(directory, (short) => listen(join(short, `LOCK.${id}`, id)));
-    fs.renameSync(own, join(directory, HOLDERS));
+    fs.renameSync(privateDirectory, join(directory, HOLDER_DIRECTORY));
     // Check that the socket still exists. An earlier winner may have deleted it while cleaning up our
     // directory.
-    fs.accessSync(join(directory, HOLDERS, id));
+    fs.accessSync(join(directory, HOLDER_DIRECTORY, id));
   } catch (error) {
-    const isLost = LOST_RACE.includes(errnoOf(error)) || !fs.existsSync(own);
-    await giveUp();
+    const isLost = LOST_RACE_CODES.includes(errnoOf(error)) || !fs.existsSync(privateDirectory);
+    await cleanUp();
     if (isLost) return undefined;
     throw error;
   }
   return async () => {
-    fs.rmSync(join(directory, HOLDERS, id), { force: true });
-    removeIfEmpty(join(directory, HOLDERS));
-    await giveUp();
+    fs.rmSync(join(directory, HOLDER_DIRECTORY, id), { force: true });
+    removeIfEmpty(join(directory, HOLDER_DIRECTORY));
+    await cleanUp();
   };
 }
 
 /** Returns true if a live process holds the socket lock. Removes stale sockets. */
-export async function hasLivingSocket(directory: string): Promise<boolean> {
-  const holders = join(directory, HOLDERS);
+export async function hasLiveSocket(directory: string): Promise<boolean> {
+  const holders = join(directory, HOLDER_DIRECTORY);
   for (const name of namesIn(holders)) {
-    if (await withShortPath(directory, (short) => isListening(join(short, HOLDERS, name)))) return true;
+    if (await withShortPath(directory, (short) => isListening(join(short, HOLDER_DIRECTORY, name))))
+      return true;
     fs.rmSync(join(holders, name), { force: true });
   }
   removeIfEmpty(holders);
@@ -107,7 +108,7 @@ function removeIfEmpty(directory: string): void {
   try {
     fs.rmdirSync(directory);
   } catch (error) {
-    if (!LOST_RACE.includes(errnoOf(error))) throw error;
+    if (!LOST_RACE_CODES.includes(errnoOf(error))) throw error;
   }
 }
 

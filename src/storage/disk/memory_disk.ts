@@ -65,7 +65,7 @@ export class MemoryDisk implements Disk, FileHost {
   #filled = false;
   /** The capacity that other programs leave for this disk's files. */
   #leftForFilesBytes = Number.POSITIVE_INFINITY;
-  #takeRoomAt = { operation: -1, leftBytes: 0 };
+  #consumeSpaceAt = { operation: -1, leftBytes: 0 };
   #failWrites = 0;
   #failSyncs = 0;
   #syncError: DiskErrorCode = 'IO';
@@ -121,7 +121,7 @@ export class MemoryDisk implements Disk, FileHost {
 
   /** Calls `takeRoom` just before the nth next mutating operation. */
   takeRoomAt(n: number, leftBytes = 0): void {
-    this.#takeRoomAt = { operation: this.operations + n, leftBytes };
+    this.#consumeSpaceAt = { operation: this.operations + n, leftBytes };
   }
 
   /** Frees `bytes` of the space used by the other program, by default all of it. */
@@ -133,7 +133,7 @@ export class MemoryDisk implements Disk, FileHost {
   makeRoom(): void {
     this.#fillAt = -1;
     this.#filled = false;
-    this.#takeRoomAt.operation = -1;
+    this.#consumeSpaceAt.operation = -1;
     this.#leftForFilesBytes = Number.POSITIVE_INFINITY;
     this.capacityBytes = Number.POSITIVE_INFINITY;
   }
@@ -173,7 +173,7 @@ export class MemoryDisk implements Disk, FileHost {
     this.#failWrites = 0;
     this.#failSyncs = 0;
     this.#failReads = 0;
-    this.#takeRoomAt.operation = -1;
+    this.#consumeSpaceAt.operation = -1;
   }
 
   /**
@@ -240,18 +240,18 @@ export class MemoryDisk implements Disk, FileHost {
       if (--this.#failSyncs === 0) fails = this.#syncError;
     }
     if (fails !== undefined) throw new DiskError(fails, path, `${path}: ${operation} failed (injected)`);
-    this.#fill(operation, path);
+    this.#applySpaceFaults(operation, path);
   }
 
-  #fill(operation: DiskOperation, path: string): void {
+  #applySpaceFaults(operation: DiskOperation, path: string): void {
     if (this.operations === this.#fillAt) {
       this.#filled = true;
       this.capacityBytes = this.usedBytes();
     }
-    if (this.operations === this.#takeRoomAt.operation) this.takeRoom(this.#takeRoomAt.leftBytes);
+    if (this.operations === this.#consumeSpaceAt.operation) this.takeRoom(this.#consumeSpaceAt.leftBytes);
     const isFull = this.#filled || this.#leftForFilesBytes !== Number.POSITIVE_INFINITY;
-    const takesRoom = operation === 'create' || operation === 'link' || operation === 'makeDirectory';
-    if (isFull && takesRoom && this.freeBytes() === 0)
+    const needsSpace = operation === 'create' || operation === 'link' || operation === 'makeDirectory';
+    if (isFull && needsSpace && this.freeBytes() === 0)
       throw new DiskError('NO_SPACE', path, `${path}: no space left on device`);
   }
 

@@ -52,7 +52,7 @@ export class MemoryFile implements DiskFile {
     this.#readOnly = readOnly;
   }
 
-  #check(): void {
+  #assertOpen(): void {
     if (this.#closed) throw new DiskError('IO', this.path, `${this.path}: the file is closed`);
     if (this.#generation !== this.#disk.generation) {
       throw new DiskError('IO', this.path, `${this.path}: the file was open when the disk crashed`);
@@ -60,13 +60,13 @@ export class MemoryFile implements DiskFile {
   }
 
   #begin(operation: DiskOperation): void {
-    this.#check();
+    this.#assertOpen();
     if (this.#readOnly) throw new DiskError('PERMISSION', this.path, `${this.path}: opened for reading only`);
     this.#disk.begin(operation, this.path);
   }
 
   readSync(target: Uint8Array, offset: number): number {
-    this.#check();
+    this.#assertOpen();
     this.#disk.beginRead(this.path, target.byteLength, this.#node.sizeBytes);
     return this.#node.read(target, offset);
   }
@@ -87,8 +87,8 @@ export class MemoryFile implements DiskFile {
     let allowed = this.#disk.shortWriteBytes;
     for (const part of parts) {
       const overwritten = this.#disk.copyOnWrite ? 0 : this.#node.sizeBytes - at;
-      const room = overwritten + this.#disk.freeBytes();
-      const count = Math.min(part.byteLength, allowed, Math.max(0, room));
+      const availableBytes = overwritten + this.#disk.freeBytes();
+      const count = Math.min(part.byteLength, allowed, Math.max(0, availableBytes));
       if (count > 0) this.#node.write(part.subarray(0, count), at);
       at += count;
       allowed -= count;
@@ -109,7 +109,7 @@ export class MemoryFile implements DiskFile {
   }
 
   syncSync(): void {
-    this.#check();
+    this.#assertOpen();
     try {
       this.#disk.begin('sync', this.path);
     } catch (error) {
@@ -132,7 +132,7 @@ export class MemoryFile implements DiskFile {
   }
 
   sizeBytes(): number {
-    this.#check();
+    this.#assertOpen();
     return this.#node.sizeBytes;
   }
 

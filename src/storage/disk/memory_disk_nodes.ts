@@ -33,7 +33,7 @@ class Content {
   }
 
   /** Ensures that the buffer is unshared and holds at least `capacity` bytes. */
-  own(capacity: number): void {
+  ensureWritable(capacity: number): void {
     const grows = capacity > this.bytes.byteLength;
     if (!grows && !this.#shared) return;
     const fresh = new Uint8Array(
@@ -46,13 +46,13 @@ class Content {
 
   write(data: Uint8Array, offset: number): void {
     const end = offset + data.byteLength;
-    this.own(end);
+    this.ensureWritable(end);
     this.bytes.set(data, offset);
     if (end > this.sizeBytes) this.sizeBytes = end;
   }
 
   truncate(sizeBytes: number): void {
-    this.own(0);
+    this.ensureWritable(0);
     if (sizeBytes < this.sizeBytes) this.bytes.fill(0, sizeBytes, this.sizeBytes);
     else if (sizeBytes > this.sizeBytes) this.write(new Uint8Array(0), sizeBytes);
     this.sizeBytes = sizeBytes;
@@ -69,10 +69,10 @@ type FileChange =
  */
 const MAX_SYNCED_BYTES = 64 * 1024;
 /** Approximate memory overhead per change. */
-const CHANGE_BYTES = 64;
+const CHANGE_OVERHEAD_BYTES = 64;
 
 export class FileNode {
-  #now = new Content();
+  #current = new Content();
   /** The durable content, excluding the changes in `#synced`. */
   #base = new Content();
   /** Durable changes not yet merged into `#base`. Merging is lazy because most files never see a crash. */
@@ -81,23 +81,23 @@ export class FileNode {
   #changes: FileChange[] = [];
 
   get sizeBytes(): number {
-    return this.#now.sizeBytes;
+    return this.#current.sizeBytes;
   }
 
   read(target: Uint8Array, offset: number): number {
-    const count = Math.max(0, Math.min(target.byteLength, this.#now.sizeBytes - offset));
-    if (count > 0) target.set(this.#now.bytes.subarray(offset, offset + count));
+    const count = Math.max(0, Math.min(target.byteLength, this.#current.sizeBytes - offset));
+    if (count > 0) target.set(this.#current.bytes.subarray(offset, offset + count));
     return count;
   }
 
   write(data: Uint8Array, offset: number): void {
-    this.#now.write(data, offset);
+    this.#current.write(data, offset);
     // Copy the data, because the caller may reuse it. `slice()` on a Buffer would only create a view.
     this.#changes.push({ type: 'write', offset, data: new Uint8Array(data) });
   }
 
   truncate(sizeBytes: number): void {
-    this.#now.truncate(sizeBytes);
+    this.#current.truncate(sizeBytes);
     this.#changes.push({ type: 'truncate', sizeBytes });
   }
 
@@ -105,14 +105,14 @@ export class FileNode {
     if (this.#changes.length === 0) return;
     for (const change of this.#changes) {
       this.#synced.push(change);
-      this.#syncedBytes += CHANGE_BYTES + (change.type === 'write' ? change.data.byteLength : 0);
+      this.#syncedBytes += CHANGE_OVERHEAD_BYTES + (change.type === 'write' ? change.data.byteLength : 0);
     }
     this.#changes = [];
-    if (this.#syncedBytes > MAX_SYNCED_BYTES && this.#syncedBytes > this.sizeBytes) this.#settled();
+    if (this.#syncedBytes > MAX_SYNCED_BYTES && this.#syncedBytes > this.sizeBytes) this.#durableContent();
   }
 
   /** Merges the synced changes and returns the durable content. */
-  #settled(): Content {
+  #durableContent(): Content {
     for (const change of this.#synced) apply(this.#base, change);
     this.#synced = [];
     this.#syncedBytes = 0;
@@ -134,8 +134,8 @@ export class FileNode {
       const to = Math.min(offset + length, start + bytes.length);
       if (from < to) edit(bytes.subarray(from - start, to - start), from - offset);
     };
-    for (const content of [this.#now, this.#settled()]) {
-      content.own(0);
+    for (const content of [this.#current, this.#durableContent()]) {
+      content.ensureWritable(0);
       altered(content.bytes.subarray(0, content.sizeBytes), 0);
     }
     // Corrupt unsynced writes too, or the next sync would undo the damage. Copy them first, because a fork
@@ -152,24 +152,24 @@ export class FileNode {
   cutShort(sizeBytes: number): void {
     if (sizeBytes >= this.sizeBytes) return;
     this.truncate(sizeBytes);
-    const durable = this.#settled();
+    const durable = this.#durableContent();
     if (durable.sizeBytes > sizeBytes) durable.truncate(sizeBytes);
   }
 
   fork(): FileNode {
     const copy = new FileNode();
-    copy.#now = this.#now.fork();
-    copy.#base = this.#settled().fork();
+    copy.#current = this.#current.fork();
+    copy.#base = this.#durableContent().fork();
     copy.#changes = [...this.#changes];
     return copy;
   }
 
   /** Returns the file as it is after a crash, with all of its content durable. */
-  survivor(rule: LossRule, random: () => number): FileNode {
+  afterCrash(rule: LossRule, random: () => number): FileNode {
     const node = new FileNode();
-    node.#base = this.#settled().fork();
+    node.#base = this.#durableContent().fork();
     for (const change of survivingChanges(this.#changes, rule, random)) apply(node.#base, change);
-    node.#now = node.#base.fork();
+    node.#current = node.#base.fork();
     return node;
   }
 }
@@ -224,7 +224,7 @@ function* sectors(offset: number, data: Uint8Array): Generator<FileChange> {
 }
 
 type Node = FileNode | DirectoryNode;
-type NameChange =
+type DirectoryChange =
   | { readonly type: 'set'; readonly name: string; readonly node: Node }
   | { readonly type: 'delete'; readonly name: string }
   | { readonly type: 'rename'; readonly from: string; readonly to: string; readonly node: Node };
@@ -232,7 +232,7 @@ type NameChange =
 export class DirectoryNode {
   readonly entries = new Map<string, Node>();
   #durable = new Map<string, Node>();
-  #changes: NameChange[] = [];
+  #changes: DirectoryChange[] = [];
 
   set(name: string, node: Node): void {
     this.#change({ type: 'set', name, node });
@@ -246,8 +246,8 @@ export class DirectoryNode {
     this.#change({ type: 'rename', from, to, node });
   }
 
-  #change(change: NameChange): void {
-    applyName(this.entries, change);
+  #change(change: DirectoryChange): void {
+    applyDirectoryChange(this.entries, change);
     this.#changes.push(change);
   }
 
@@ -272,15 +272,15 @@ export class DirectoryNode {
     return total;
   }
 
-  /** Clones this subtree. `done` maps nodes to their clones, which preserves hard links. */
-  fork(done: Map<Node, Node>): DirectoryNode {
+  /** Clones this subtree. `copies` maps nodes to their clones, which preserves hard links. */
+  fork(copies: Map<Node, Node>): DirectoryNode {
     const copy = new DirectoryNode();
-    done.set(this, copy);
+    copies.set(this, copy);
     const forked = (node: Node): Node => {
-      let after = done.get(node);
+      let after = copies.get(node);
       if (after === undefined) {
-        after = node instanceof FileNode ? node.fork() : node.fork(done);
-        done.set(node, after);
+        after = node instanceof FileNode ? node.fork() : node.fork(copies);
+        copies.set(node, after);
       }
       return after;
     };
@@ -296,20 +296,21 @@ export class DirectoryNode {
    * Returns this subtree as it is after a crash. A file with two names, as after a half-lost rename, stays a
    * single file.
    */
-  survivor(rule: LossRule, random: () => number, done: Map<Node, Node>): DirectoryNode {
+  afterCrash(rule: LossRule, random: () => number, copies: Map<Node, Node>): DirectoryNode {
     const names = new Map(this.#durable);
     const prefix = Math.floor(random() * (this.#changes.length + 1));
     this.#changes.forEach((change, i) => {
       const keep =
         rule === 'none' || (rule === 'random' ? random() < 0.5 : rule.startsWith('torn') && i < prefix);
-      if (keep) applyName(names, change);
+      if (keep) applyDirectoryChange(names, change);
     });
     const directory = new DirectoryNode();
     for (const [name, node] of names) {
-      let after = done.get(node);
+      let after = copies.get(node);
       if (after === undefined) {
-        after = node instanceof FileNode ? node.survivor(rule, random) : node.survivor(rule, random, done);
-        done.set(node, after);
+        after =
+          node instanceof FileNode ? node.afterCrash(rule, random) : node.afterCrash(rule, random, copies);
+        copies.set(node, after);
       }
       directory.entries.set(name, after);
       directory.#durable.set(name, after);
@@ -318,7 +319,7 @@ export class DirectoryNode {
   }
 }
 
-function applyName(names: Map<string, Node>, change: NameChange): void {
+function applyDirectoryChange(names: Map<string, Node>, change: DirectoryChange): void {
   if (change.type === 'set') names.set(change.name, change.node);
   else if (change.type === 'delete') names.delete(change.name);
   else {
@@ -328,7 +329,7 @@ function applyName(names: Map<string, Node>, change: NameChange): void {
 }
 
 export function loseUnsynced(root: DirectoryNode, rule: LossRule, random: () => number): DirectoryNode {
-  return root.survivor(rule, random, new Map());
+  return root.afterCrash(rule, random, new Map());
 }
 
 /** Splits a path into its components, ignoring '.' and empty ones. */

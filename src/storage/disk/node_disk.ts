@@ -16,7 +16,7 @@ import { lockDirectory } from './directory_lock.ts';
 import { type Disk, DiskError, type DiskErrorCode, type DiskFile } from './disk.ts';
 import { freeBytes } from './free_space.ts';
 import { totalBytes, writeFully, writeFullySync } from './gathered_write.ts';
-import { patiently } from './shortage.ts';
+import { retryOnShortage } from './shortage.ts';
 
 const CODES: ReadonlyMap<string, DiskErrorCode> = new Map([
   ['ENOENT', 'NOT_FOUND'],
@@ -44,16 +44,19 @@ function isOverQuota(error: unknown): boolean {
   return isError(error) && 'errno' in error && error.errno === -constants.errno.EDQUOT;
 }
 
-async function guarded<T>(path: string, run: () => Promise<T>): Promise<T> {
+async function runFsCall<T>(path: string, run: () => Promise<T>): Promise<T> {
   try {
-    return await patiently(run);
+    return await retryOnShortage(run);
   } catch (error) {
     throw toDiskError(error, path);
   }
 }
 
 /** Wraps a node:fs callback in a promise that rejects with a DiskError. */
-function settle<T>(path: string, start: (done: (error: Error | null, value: T) => void) => void): Promise<T> {
+function fromCallback<T>(
+  path: string,
+  start: (done: (error: Error | null, value: T) => void) => void,
+): Promise<T> {
   return new Promise((resolve, reject) => {
     start((error, value) => {
       if (error) reject(toDiskError(error, path));
@@ -97,7 +100,7 @@ class NodeFile implements DiskFile {
   async read(target: Uint8Array, offset: number): Promise<number> {
     let count = 0;
     while (count < target.byteLength) {
-      const got = await settle<number>(this.path, (done) =>
+      const got = await fromCallback<number>(this.path, (done) =>
         fs.read(this.#fd, target, count, target.byteLength - count, offset + count, done),
       );
       if (got === 0) break;
@@ -112,28 +115,28 @@ class NodeFile implements DiskFile {
     } catch (error) {
       throw toDiskError(error, this.path);
     }
-    this.#grew(offset, totalBytes(parts));
+    this.#updateSize(offset, totalBytes(parts));
   }
 
   async write(parts: readonly Uint8Array[], offset: number): Promise<void> {
     try {
       await writeFully(
-        (rest, at) => settle<number>(this.path, (done) => fs.writev(this.#fd, rest, at, done)),
+        (rest, at) => fromCallback<number>(this.path, (done) => fs.writev(this.#fd, rest, at, done)),
         parts,
         offset,
       );
     } catch (error) {
       throw toDiskError(error, this.path);
     }
-    this.#grew(offset, totalBytes(parts));
+    this.#updateSize(offset, totalBytes(parts));
   }
 
-  #grew(offset: number, bytes: number): void {
+  #updateSize(offset: number, bytes: number): void {
     if (bytes > 0 && offset + bytes > this.#sizeBytes) this.#sizeBytes = offset + bytes;
   }
 
   sync(): Promise<void> {
-    return settle<void>(this.path, (done) => fs.fdatasync(this.#fd, (error) => done(error, undefined)));
+    return fromCallback<void>(this.path, (done) => fs.fdatasync(this.#fd, (error) => done(error, undefined)));
   }
 
   syncSync(): void {
@@ -145,7 +148,9 @@ class NodeFile implements DiskFile {
   }
 
   async truncate(sizeBytes: number): Promise<void> {
-    await settle<void>(this.path, (done) => fs.ftruncate(this.#fd, sizeBytes, (e) => done(e, undefined)));
+    await fromCallback<void>(this.path, (done) =>
+      fs.ftruncate(this.#fd, sizeBytes, (e) => done(e, undefined)),
+    );
     this.#sizeBytes = sizeBytes;
   }
 
@@ -157,7 +162,9 @@ class NodeFile implements DiskFile {
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
-    await settle<void>(this.path, (done) => fs.close(this.#fd, (error) => done(error ?? null, undefined)));
+    await fromCallback<void>(this.path, (done) =>
+      fs.close(this.#fd, (error) => done(error ?? null, undefined)),
+    );
   }
 }
 
@@ -171,9 +178,9 @@ const FLAGS = {
 
 export class NodeDisk implements Disk {
   async open(path: string, mode: 'read' | 'create' | 'open'): Promise<DiskFile> {
-    const fd = await guarded(path, () => openFile(path, FLAGS[mode], 0o600));
+    const fd = await runFsCall(path, () => openFile(path, FLAGS[mode], 0o600));
     try {
-      const stats = await settle<fs.Stats>(path, (done) => fs.fstat(fd, done));
+      const stats = await fromCallback<fs.Stats>(path, (done) => fs.fstat(fd, done));
       if (stats.isDirectory()) throw new DiskError('IO', path, `${path}: is a directory`);
       return new NodeFile(path, fd, stats.size);
     } catch (error) {
@@ -184,17 +191,17 @@ export class NodeDisk implements Disk {
 
   /** Returns a plain Uint8Array like every other disk: `slice` of a Buffer would not copy. */
   async readFile(path: string): Promise<Uint8Array> {
-    const { buffer, byteOffset, length } = await guarded(path, () => fs.promises.readFile(path));
+    const { buffer, byteOffset, length } = await runFsCall(path, () => fs.promises.readFile(path));
     return new Uint8Array(buffer, byteOffset, length);
   }
 
   list(path: string): Promise<string[]> {
-    return guarded(path, async () => (await fs.promises.readdir(path)).sort());
+    return runFsCall(path, async () => (await fs.promises.readdir(path)).sort());
   }
 
   async exists(path: string): Promise<boolean> {
     try {
-      await guarded(path, () => fs.promises.stat(path));
+      await runFsCall(path, () => fs.promises.stat(path));
       return true;
     } catch (error) {
       if (error instanceof DiskError && error.code === 'NOT_FOUND') return false;
@@ -203,11 +210,11 @@ export class NodeDisk implements Disk {
   }
 
   async makeDirectory(path: string): Promise<void> {
-    await guarded(path, () => fs.promises.mkdir(path, { recursive: true, mode: 0o700 }));
+    await runFsCall(path, () => fs.promises.mkdir(path, { recursive: true, mode: 0o700 }));
   }
 
   rename(from: string, to: string): Promise<void> {
-    return guarded(from, () => fs.promises.rename(from, to));
+    return runFsCall(from, () => fs.promises.rename(from, to));
   }
 
   async link(from: string, to: string): Promise<void> {
@@ -220,17 +227,17 @@ export class NodeDisk implements Disk {
   }
 
   remove(path: string): Promise<void> {
-    return guarded(path, () => fs.promises.unlink(path));
+    return runFsCall(path, () => fs.promises.unlink(path));
   }
 
   removeTree(path: string): Promise<void> {
-    return guarded(path, () => fs.promises.rm(path, { recursive: true, force: true }));
+    return runFsCall(path, () => fs.promises.rm(path, { recursive: true, force: true }));
   }
 
   async syncDirectory(path: string): Promise<void> {
     // Windows cannot open a directory, and NTFS journals directory changes anyway.
     if (process.platform === 'win32') return;
-    await guarded(path, async () => {
+    await runFsCall(path, async () => {
       const handle = await fs.promises.open(path, fs.constants.O_RDONLY | fs.constants.O_DIRECTORY);
       try {
         await handle.sync();
@@ -241,11 +248,11 @@ export class NodeDisk implements Disk {
   }
 
   async spaceLeftBytes(path: string): Promise<number> {
-    const stats = await guarded(path, () => fs.promises.statfs(path));
+    const stats = await runFsCall(path, () => fs.promises.statfs(path));
     return freeBytes(stats, process.platform);
   }
 
   lock(path: string): Promise<{ release(): Promise<void> }> {
-    return guarded(path, () => lockDirectory(path, join(path, 'LOCK')));
+    return runFsCall(path, () => lockDirectory(path, join(path, 'LOCK')));
   }
 }

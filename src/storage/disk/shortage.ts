@@ -13,14 +13,14 @@ import { messageOf } from '../../errors.ts';
 
 const FIRST_WAIT_MS = 20;
 const MAX_WAIT_MS = 1_000;
-const LIMIT_MS = 60_000;
+const RETRY_TIMEOUT_MS = 60_000;
 
-const SHORTAGES: ReadonlySet<unknown> = new Set(['EMFILE', 'ENFILE', 'ENOMEM', 'EAGAIN']);
+const SHORTAGE_CODES: ReadonlySet<unknown> = new Set(['EMFILE', 'ENFILE', 'ENOMEM', 'EAGAIN']);
 /**
  * System calls that are unsafe to retry. When `fstat` fails, the file has already been opened and possibly
  * created.
  */
-const NOT_REPEATABLE: ReadonlySet<unknown> = new Set(['fsync', 'fdatasync', 'fstat']);
+const NON_RETRYABLE_SYSCALLS: ReadonlySet<unknown> = new Set(['fsync', 'fdatasync', 'fstat']);
 
 export interface RetryBackoffOptions {
   readonly wait?: (ms: number) => Promise<void>;
@@ -33,15 +33,18 @@ export interface RetryBackoffOptions {
  */
 export function isShortage(error: unknown): boolean {
   if (typeof error !== 'object' || error === null || !('code' in error)) return false;
-  if (!SHORTAGES.has(error.code)) return false;
-  return !('syscall' in error && NOT_REPEATABLE.has(error.syscall));
+  if (!SHORTAGE_CODES.has(error.code)) return false;
+  return !('syscall' in error && NON_RETRYABLE_SYSCALLS.has(error.syscall));
 }
 
 /**
  * Calls `run`, retrying resource shortages with exponential backoff.
  * REQUIRES: `run` is idempotent, or has no effect when it fails with a shortage.
  */
-export async function patiently<T>(run: () => Promise<T>, options: RetryBackoffOptions = {}): Promise<T> {
+export async function retryOnShortage<T>(
+  run: () => Promise<T>,
+  options: RetryBackoffOptions = {},
+): Promise<T> {
   const wait = options.wait ?? ((ms) => sleep(ms));
   const warn = options.warn ?? ((message) => process.emitWarning(message, 'KvorumWarning'));
   let waitedMs = 0;
@@ -49,7 +52,7 @@ export async function patiently<T>(run: () => Promise<T>, options: RetryBackoffO
     try {
       return await run();
     } catch (error) {
-      if (!isShortage(error) || waitedMs >= LIMIT_MS) throw error;
+      if (!isShortage(error) || waitedMs >= RETRY_TIMEOUT_MS) throw error;
       if (waitedMs === 0) {
         const problem = messageOf(error);
         warn(`the process is short of file descriptors or memory, the store waits for some: ${problem}`);

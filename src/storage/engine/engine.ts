@@ -32,18 +32,18 @@ import type { SharedReads } from '../shared/shared_reads.ts';
 import type { Tree, TreeSnapshot } from '../tree.ts';
 import { FlushQueue, isNoSpace } from './engine_flush.ts';
 import { type Layer, Layers } from './engine_layers.ts';
-import { LoadedReads, NEWEST, NOT_LOADED, notLoaded, RECORD_BYTES } from './engine_load.ts';
+import { NEWEST, NOT_LOADED, notLoaded, PreloadCache, RECORD_OVERHEAD_BYTES } from './engine_load.ts';
 import { isFull, runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
-import type { Engine, EngineStats, LoadRequest, NamingRows } from './engine_port.ts';
-import { HistoryWeight } from './history_weight.ts';
+import type { Engine, EngineStats, IndexRange, LoadRequest } from './engine_port.ts';
+import { HistorySizeEstimator } from './history_size_estimator.ts';
 import { SpaceGate } from './space_gate.ts';
 import { memtablePressure, WriteThrottle } from './write_throttle.ts';
 
 /** Number of bytes written between throttle updates. */
-const PACE_BYTES = 128 * 1024;
+const THROTTLE_UPDATE_BYTES = 128 * 1024;
 /** The retained memtable returns to the pool shortly before the active one is full. */
 const RETAIN_UNTIL_FILL = 0.9;
-const PAGE_OF_ROWS = {
+const ROW_SCAN_OPTIONS = {
   revision: NEWEST,
   reverse: false,
   keysOnly: true,
@@ -70,20 +70,20 @@ export class StorageEngine implements Engine {
     throw error;
   };
   onDamage: (error: Error) => void = () => undefined;
-  history = new HistoryWeight();
+  history = new HistorySizeEstimator();
   readonly room = new SpaceGate();
   readonly #tree: Tree;
   readonly #layers: Layers;
   readonly #shared: SharedReads | undefined;
   readonly #queue: FlushQueue;
-  readonly #loaded: LoadedReads;
+  readonly #loaded: PreloadCache;
   readonly #throttle = new WriteThrottle();
   readonly #clock: Clock;
   readonly #timers: Timers;
   readonly #maxFrozenMemtables: number;
   readonly #retainsFlushed: boolean;
   /** Bytes written since the last throttle update. */
-  #unpaced = 0;
+  #bytesSinceUpdate = 0;
   #active: Memtable;
   /** True from `load` until its entry has been applied. */
   #loading = false;
@@ -91,7 +91,7 @@ export class StorageEngine implements Engine {
    * Caches the tree lookups of `checkReadable` by key identity, so that the following writes do not read the
    * block again. Cleared after each entry.
    */
-  readonly #checked = new PendingMap<Uint8Array, StoredRecord | undefined>();
+  readonly #preflightCache = new PendingMap<Uint8Array, StoredRecord | undefined>();
   #compactRevision = 0;
   /** The log index of the last memtable freeze, initially the tree's durable index. */
   #frozenIndex: number;
@@ -101,7 +101,7 @@ export class StorageEngine implements Engine {
   constructor(options: StorageEngineOptions) {
     const { config, tree, ports, shared } = options;
     this.#tree = tree;
-    this.#loaded = new LoadedReads(options.maxLoadedBytes);
+    this.#loaded = new PreloadCache(options.maxLoadedBytes);
     this.#clock = ports.clock;
     this.#timers = ports.timers;
     this.#maxFrozenMemtables = config.maxFrozenMemtables;
@@ -125,7 +125,7 @@ export class StorageEngine implements Engine {
       timers: ports.timers,
       maxFrozenMemtables: config.maxFrozenMemtables,
       onFailure: (error) => this.#fail(error),
-      onFlushed: (layer, elapsedMs) => this.#flushed(layer, elapsedMs),
+      onFlushed: (layer, elapsedMs) => this.#onFlushed(layer, elapsedMs),
       clock: ports.clock,
     });
   }
@@ -152,7 +152,7 @@ export class StorageEngine implements Engine {
     if (this.room.held !== undefined) return this.room.held;
     if (this.#queue.behind) return this.#queue.until(() => !this.#queue.behind);
     // Without writes, nothing else updates the throttle when compaction catches up.
-    this.#pace();
+    this.#updateThrottle();
     const delayMs = this.#throttle.delayMs(this.#clock.monotonicMs());
     if (delayMs <= 0) return Promise.resolve();
     return new Promise((resolve) => this.#timers.after(delayMs, resolve));
@@ -198,9 +198,9 @@ export class StorageEngine implements Engine {
     const bytes = key.length + value.length;
     if ((flags & FLAG_TOMBSTONE) === 0) this.history.put(bytes, version === 1);
     else this.history.deleted();
-    this.#unpaced += bytes;
+    this.#bytesSinceUpdate += bytes;
     if (this.#throttle.limited) this.#throttle.spend(bytes);
-    if (this.#unpaced >= PACE_BYTES) this.#pace();
+    if (this.#bytesSinceUpdate >= THROTTLE_UPDATE_BYTES) this.#updateThrottle();
   }
 
   get removedRevision(): number {
@@ -208,7 +208,7 @@ export class StorageEngine implements Engine {
   }
 
   compact(revision: number): void {
-    const removable = this.room.isPlenty ? this.history.removable(revision) : revision;
+    const removable = this.room.hasAmpleSpace ? this.history.removableRevision(revision) : revision;
     this.#compactRevision = Math.max(this.#compactRevision, removable);
     this.history.compacted(removable);
     this.#shared?.publishCompacted(revision);
@@ -217,28 +217,28 @@ export class StorageEngine implements Engine {
   load(request: LoadRequest): MaybePromise<void> {
     if (this.synchronous) return undefined;
     this.#loading = true;
-    const isHere = (key: Uint8Array): boolean => this.#layers.has(key);
-    const first = this.#loaded.load(this.#tree, request, isHere);
+    const inMemtable = (key: Uint8Array): boolean => this.#layers.has(key);
+    const first = this.#loaded.load(this.#tree, request, inMemtable);
     const { naming } = request;
     if (naming === undefined || naming.length === 0) return first;
-    const loadNamed = (): Promise<void> | undefined =>
-      this.#loaded.load(this.#tree, { keys: this.#keysIn(naming), ranges: [] }, isHere);
-    return first === undefined ? loadNamed() : first.then(loadNamed);
+    const loadReferenced = (): Promise<void> | undefined =>
+      this.#loaded.load(this.#tree, { keys: this.#referencedKeys(naming), ranges: [] }, inMemtable);
+    return first === undefined ? loadReferenced() : first.then(loadReferenced);
   }
 
   /** Returns the keys that the preloaded rows refer to, up to the preload limit. */
-  #keysIn(naming: readonly NamingRows[]): Uint8Array[] {
+  #referencedKeys(naming: readonly IndexRange[]): Uint8Array[] {
     const keys: Uint8Array[] = [];
     let bytesLeft = this.#loaded.maxBytes(this.#tree);
     for (const { start, end, keyOf } of naming) {
       let from: Uint8Array | undefined = start;
       while (from !== undefined && bytesLeft > 0) {
-        const { records, more } = this.page({ ...PAGE_OF_ROWS, start: from, end });
+        const { records, more } = this.page({ ...ROW_SCAN_OPTIONS, start: from, end });
         for (const row of records) {
           const key = keyOf(row.key);
           if (key === undefined) continue;
           keys.push(new Uint8Array(key));
-          bytesLeft -= key.length + RECORD_BYTES;
+          bytesLeft -= key.length + RECORD_OVERHEAD_BYTES;
         }
         from = more ? keyAfter(records.at(-1)!.key) : undefined;
       }
@@ -248,10 +248,10 @@ export class StorageEngine implements Engine {
 
   checkReadable(key: Uint8Array): MaybePromise<void> {
     // The caller may have reused this buffer for a different key.
-    if (this.#checked.size > 0) this.#checked.delete(key);
+    if (this.#preflightCache.size > 0) this.#preflightCache.delete(key);
     if (!this.#tree.mayContain(key) || this.#layers.has(key)) return undefined;
     if (this.synchronous && this.#tree.getNow !== undefined) {
-      this.#checked.set(key, this.#tree.getNow(key, NEWEST));
+      this.#preflightCache.set(key, this.#tree.getNow(key, NEWEST));
       return undefined;
     }
     const record = this.#tree.get(key, NEWEST);
@@ -259,7 +259,7 @@ export class StorageEngine implements Engine {
   }
 
   afterEntry(index: number, term: number, captureState: () => Uint8Array): void {
-    if (this.#checked.size > 0) this.#checked.clear();
+    if (this.#preflightCache.size > 0) this.#preflightCache.clear();
     this.#shared?.publishRevision(this.#active.largestRevision);
     this.history.applied(this.#active.largestRevision);
     if (this.#loading) {
@@ -279,7 +279,7 @@ export class StorageEngine implements Engine {
 
   scan(request: ScanRequest): MaybePromise<ScanPage> {
     const merged = (): MaybePromise<ScanPage> => this.#scan(request, (round) => this.#tree.scan(round));
-    if (this.#layers.anyIn(request)) return merged();
+    if (this.#layers.overlaps(request)) return merged();
     // Fast path: no memtable overlaps the range, so a full page from the tree needs no merge.
     const page = this.#tree.scan(request);
     if (page instanceof Promise) return page.then((later) => (isFull(later, request) ? later : merged()));
@@ -299,12 +299,12 @@ export class StorageEngine implements Engine {
     this.#assertUsable();
     if (index > this.#frozenIndex || this.#active.recordCount > 0) this.#freeze(index, term, captureState);
     this.#queue.start();
-    const waiting = new Set(this.#layers.waiting);
-    await this.#queue.until(() => this.#layers.waiting.every((layer) => !waiting.has(layer)));
+    const waiting = new Set(this.#layers.awaitingFlush);
+    await this.#queue.until(() => this.#layers.awaitingFlush.every((layer) => !waiting.has(layer)));
     try {
       await this.#tree.checkpoint();
     } catch (error) {
-      throw this.#judge(error);
+      throw this.#handleTreeError(error);
     }
   }
 
@@ -314,7 +314,7 @@ export class StorageEngine implements Engine {
 
   async install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void> {
     this.#assertUsable();
-    await this.#queue.hold();
+    await this.#queue.suspend();
     try {
       await this.#tree.install(applied, records);
       this.#layers.replaceAll();
@@ -322,10 +322,10 @@ export class StorageEngine implements Engine {
       this.#loading = false;
       this.#loaded.clear();
       this.#compactRevision = 0;
-      this.history = new HistoryWeight();
+      this.history = new HistorySizeEstimator();
       this.#frozenIndex = applied.index;
     } catch (error) {
-      throw this.#judge(error);
+      throw this.#handleTreeError(error);
     } finally {
       this.#queue.resume();
     }
@@ -334,7 +334,7 @@ export class StorageEngine implements Engine {
   stats(): EngineStats {
     return {
       memtableBytes: this.#layers.memoryBytes,
-      frozenMemtables: this.#layers.waiting.length,
+      frozenMemtables: this.#layers.awaitingFlush.length,
       writeLimitBytesPerSecond: this.#throttle.bytesPerSecond,
       flushSeconds: this.#queue.flushSeconds,
       tree: this.#tree.stats(),
@@ -346,16 +346,16 @@ export class StorageEngine implements Engine {
     if (this.#closed) return;
     this.#closed = true;
     this.#queue.fail(new KvError('CLOSED', 'the engine is closed'));
-    await this.#queue.hold();
+    await this.#queue.suspend();
     await this.#tree.close();
   }
 
   /** Updates the write throttle from the flush and compaction backlog. */
-  #pace(): void {
-    this.#unpaced = 0;
+  #updateThrottle(): void {
+    this.#bytesSinceUpdate = 0;
     const { usedBytes, sizeBytes } = this.#active;
     if (usedBytes > sizeBytes * RETAIN_UNTIL_FILL) this.#layers.dropRetained();
-    const waiting = this.#layers.waiting.length;
+    const waiting = this.#layers.awaitingFlush.length;
     const own = memtablePressure(waiting, usedBytes / sizeBytes, this.#maxFrozenMemtables);
     const pressure = Math.max(own, this.#tree.pressure ?? 0, this.room.pressure);
     this.#throttle.update(pressure, this.#clock.monotonicMs());
@@ -371,11 +371,11 @@ export class StorageEngine implements Engine {
     this.#frozenIndex = index;
   }
 
-  #flushed(layer: Layer, elapsedMs: number): void {
+  #onFlushed(layer: Layer, elapsedMs: number): void {
     const { dataBytes, usedBytes, sizeBytes } = layer.memtable;
     // Skip memtables under half full, because per-file overhead dominates their flush time.
-    if (usedBytes * 2 >= sizeBytes) this.#throttle.drained(dataBytes, elapsedMs);
-    this.#pace();
+    if (usedBytes * 2 >= sizeBytes) this.#throttle.recordFlush(dataBytes, elapsedMs);
+    this.#updateThrottle();
     if (layer.compactRevision > 0) {
       this.#tree.compact(layer.compactRevision);
       this.history.flushed(layer.compactRevision);
@@ -384,8 +384,8 @@ export class StorageEngine implements Engine {
   }
 
   #fromTree(key: Uint8Array, revision: number): StoredRecord | undefined {
-    if (this.#checked.size > 0 && revision === NEWEST && this.#checked.has(key))
-      return this.#checked.get(key);
+    if (this.#preflightCache.size > 0 && revision === NEWEST && this.#preflightCache.has(key))
+      return this.#preflightCache.get(key);
     const loaded = this.#loading ? this.#loaded.get(key, revision) : NOT_LOADED;
     if (loaded !== NOT_LOADED) return loaded;
     if (this.#tree.getNow === undefined) throw notLoaded();
@@ -412,7 +412,7 @@ export class StorageEngine implements Engine {
   }
 
   /** Maps a tree error for the caller. All but NO_SPACE (retryable), CLOSED and CORRUPT fail the engine. */
-  #judge(error: unknown): Error {
+  #handleTreeError(error: unknown): Error {
     if (isNoSpace(error)) {
       return error instanceof KvError
         ? error

@@ -39,7 +39,7 @@ export interface FlushQueueOptions {
 }
 
 interface Waiter {
-  readonly isOver: () => boolean;
+  readonly condition: () => boolean;
   readonly resolve: () => void;
   readonly reject: (error: Error) => void;
 }
@@ -52,7 +52,7 @@ export class FlushQueue {
   readonly #options: FlushQueueOptions;
   #running: Promise<void> | undefined;
   #retry: { timer: TimerHandle; wake: () => void } | undefined;
-  #held = false;
+  #suspended = false;
   #noSpace = false;
   #behind = false;
   #failure: Error | undefined;
@@ -73,31 +73,32 @@ export class FlushQueue {
 
   /** Starts flushing unless it is already running. Call this after freezing a memtable. */
   start(): void {
-    const idle = this.#options.layers.waiting.length === 0;
+    const idle = this.#options.layers.awaitingFlush.length === 0;
     if (idle) this.#noSpace = false;
     this.#update();
-    if (idle || this.#running !== undefined || this.#held || this.#failure !== undefined) return;
+    if (idle || this.#running !== undefined || this.#suspended || this.#failure !== undefined) return;
     this.#running = this.#run();
   }
 
   /**
-   * Resolves once `isOver` returns true, checking after every flush. Rejects if flushing fails permanently.
+   * Resolves once `condition` returns true, checking after every flush. Rejects if flushing fails
+   * permanently.
    */
-  until(isOver: () => boolean): Promise<void> {
+  until(condition: () => boolean): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
-    if (isOver()) return Promise.resolve();
-    return new Promise((resolve, reject) => this.#waiters.push({ isOver, resolve, reject }));
+    if (condition()) return Promise.resolve();
+    return new Promise((resolve, reject) => this.#waiters.push({ condition, resolve, reject }));
   }
 
   /** Waits for the running flush and starts no new one until `resume`. */
-  async hold(): Promise<void> {
-    this.#held = true;
+  async suspend(): Promise<void> {
+    this.#suspended = true;
     this.#retry?.wake();
     await this.#running;
   }
 
   resume(): void {
-    this.#held = false;
+    this.#suspended = false;
     this.start();
   }
 
@@ -111,8 +112,8 @@ export class FlushQueue {
   /** REQUIRES: at least one memtable awaits a flush. */
   async #run(): Promise<void> {
     for (;;) {
-      const layer = this.#options.layers.waiting[0];
-      if (layer === undefined || this.#held || this.#failure !== undefined) break;
+      const layer = this.#options.layers.awaitingFlush[0];
+      if (layer === undefined || this.#suspended || this.#failure !== undefined) break;
       const { clock } = this.#options;
       const startedMs = clock.monotonicMs();
       try {
@@ -121,7 +122,7 @@ export class FlushQueue {
           layer.applied!,
         );
       } catch (error) {
-        if (!(await this.#survives(error))) break;
+        if (!(await this.#handleFlushError(error))) break;
         continue;
       }
       layer.flushed = true;
@@ -136,12 +137,12 @@ export class FlushQueue {
   }
 
   /** Handles a failed flush. Returns true if it should be retried. */
-  async #survives(error: unknown): Promise<boolean> {
+  async #handleFlushError(error: unknown): Promise<boolean> {
     if (this.#failure !== undefined) return false;
     if (isNoSpace(error)) {
       this.#noSpace = true;
       this.#update();
-      if (!this.#held) await this.#pause();
+      if (!this.#suspended) await this.#waitBeforeRetry();
       return true;
     }
     const failure = asError(error);
@@ -150,7 +151,7 @@ export class FlushQueue {
     return false;
   }
 
-  #pause(): Promise<void> {
+  #waitBeforeRetry(): Promise<void> {
     return new Promise((resolve) => {
       const wake = (): void => {
         this.#retry?.timer.cancel();
@@ -162,9 +163,9 @@ export class FlushQueue {
   }
 
   #update(): void {
-    this.#behind = this.#options.layers.waiting.length >= this.#options.maxFrozenMemtables;
+    this.#behind = this.#options.layers.awaitingFlush.length >= this.#options.maxFrozenMemtables;
     const waiters = this.#waiters;
-    this.#waiters = waiters.filter((waiter) => !waiter.isOver());
+    this.#waiters = waiters.filter((waiter) => !waiter.condition());
     for (const waiter of waiters) if (!this.#waiters.includes(waiter)) waiter.resolve();
   }
 }

@@ -46,7 +46,7 @@ export class Layers {
   #newestFirst: readonly Layer[];
   #retained: Layer | undefined;
   /** The search order for point reads: `#newestFirst`, then the retained memtable. */
-  #searched: readonly Memtable[] = [];
+  #searchOrder: readonly Memtable[] = [];
 
   /** `shared` publishes the memtables to reader threads, if there are any. */
   constructor(pool: MemtablePool, timers: Timers, shared?: SharedReads) {
@@ -67,7 +67,7 @@ export class Layers {
   }
 
   /** The frozen memtables that await a flush, oldest first. */
-  get waiting(): readonly Layer[] {
+  get awaitingFlush(): readonly Layer[] {
     return this.#frozen.filter((layer) => !layer.flushed);
   }
 
@@ -77,7 +77,7 @@ export class Layers {
 
   /** The newest version of a key at or below a revision, tombstones included. */
   find(key: Uint8Array, revision: number, copiesValue = false): StoredRecord | undefined {
-    const memtables = this.#searched;
+    const memtables = this.#searchOrder;
     for (let i = 0; i < memtables.length; i++) {
       const record = memtables[i]!.at(key, revision, copiesValue);
       if (record !== undefined) return record;
@@ -86,13 +86,13 @@ export class Layers {
   }
 
   has(key: Uint8Array): boolean {
-    return this.#searched.some((memtable) => memtable.has(key));
+    return this.#searchOrder.some((memtable) => memtable.has(key));
   }
 
   /**
    * Returns true if any memtable has a record or tombstone in this range that is visible at this revision.
    */
-  anyIn({ start, end, revision }: ScanRequest): boolean {
+  overlaps({ start, end, revision }: ScanRequest): boolean {
     const probe = {
       start,
       end,
@@ -116,7 +116,7 @@ export class Layers {
     this.#active.compactRevision = compactRevision;
     this.#frozen.push(this.#active);
     this.#active = next;
-    this.#changed();
+    this.#rebuildList();
   }
 
   /** Drops the frozen memtables that are flushed. With `retains`, the newest of them stays readable. */
@@ -126,7 +126,7 @@ export class Layers {
     this.#frozen = this.#frozen.filter((layer) => !layer.flushed);
     this.dropRetained();
     if (retains && this.#frozen.length === 0) this.#retained = dropped.pop();
-    this.#changed();
+    this.#rebuildList();
     for (const layer of dropped) this.#drop(layer);
   }
 
@@ -144,7 +144,7 @@ export class Layers {
     const dropped = this.#newestFirst;
     this.#active = new Layer(this.#pool.acquire());
     this.#frozen = [];
-    this.#changed();
+    this.#rebuildList();
     for (const layer of dropped) this.#drop(layer);
   }
 
@@ -162,14 +162,14 @@ export class Layers {
     }
   }
 
-  #changed(): void {
+  #rebuildList(): void {
     this.#newestFirst = [this.#active, ...this.#frozen.toReversed()];
     this.#publish();
   }
 
   #publish(): void {
-    this.#searched = this.#newestFirst.concat(this.#retained ?? []).map((layer) => layer.memtable);
-    this.#shared?.publishList(this.#searched);
+    this.#searchOrder = this.#newestFirst.concat(this.#retained ?? []).map((layer) => layer.memtable);
+    this.#shared?.publishList(this.#searchOrder);
   }
 
   #drop(layer: Layer): void {

@@ -32,14 +32,14 @@ export const NEWEST = Number.MAX_SAFE_INTEGER;
 /** Returned by `get` if the key was not preloaded. */
 export const NOT_LOADED = null;
 /** Estimated memory overhead per record, excluding its key and value. */
-export const RECORD_BYTES = 256;
+export const RECORD_OVERHEAD_BYTES = 256;
 
 const MAX_LOADED_BYTES = 64 * 1024 * 1024;
 const PAGE_RECORDS = 1024;
 const PAGE_BYTES = 1024 * 1024;
 /** Limits on concurrent reads. They are low because a record can be 8 MiB. */
-const KEYS_AT_ONCE = 16;
-const RANGES_AT_ONCE = 4;
+const MAX_CONCURRENT_KEYS = 16;
+const MAX_CONCURRENT_RANGES = 4;
 
 interface LoadedRange extends KeyRange {
   readonly revision: number;
@@ -50,29 +50,29 @@ interface LoadedRange extends KeyRange {
   readonly newest: number;
 }
 
-type IsHere = (key: Uint8Array) => boolean;
+type InMemtable = (key: Uint8Array) => boolean;
 
 /** Converts key bytes to a Latin-1 string for use as a Map key. */
 function mapKey(key: Uint8Array): string {
   return Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1');
 }
 
-export class LoadedReads {
+export class PreloadCache {
   /** Maps a revision and a key to the key's newest version at or below that revision. */
   readonly #keys = new Map<number, Map<string, StoredRecord | undefined>>();
-  readonly #mostBytes: number;
+  readonly #limitBytes: number;
   #ranges: LoadedRange[] = [];
   #bytes = 0;
   /** Incremented by `clear`, so that loads started earlier discard their results. */
-  #turn = 0;
+  #generation = 0;
 
-  constructor(mostBytes: number = MAX_LOADED_BYTES) {
-    this.#mostBytes = mostBytes;
+  constructor(limitBytes: number = MAX_LOADED_BYTES) {
+    this.#limitBytes = limitBytes;
   }
 
   /** Returns the preload limit, which is infinite if the tree has no synchronous reads. */
   maxBytes(tree: Tree): number {
-    return answersNow(tree) ? this.#mostBytes : Number.POSITIVE_INFINITY;
+    return supportsSyncReads(tree) ? this.#limitBytes : Number.POSITIVE_INFINITY;
   }
 
   /** Estimated size of the preloaded records. */
@@ -81,26 +81,32 @@ export class LoadedReads {
   }
 
   /**
-   * Preloads the keys and ranges of `request`. Skips the newest version of keys for which `isHere` returns
-   * true. The request's buffers are not used after this call returns.
+   * Preloads the keys and ranges of `request`. Skips the newest version of keys for which `inMemtable`
+   * returns true. The request's buffers are not used after this call returns.
    * @returns A promise, or undefined if loading finished synchronously.
    */
-  load(tree: Tree, request: LoadRequest, isHere: IsHere): Promise<void> | undefined {
+  load(tree: Tree, request: LoadRequest, inMemtable: InMemtable): Promise<void> | undefined {
     const { keys, ranges, older = [], naming = [] } = request;
-    const waits: Promise<void>[] = [];
+    const pending: Promise<void>[] = [];
     let at = 0;
-    for (; at < keys.length && waits.length < KEYS_AT_ONCE; at++)
-      this.#loadKey(tree, { key: keys[at]!, revision: NEWEST }, isHere, waits);
+    for (; at < keys.length && pending.length < MAX_CONCURRENT_KEYS; at++)
+      this.#loadKey(tree, { key: keys[at]!, revision: NEWEST }, inMemtable, pending);
     if (at === keys.length && older.length === 0 && ranges.length === 0 && naming.length === 0)
-      return waits.length === 0 ? undefined : Promise.all(waits).then(() => undefined);
+      return pending.length === 0 ? undefined : Promise.all(pending).then(() => undefined);
     const versions: KeyVersion[] = [];
     for (; at < keys.length; at++) versions.push({ key: new Uint8Array(keys[at]!), revision: NEWEST });
     for (const { key, revision } of older) versions.push({ key: new Uint8Array(key), revision });
-    return this.#loadRest(tree, versions, distinct([...ranges, ...naming.map(wholeRange)]), isHere, waits);
+    return this.#loadRest(
+      tree,
+      versions,
+      distinct([...ranges, ...naming.map(wholeRange)]),
+      inMemtable,
+      pending,
+    );
   }
 
   clear(): void {
-    this.#turn++;
+    this.#generation++;
     this.#bytes = 0;
     if (this.#keys.size > 0) this.#keys.clear();
     if (this.#ranges.length > 0) this.#ranges = [];
@@ -129,9 +135,9 @@ export class LoadedReads {
   scan(request: ScanRequest): ScanPage | undefined {
     let beginning: LoadedRange | undefined;
     for (const range of this.#ranges) {
-      if (!speaksOf(range, request)) continue;
-      if (holds(range, request.start, request.end)) return pageOf(range, request);
-      if (beginning === undefined && holdsBeginning(range, request)) beginning = range;
+      if (!canServe(range, request)) continue;
+      if (covers(range, request.start, request.end)) return pageOf(range, request);
+      if (beginning === undefined && coversScanStart(range, request)) beginning = range;
     }
     if (beginning === undefined) return undefined;
     const { records } = pageOf(beginning, request);
@@ -142,51 +148,56 @@ export class LoadedReads {
     tree: Tree,
     versions: readonly KeyVersion[],
     ranges: readonly LoadRange[],
-    isHere: IsHere,
+    inMemtable: InMemtable,
     first: readonly Promise<void>[],
   ): Promise<void> {
-    const turn = this.#turn;
+    const generation = this.#generation;
     await Promise.all(first);
     for (let at = 0; at < versions.length; ) {
-      const waits: Promise<void>[] = [];
-      if (turn !== this.#turn || !this.#hasRoom(tree)) break;
-      for (; at < versions.length && waits.length < KEYS_AT_ONCE; at++)
-        this.#loadKey(tree, versions[at]!, isHere, waits);
-      await Promise.all(waits);
+      const pending: Promise<void>[] = [];
+      if (generation !== this.#generation || !this.#hasCapacity(tree)) break;
+      for (; at < versions.length && pending.length < MAX_CONCURRENT_KEYS; at++)
+        this.#loadKey(tree, versions[at]!, inMemtable, pending);
+      await Promise.all(pending);
     }
     let next = 0;
     const loadSome = async (): Promise<void> => {
-      while (next < ranges.length && turn === this.#turn && this.#hasRoom(tree))
+      while (next < ranges.length && generation === this.#generation && this.#hasCapacity(tree))
         await this.#loadRange(tree, ranges[next++]!);
     };
-    await Promise.all(Array.from({ length: Math.min(ranges.length, RANGES_AT_ONCE) }, loadSome));
+    await Promise.all(Array.from({ length: Math.min(ranges.length, MAX_CONCURRENT_RANGES) }, loadSome));
   }
 
-  #hasRoom(tree: Tree): boolean {
+  #hasCapacity(tree: Tree): boolean {
     return this.#bytes < this.maxBytes(tree);
   }
 
-  #loadKey(tree: Tree, { key, revision }: KeyVersion, isHere: IsHere, waits: Promise<void>[]): void {
+  #loadKey(
+    tree: Tree,
+    { key, revision }: KeyVersion,
+    inMemtable: InMemtable,
+    pending: Promise<void>[],
+  ): void {
     const absent = !tree.mayContain(key);
-    if (revision === NEWEST && !absent && isHere(key)) return;
+    if (revision === NEWEST && !absent && inMemtable(key)) return;
     const name = mapKey(key);
-    const turn = this.#turn;
+    const generation = this.#generation;
     const records = this.#recordsAt(revision);
     if (records.has(name)) return;
     const keep = (record: StoredRecord | undefined): void => {
-      if (turn !== this.#turn || !this.#hasRoom(tree)) return;
+      if (generation !== this.#generation || !this.#hasCapacity(tree)) return;
       records.set(name, record === undefined ? undefined : copyRecord(record));
-      this.#bytes += key.length + (record?.value.length ?? 0) + RECORD_BYTES;
+      this.#bytes += key.length + (record?.value.length ?? 0) + RECORD_OVERHEAD_BYTES;
     };
     let answer: ReturnType<Tree['get']>;
     try {
       answer = absent ? undefined : tree.get(key, revision);
     } catch (error) {
       // The other reads are never awaited now, so suppress their rejections.
-      for (const wait of waits) wait.catch(() => undefined);
+      for (const wait of pending) wait.catch(() => undefined);
       throw error;
     }
-    if (answer instanceof Promise) waits.push(answer.then(keep));
+    if (answer instanceof Promise) pending.push(answer.then(keep));
     else keep(answer);
   }
 
@@ -200,8 +211,8 @@ export class LoadedReads {
 
   async #loadRange(tree: Tree, range: LoadRange): Promise<void> {
     const { start, end, reverse } = range;
-    const turn = this.#turn;
-    const all = !answersNow(tree);
+    const generation = this.#generation;
+    const all = !supportsSyncReads(tree);
     const revision = range.revision === 0 ? NEWEST : range.revision;
     const keysOnly = range.keysOnly && !all;
     const records: StoredRecord[] = [];
@@ -211,12 +222,12 @@ export class LoadedReads {
     let more = true;
     // The part of the range that remains to be read.
     let [from, to] = [start, end];
-    while (more && (all || (live < range.limit && this.#hasRoom(tree)))) {
+    while (more && (all || (live < range.limit && this.#hasCapacity(tree)))) {
       const answer = await tree.scan({ ...page, start: from, end: to });
-      if (turn !== this.#turn) return;
+      if (generation !== this.#generation) return;
       for (const record of answer.records) {
         records.push(copyRecord(record));
-        this.#bytes += record.key.length + record.value.length + RECORD_BYTES;
+        this.#bytes += record.key.length + record.value.length + RECORD_OVERHEAD_BYTES;
         if ((record.flags & FLAG_TOMBSTONE) === 0) live++;
         if (record.modRevision > newest) newest = record.modRevision;
       }
@@ -233,7 +244,7 @@ export class LoadedReads {
   }
 }
 
-function answersNow(tree: Tree): boolean {
+function supportsSyncReads(tree: Tree): boolean {
   return tree.getNow !== undefined && tree.scanNow !== undefined;
 }
 
@@ -265,7 +276,7 @@ function wholeRange({ start, end }: KeyRange): LoadRange {
  * Returns true if a range was loaded with the revision and values that the request needs. A range loaded at
  * `NEWEST` also serves an older revision if none of its records is newer.
  */
-function speaksOf(range: LoadedRange, { revision, keysOnly }: ScanRequest): boolean {
+function canServe(range: LoadedRange, { revision, keysOnly }: ScanRequest): boolean {
   if (range.keysOnly && !keysOnly) return false;
   return range.revision === revision || (range.revision === NEWEST && range.newest <= revision);
 }
@@ -274,13 +285,13 @@ function contains({ start, end }: KeyRange, key: Uint8Array): boolean {
   return compareKeys(key, start) >= 0 && (end === undefined || compareKeys(key, end) < 0);
 }
 
-function holds(range: KeyRange, start: Uint8Array, end: Uint8Array | undefined): boolean {
+function covers(range: KeyRange, start: Uint8Array, end: Uint8Array | undefined): boolean {
   if (compareKeys(start, range.start) < 0) return false;
   return range.end === undefined || (end !== undefined && compareKeys(end, range.end) <= 0);
 }
 
 /** Returns true if the range covers the position where the scan starts, given its direction. */
-function holdsBeginning(range: KeyRange, { start, end, reverse }: ScanRequest): boolean {
+function coversScanStart(range: KeyRange, { start, end, reverse }: ScanRequest): boolean {
   if (!reverse) return contains(range, start);
   if (end === undefined) return range.end === undefined;
   return (range.end === undefined || compareKeys(end, range.end) <= 0) && compareKeys(end, range.start) > 0;
@@ -291,10 +302,10 @@ function pageOf({ records }: LoadedRange, { start, end, reverse, limit }: ScanRe
   const from = lowerBound(records, start);
   const to = end === undefined ? records.length : lowerBound(records, end);
   if (to <= from) return { records: [], more: false };
-  const shown = reverse
+  const selected = reverse
     ? records.slice(Math.max(from, to - limit), to).reverse()
     : records.slice(from, Math.min(to, from + limit));
-  return { records: shown, more: to - from > shown.length };
+  return { records: selected, more: to - from > selected.length };
 }
 
 function lowerBound(records: readonly StoredRecord[], key: Uint8Array): number {

@@ -38,7 +38,7 @@ interface PageMerge<Request> {
   /** Narrows the round's request for the memtables to the range that the tree's page covers. */
   roundWithin(treePage: ScanPage): Request;
   /** Merges one page per source, newest source first. Returns true when the result is complete. */
-  take(pages: readonly ScanPage[]): boolean;
+  mergeRound(pages: readonly ScanPage[]): boolean;
 }
 
 /** Enforces the record and byte limits for scan pages and version pages. */
@@ -91,7 +91,7 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
     return round.reverse ? { ...round, start: last.key } : { ...round, end: keyAfter(last.key) };
   }
 
-  take(pages: readonly ScanPage[]): boolean {
+  mergeRound(pages: readonly ScanPage[]): boolean {
     const { reverse, tombstones } = this.#request;
     const sign = reverse ? -1 : 1;
     const bound = nearestEnd(pages, (a, b) => sign * compareKeys(a.key, b.key));
@@ -131,7 +131,7 @@ export class VersionsMerge extends PageLimits implements PageMerge<VersionsReque
     return this.round;
   }
 
-  take(pages: readonly ScanPage[]): boolean {
+  mergeRound(pages: readonly ScanPage[]): boolean {
     const bound = nearestEnd(pages, compareRecords);
     const cursors = pages.map((page) => pageCursor(page.records));
     for (;;) {
@@ -177,12 +177,12 @@ export function runMerge<Request>(
   const list = layers.newestFirst;
   for (;;) {
     const treePage = readTree(merge.round);
-    if (treePage instanceof Promise) return continueLater(merge, layers, readLayer, readTree, treePage);
-    if (takeRound(merge, list, readLayer, treePage)) return merge.page;
+    if (treePage instanceof Promise) return continueAsync(merge, layers, readLayer, readTree, treePage);
+    if (runRound(merge, list, readLayer, treePage)) return merge.page;
   }
 }
 
-function takeRound<Request>(
+function runRound<Request>(
   merge: PageMerge<Request>,
   list: readonly Layer[],
   readLayer: (layer: Layer, round: Request) => ScanPage,
@@ -192,10 +192,10 @@ function takeRound<Request>(
   const round = merge.roundWithin(treePage);
   for (const layer of list) if (layer.memtable.recordCount > 0) pages.push(readLayer(layer, round));
   pages.push(treePage);
-  return merge.take(pages);
+  return merge.mergeRound(pages);
 }
 
-async function continueLater<Request>(
+async function continueAsync<Request>(
   merge: PageMerge<Request>,
   layers: Layers,
   readLayer: (layer: Layer, round: Request) => ScanPage,
@@ -210,7 +210,7 @@ async function continueLater<Request>(
     let copied = 0;
     for (;;) {
       for (; copied < records.length; copied++) records[copied] = ownedRecord(records[copied]!);
-      if (takeRound(merge, list, readLayer, await treePage)) return merge.page;
+      if (runRound(merge, list, readLayer, await treePage)) return merge.page;
       treePage = readTree(merge.round);
     }
   } finally {

@@ -15,7 +15,7 @@ import type {
   VersionsRequest,
 } from '../../record.ts';
 import type { TreeSnapshot, TreeStats } from '../tree.ts';
-import type { HistoryWeight } from './history_weight.ts';
+import type { HistorySizeEstimator } from './history_size_estimator.ts';
 import type { SpaceGate } from './space_gate.ts';
 
 export interface KvEngine {
@@ -69,7 +69,7 @@ export interface LoadRequest {
   /** Historical versions that `at` will read. */
   readonly older?: readonly KeyVersion[];
   /** Index ranges to load together with the keys that their rows refer to. */
-  readonly naming?: readonly NamingRows[];
+  readonly naming?: readonly IndexRange[];
 }
 
 /** A range to preload. The fields are hints: data beyond them is read on demand. */
@@ -91,7 +91,7 @@ export interface KeyVersion {
 }
 
 /** A range of index rows. Each live row refers to a key. */
-export interface NamingRows extends KeyRange {
+export interface IndexRange extends KeyRange {
   /** Extracts the referenced key. The result may be a view into `row`. */
   readonly keyOf: (row: Uint8Array) => Uint8Array | undefined;
 }
@@ -108,7 +108,7 @@ export interface EngineStats {
 
 export interface Engine extends KvEngine {
   /** Estimates how much of the stored data is old versions. */
-  readonly history: HistoryWeight;
+  readonly history: HistorySizeEstimator;
   /** Slows or stalls writes when disk space is low. */
   readonly room: SpaceGate;
   /** True while tree reads are synchronous. An entry applied in this turn then needs no `load`. */

@@ -14,7 +14,7 @@ export class SpaceGate {
   #held: Promise<void> | undefined;
 
   /** True if there is enough free space to defer reclaiming it. */
-  get isPlenty(): boolean {
+  get hasAmpleSpace(): boolean {
     return !this.isShort && this.pressure === 0;
   }
 
@@ -24,11 +24,11 @@ export class SpaceGate {
   }
 
   /**
-   * Stalls writes until `over` resolves.
-   * REQUIRES: `over` never rejects.
+   * Stalls writes until `until` resolves.
+   * REQUIRES: `until` never rejects.
    */
-  hold(over: Promise<void>): void {
-    const held = over.then(() => {
+  hold(until: Promise<void>): void {
+    const held = until.then(() => {
       if (this.#held === held) this.#held = undefined;
     });
     this.#held = held;

@@ -13,21 +13,21 @@
  */
 
 /** Assumed flush rate before the first measurement, in bytes per millisecond. */
-const FIRST_DRAIN = 100_000;
+const INITIAL_FLUSH_RATE = 100_000;
 const SMOOTHING = 0.3;
-const HIGHEST_SHARE = 1.5;
-const LOWEST_SHARE = 0.1;
+const MAX_RATE_FACTOR = 1.5;
+const MIN_RATE_FACTOR = 0.1;
 const MAX_DELAY_MS = 20;
 /** Unused tokens accumulate for at most this long. */
 const BURST_MS = 2;
 const MAX_DEBT_MS = 1_000;
 
 export class WriteThrottle {
-  #drain = FIRST_DRAIN;
+  #flushRate = INITIAL_FLUSH_RATE;
   /** Bytes per millisecond. Infinity means no limit. */
   #rate = Number.POSITIVE_INFINITY;
   #tokens = 0;
-  #sinceMs = 0;
+  #lastRefillMs = 0;
 
   /** True while a rate limit applies. Otherwise callers may skip `spend` and `delayMs`. */
   get limited(): boolean {
@@ -40,9 +40,9 @@ export class WriteThrottle {
   }
 
   /** Updates the flush rate estimate with a flush of `bytes` that took `ms`. */
-  drained(bytes: number, ms: number): void {
+  recordFlush(bytes: number, ms: number): void {
     if (bytes <= 0) return;
-    this.#drain += SMOOTHING * (bytes / Math.max(ms, 0.1) - this.#drain);
+    this.#flushRate += SMOOTHING * (bytes / Math.max(ms, 0.1) - this.#flushRate);
   }
 
   /**
@@ -56,8 +56,8 @@ export class WriteThrottle {
       return;
     }
     this.#refill(nowMs);
-    const share = HIGHEST_SHARE - (HIGHEST_SHARE - LOWEST_SHARE) * Math.min(1, pressure);
-    this.#rate = Math.max(1, this.#drain * share);
+    const share = MAX_RATE_FACTOR - (MAX_RATE_FACTOR - MIN_RATE_FACTOR) * Math.min(1, pressure);
+    this.#rate = Math.max(1, this.#flushRate * share);
   }
 
   spend(bytes: number): void {
@@ -72,11 +72,11 @@ export class WriteThrottle {
   }
 
   #refill(nowMs: number): void {
-    const elapsedMs = Math.max(0, nowMs - this.#sinceMs);
-    this.#sinceMs = nowMs;
+    const elapsedMs = Math.max(0, nowMs - this.#lastRefillMs);
+    this.#lastRefillMs = nowMs;
     if (!this.limited) return;
-    const owed = Math.max(this.#tokens, -MAX_DEBT_MS * this.#rate);
-    this.#tokens = Math.min(owed + elapsedMs * this.#rate, BURST_MS * this.#rate);
+    const balance = Math.max(this.#tokens, -MAX_DEBT_MS * this.#rate);
+    this.#tokens = Math.min(balance + elapsedMs * this.#rate, BURST_MS * this.#rate);
   }
 }
 

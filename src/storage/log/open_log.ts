@@ -44,10 +44,10 @@ export async function openLog(disk: Disk, path: string, ports: Ports): Promise<O
     await closeAll(files);
     throw error;
   }
-  return { replay: new Replay(), segments: [await beginLog(disk, path, ports)], mark };
+  return { replay: new Replay(), segments: [await createLog(disk, path, ports)], mark };
 }
 
-async function beginLog(disk: Disk, path: string, ports: Ports): Promise<Segment> {
+async function createLog(disk: Disk, path: string, ports: Ports): Promise<Segment> {
   const segment = await createSegmentFile(disk, path, 1, ports);
   const header = encodeHeader(
     {

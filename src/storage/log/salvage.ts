@@ -7,12 +7,12 @@
 import type { Entry, HardState } from '../../raft/types.ts';
 import type { Disk } from '../disk/disk.ts';
 import { readEntries } from './entry_reader.ts';
-import { closeAll, openSegmentFiles, Scan, type SegmentFile } from './recovery/recovery.ts';
+import { closeAll, LogScan, openSegmentFiles, type SegmentFile } from './recovery/recovery.ts';
 
 const PAGE_BYTES = 1024 * 1024;
 
 /**
- * Passes the consecutive entries after `index` to `take`, page by page, without modifying the log. Returns
+ * Passes the consecutive entries after `index` to `onPage`, page by page, without modifying the log. Returns
  * the hard state at their end, or undefined if no run continues from `index`.
  * @throws DiskError, or KvError CORRUPT.
  */
@@ -20,7 +20,7 @@ export async function salvageEntries(
   disk: Disk,
   path: string,
   index: number,
-  take: (entries: readonly Entry[]) => Promise<void>,
+  onPage: (entries: readonly Entry[]) => Promise<void>,
 ): Promise<HardState | undefined> {
   const files = await openSegmentFiles(disk, path, 'read');
   try {
@@ -30,7 +30,7 @@ export async function salvageEntries(
     for (let from = index + 1; from <= lastIndex; ) {
       const page: Entry[] = [];
       readEntries(run.segments, positions, from, lastIndex + 1, PAGE_BYTES, page);
-      await take(page);
+      await onPage(page);
       from += page.length;
     }
     return hardState;
@@ -39,10 +39,10 @@ export async function salvageEntries(
   }
 }
 
-async function newestRun(files: readonly SegmentFile[], index: number): Promise<Scan | undefined> {
-  let newest: Scan | undefined;
+async function newestRun(files: readonly SegmentFile[], index: number): Promise<LogScan | undefined> {
+  let newest: LogScan | undefined;
   for (let from = 0; from < files.length; ) {
-    const scan = new Scan(files.slice(from));
+    const scan = new LogScan(files.slice(from));
     await scan.run();
     // Files are in write order, so the last matching run is the newest.
     if (scan.segments.length > 0 && scan.replay.positions.first <= index + 1) newest = scan;

@@ -5,7 +5,7 @@
  * - Appended entries are readable immediately. Appends resolve in order, once the durability mode is met.
  * - The term never decreases, and indexes have no gaps.
  * - A failed write or sync is permanent: `onFailure` is called once, and later appends reject with
- *   STORAGE_FAILED. A full disk is not a failure (see `hasRoom`).
+ *   STORAGE_FAILED. A full disk is not a failure (see `hasSpace`).
  */
 import { KvError } from '../../errors.ts';
 import type { Histogram } from '../../observability/metrics/instruments.ts';
@@ -51,9 +51,9 @@ export class SegmentedLog implements RaftLog {
   #lastIndex: number;
   #lastTerm: number;
   /** Tail of the promise chain that serializes `cut`, `reset` and `close`. */
-  #lane: Promise<void> = Promise.resolve();
+  #maintenanceTail: Promise<void> = Promise.resolve();
   /** Number of pending resets. */
-  #resets = 0;
+  #pendingResets = 0;
   #closed = false;
   #closing: Promise<void> | undefined;
 
@@ -92,7 +92,7 @@ export class SegmentedLog implements RaftLog {
       await writer.markDurable();
       // Preallocate now, so that space is ready for the first append.
       await writer.space.measure();
-      writer.space.poke();
+      writer.space.preallocate();
       await writer.space.settled();
       if (writer.failure !== undefined) {
         await writer.closeFiles();
@@ -175,7 +175,7 @@ export class SegmentedLog implements RaftLog {
     const writer = this.#writer;
     if (writer.failure !== undefined) return Promise.reject(writer.failure);
     if (this.#closed) return Promise.reject(new KvError('CLOSED', 'the log is closed'));
-    this.#check(hardState, entries);
+    this.#validateAppend(hardState, entries);
     let newTermOrVote = false;
     if (hardState !== undefined) {
       const before = this.#state.hardState;
@@ -183,7 +183,7 @@ export class SegmentedLog implements RaftLog {
       this.#state.hardState = hardState;
       if (hardState.commit !== before.commit) writer.noteCommit();
     }
-    for (let i = 0; i < entries.length; i++) this.#take(entries[i]!);
+    for (let i = 0; i < entries.length; i++) this.#trackEntry(entries[i]!);
     if (entries.length === 0 && !newTermOrVote) return this.#nothingToWrite(mustSync);
     const done = writer.submit(newTermOrVote, entries, mustSync);
     if (writer.queuedBytes === 0) this.#cache.evict(this.#cacheBytes);
@@ -201,15 +201,15 @@ export class SegmentedLog implements RaftLog {
    * space is lacking. Use `append` in that case.
    * @throws KvError STORAGE_FAILED, or INTERNAL if the entry does not follow the last one.
    */
-  appendAtOnce(entry: Entry): boolean {
+  tryAppendSync(entry: Entry): boolean {
     const writer = this.#writer;
-    if (this.#durability === 'fsync' || this.#closed || this.#resets > 0) return false;
+    if (this.#durability === 'fsync' || this.#closed || this.#pendingResets > 0) return false;
     const { index, term } = entry;
     if (index !== this.#lastIndex + 1 || term < this.#lastTerm) {
       throw new KvError('INTERNAL', `entry ${index} of term ${term} does not follow ${this.#lastIndex}`);
     }
-    if (this.#durability === 'relaxed') return this.#takeCopy(entry);
-    if (!writer.writeAtOnce(entry)) return false;
+    if (this.#durability === 'relaxed') return this.#appendCopy(entry);
+    if (!writer.tryWriteSync(entry)) return false;
     this.#terms.push(index, term);
     this.#cache.skipTo(index + 1);
     this.#lastIndex = index;
@@ -217,15 +217,15 @@ export class SegmentedLog implements RaftLog {
     return true;
   }
 
-  /** Whether the durability mode allows `appendAtOnce`. */
-  get appendsAtOnce(): boolean {
+  /** Whether the durability mode allows `tryAppendSync`. */
+  get supportsSyncAppend(): boolean {
     return this.#durability !== 'fsync';
   }
 
-  #takeCopy(entry: Entry): boolean {
+  #appendCopy(entry: Entry): boolean {
     const { failure } = this.#writer;
     if (failure !== undefined) throw failure;
-    if (!this.hasRoom(entry.data.byteLength)) return false;
+    if (!this.hasSpace(entry.data.byteLength)) return false;
     this.append(undefined, [{ ...entry, data: new Uint8Array(entry.data) }], true);
     if (this.#writer.failure !== undefined) throw this.#writer.failure;
     return true;
@@ -239,7 +239,7 @@ export class SegmentedLog implements RaftLog {
   }
 
   /** Rejects an invalid append before any state changes. */
-  #check(hardState: HardState | undefined, entries: readonly Entry[]): void {
+  #validateAppend(hardState: HardState | undefined, entries: readonly Entry[]): void {
     if (hardState !== undefined && hardState.term < this.#state.hardState.term) {
       throw new KvError(
         'INTERNAL',
@@ -247,7 +247,8 @@ export class SegmentedLog implements RaftLog {
       );
     }
     if (entries.length === 0) return;
-    if (this.#resets > 0) throw new KvError('INTERNAL', 'entries were appended while the log is being reset');
+    if (this.#pendingResets > 0)
+      throw new KvError('INTERNAL', 'entries were appended while the log is being reset');
     const first = entries[0]!.index;
     if (first <= this.#start.index || first > this.#lastIndex + 1) {
       throw new KvError(
@@ -265,7 +266,7 @@ export class SegmentedLog implements RaftLog {
     }
   }
 
-  #take(entry: Entry): void {
+  #trackEntry(entry: Entry): void {
     const { index, term } = entry;
     if (index <= this.#lastIndex) {
       this.#terms.truncate(index);
@@ -278,21 +279,21 @@ export class SegmentedLog implements RaftLog {
   }
 
   /** Returns how many record bytes can be appended without allocating disk space. */
-  roomBytes(): number {
-    return this.#writer.roomBytes;
+  availableBytes(): number {
+    return this.#writer.availableBytes;
   }
 
   /**
    * Returns true if `entryCount` entries with `bytes` of data may be appended. False if the disk is full
    * (retried about once a second) or too much is queued. Hard states always fit in reserved space.
    */
-  hasRoom(bytes: number, entryCount = 1): boolean {
-    return !this.#closed && this.#writer.hasRoom(bytes + entryCount * recordBytes(8) + recordBytes(8));
+  hasSpace(bytes: number, entryCount = 1): boolean {
+    return !this.#closed && this.#writer.hasSpace(bytes + entryCount * recordBytes(8) + recordBytes(8));
   }
 
-  /** Resolves when preallocation has progressed, so that `hasRoom` is worth checking again. */
-  roomMade(): Promise<void> {
-    return this.#writer.space.madeSome();
+  /** Resolves when preallocation has progressed, so that `hasSpace` is worth checking again. */
+  waitForSpace(): Promise<void> {
+    return this.#writer.space.waitForProgress();
   }
 
   /** True if an allocation recently failed. Otherwise any missing space is being preallocated. */
@@ -330,10 +331,10 @@ export class SegmentedLog implements RaftLog {
   }
 
   /** Runs maintenance operations one at a time. */
-  #inLane(work: () => Promise<void>): Promise<void> {
-    const done = this.#lane.then(work);
+  #serialize(work: () => Promise<void>): Promise<void> {
+    const done = this.#maintenanceTail.then(work);
     // Keep the chain alive after a failure. The caller gets the error through `done`.
-    this.#lane = done.then(
+    this.#maintenanceTail = done.then(
       () => undefined,
       () => undefined,
     );
@@ -345,7 +346,7 @@ export class SegmentedLog implements RaftLog {
    * files are removed. Resolves when their space is freed.
    */
   cut(index: number): Promise<void> {
-    return this.#inLane(() => this.#cut(index));
+    return this.#serialize(() => this.#cut(index));
   }
 
   async #cut(index: number): Promise<void> {
@@ -380,9 +381,9 @@ export class SegmentedLog implements RaftLog {
    * REQUIRES: no entries are appended until it resolves. Hard states are allowed.
    */
   reset(index: number, term: number): Promise<void> {
-    this.#resets++;
-    return this.#inLane(() => this.#reset(index, term)).finally(() => {
-      this.#resets--;
+    this.#pendingResets++;
+    return this.#serialize(() => this.#reset(index, term)).finally(() => {
+      this.#pendingResets--;
     });
   }
 
@@ -410,7 +411,7 @@ export class SegmentedLog implements RaftLog {
    */
   close(): Promise<void> {
     this.#closed = true;
-    this.#closing ??= this.#inLane(() => this.#close());
+    this.#closing ??= this.#serialize(() => this.#close());
     return this.#closing;
   }
 

@@ -27,8 +27,8 @@ export const VERSION_FLAGS = 36;
 export const VERSION_VALUE = 48;
 export const MAX_PHASE = 7;
 /** An optional trailer holds the lease (i64) and expiry (f64). It follows the value, 8-byte aligned. */
-export const TERM_EXPIRES = 8;
-export const TERM_BYTES = 16;
+export const TRAILER_EXPIRES = 8;
+export const TRAILER_BYTES = 16;
 
 // The value word packs the length and the phase. Its sign bit marks a lease and expiry trailer.
 const LENGTH_MASK = 0xff_ffff;
@@ -41,17 +41,17 @@ export function valueLength(word: number): number {
   return word & LENGTH_MASK;
 }
 /** Returns the address of a version's value. */
-export function valuePlace(version: number, word: number): number {
+export function valueAddress(version: number, word: number): number {
   return version + VERSION_VALUE + ((word >>> PHASE_SHIFT) & MAX_PHASE);
 }
 /** Whether the record has a lease or expires. */
-export function hasTerm(word: number): boolean {
+export function hasTrailer(word: number): boolean {
   return (word | 0) < 0;
 }
 /**
  * Returns the address of the lease and expiry trailer.
- * REQUIRES: `hasTerm` is true.
+ * REQUIRES: `hasTrailer` is true.
  */
-export function termPlace(version: number, word: number): number {
-  return (valuePlace(version, word) + valueLength(word) + 7) & ~7;
+export function trailerAddress(version: number, word: number): number {
+  return (valueAddress(version, word) + valueLength(word) + 7) & ~7;
 }

@@ -8,7 +8,7 @@
  *   range, so the writer calls `refresh` after every reservation that may grow it.
  * - Nodes, versions and values lie inside reservations. Only hash tables, which JavaScript never reads, may
  *   lie beyond the views.
- * - Reader threads call `reach` after each search instead. Every search result lies below `top`.
+ * - Reader threads call `ensureViews` after each search instead. Every search result lies below `top`.
  */
 
 import { KvError } from '../../errors.ts';
@@ -23,14 +23,14 @@ import {
 } from '../wasm_module.ts';
 import {
   HEADER,
-  hasTerm,
+  hasTrailer,
   MAX_PHASE,
   MAX_TOWER_BYTES,
   NODE_KEY,
   NODE_KEY_LENGTH,
-  TERM_BYTES,
-  TERM_EXPIRES,
-  termPlace,
+  TRAILER_BYTES,
+  TRAILER_EXPIRES,
+  trailerAddress,
   VERSION_COUNT,
   VERSION_CREATE_REVISION,
   VERSION_FLAGS,
@@ -38,8 +38,8 @@ import {
   VERSION_SUB_REVISION,
   VERSION_VALUE,
   VERSION_VALUE_WORD,
+  valueAddress,
   valueLength,
-  valuePlace,
   valueWord,
 } from './memtable_layout.ts';
 
@@ -66,7 +66,7 @@ const SLACK = 64;
 /** Up to this length, a byte loop is faster than `set()`. */
 const SHORT_COPY_BYTES = 16;
 /** From this value size on, a word-wise copy is worth the alignment padding. */
-const MIN_PHASED_BYTES = 64;
+const MIN_ALIGNED_COPY_BYTES = 64;
 
 /** Keeps addresses below 2 GiB, so that they are never negative as signed 32-bit integers. */
 const ADDRESS_LIMIT = 2 ** 31 - 65536;
@@ -76,7 +76,7 @@ const GROWTH_BYTES = 2 ** 30;
  * Maximum polls until this thread sees that another one grew the memory. Normally the next loop iteration
  * sees it.
  */
-const GROWTH_LOOKS = 100_000;
+const MAX_GROWTH_POLLS = 100_000;
 
 const NO_BYTES = new Uint8Array(0);
 
@@ -133,14 +133,14 @@ export class MemtableMemory {
    * Extends the views to cover any search result, and returns `found` unchanged.
    * @throws KvError UNAVAILABLE if the memory's growth does not become visible to this thread.
    */
-  reach(found: number): number {
-    if (this.u32[TOP]! > this.byteLength) this.reachTop();
+  ensureViews(found: number): number {
+    if (this.u32[TOP]! > this.byteLength) this.awaitGrowth();
     return found;
   }
 
-  private reachTop(): void {
+  private awaitGrowth(): void {
     const top = this.u32[TOP]!;
-    for (let look = 0; look < GROWTH_LOOKS; look++) {
+    for (let poll = 0; poll < MAX_GROWTH_POLLS; poll++) {
       if (this.memory.buffer.byteLength >= top) {
         this.refresh();
         return;
@@ -183,12 +183,12 @@ export class MemtableMemory {
    * Copies the key and value to where `commit` expects them, growing the memory if needed. Returns the value
    * word, or -1 if the memory cannot grow enough.
    */
-  place(key: Uint8Array, value: Uint8Array): number {
+  copyIn(key: Uint8Array, value: Uint8Array): number {
     const keyLength = key.length;
     const bytes = value.length;
     let u32 = this.u32;
     const nodeEnd = u32[NODE_TOP]! + NODE_KEY + MAX_TOWER_BYTES + 8 + keyLength;
-    const end = u32[TOP]! + VERSION_VALUE + MAX_PHASE + 8 + TERM_BYTES + SLACK + bytes;
+    const end = u32[TOP]! + VERSION_VALUE + MAX_PHASE + 8 + TRAILER_BYTES + SLACK + bytes;
     if (end > this.byteLength || nodeEnd > u32[NODE_END]!) {
       const reserved = this.wasm.reserve(keyLength, bytes);
       this.refresh();
@@ -198,7 +198,7 @@ export class MemtableMemory {
     copyInto(this.u8, u32[NODE_TOP]! + NODE_KEY, key);
     // Copies into shared memory are word-wise, and four times faster, only if source and target are equal
     // modulo 8. The target is 8-byte aligned, so pad it to match the source.
-    const phase = bytes < MIN_PHASED_BYTES ? 0 : value.byteOffset & MAX_PHASE;
+    const phase = bytes < MIN_ALIGNED_COPY_BYTES ? 0 : value.byteOffset & MAX_PHASE;
     copyInto(this.u8, u32[TOP]! + VERSION_VALUE + phase, value);
     return valueWord(bytes, phase);
   }
@@ -254,11 +254,11 @@ export class MemtableMemory {
   lease(version: number): bigint {
     // Most keys have no lease.
     const word = this.valueWord(version);
-    return hasTerm(word) ? this.i64[termPlace(version, word) >>> 3]! : 0n;
+    return hasTrailer(word) ? this.i64[trailerAddress(version, word) >>> 3]! : 0n;
   }
   expiresAtMs(version: number): number {
     const word = this.valueWord(version);
-    return hasTerm(word) ? this.f64[(termPlace(version, word) + TERM_EXPIRES) >>> 3]! : 0;
+    return hasTrailer(word) ? this.f64[(trailerAddress(version, word) + TRAILER_EXPIRES) >>> 3]! : 0;
   }
   subRevision(version: number): number {
     return this.u32[(version + VERSION_SUB_REVISION) >>> 2]!;
@@ -268,12 +268,12 @@ export class MemtableMemory {
   }
   valueView(version: number): Uint8Array {
     const word = this.valueWord(version);
-    return new Uint8Array(this.buffer, valuePlace(version, word), valueLength(word));
+    return new Uint8Array(this.buffer, valueAddress(version, word), valueLength(word));
   }
 
   valueCopy(version: number): Uint8Array {
     const word = this.valueWord(version);
-    return this.copier.copy(valuePlace(version, word), valueLength(word));
+    return this.copier.copy(valueAddress(version, word), valueLength(word));
   }
 
   /** A record whose key and value are views. */

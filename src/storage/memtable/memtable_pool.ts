@@ -12,15 +12,15 @@ import { KvError } from '../../errors.ts';
 import { Memtable, type MemtableOptions } from './memtable.ts';
 
 /** A memtable that outgrew its soft size by both this factor and this margin is not pooled. */
-const MAX_KEPT_GROWTH = 1.5;
-const MAX_KEPT_EXTRA_BYTES = 8 * 1024 * 1024;
+const MAX_POOLED_GROWTH = 1.5;
+const MAX_POOLED_EXTRA_BYTES = 8 * 1024 * 1024;
 
 export class MemtablePool {
   private readonly options: MemtableOptions;
   private readonly maxPooled: number;
   private readonly free: Memtable[] = [];
   private readonly onDropped: (memtable: Memtable) => void;
-  private readonly lent = new Set<Memtable>();
+  private readonly inUse = new Set<Memtable>();
 
   /**
    * `options` apply to every memtable. `onDropped` is called for each released memtable that the pool
@@ -52,7 +52,7 @@ export class MemtablePool {
    */
   acquire(): Memtable {
     const memtable = this.free.pop() ?? new Memtable(this.options);
-    this.lent.add(memtable);
+    this.inUse.add(memtable);
     return memtable;
   }
 
@@ -63,14 +63,14 @@ export class MemtablePool {
    * other's data.
    */
   release(memtable: Memtable): void {
-    if (!this.lent.delete(memtable)) {
+    if (!this.inUse.delete(memtable)) {
       throw new KvError('INTERNAL', 'a memtable was released that is not lent by this pool');
     }
-    const keptBytes = Math.max(
-      memtable.fullBytes * MAX_KEPT_GROWTH,
-      memtable.fullBytes + MAX_KEPT_EXTRA_BYTES,
+    const maxPooledBytes = Math.max(
+      memtable.fullBytes * MAX_POOLED_GROWTH,
+      memtable.fullBytes + MAX_POOLED_EXTRA_BYTES,
     );
-    if (this.free.length >= this.maxPooled || memtable.memoryBytes > keptBytes) {
+    if (this.free.length >= this.maxPooled || memtable.memoryBytes > maxPooledBytes) {
       this.onDropped(memtable);
       return;
     }

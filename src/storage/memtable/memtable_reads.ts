@@ -47,12 +47,12 @@ export class MemtableReads {
 
   /** Returns the handle of a key's newest version, which may be a tombstone, or 0 if there is none. */
   find(key: Uint8Array): number {
-    return this.mem.stage(key) ? this.mem.reach(this.mem.wasm.find(key.length)) : 0;
+    return this.mem.stage(key) ? this.mem.ensureViews(this.mem.wasm.find(key.length)) : 0;
   }
 
   /** Like `find`, but for the newest version at or below `revision`. */
   findAt(key: Uint8Array, revision: number): number {
-    return this.mem.stage(key) ? this.mem.reach(this.mem.wasm.findAt(key.length, revision)) : 0;
+    return this.mem.stage(key) ? this.mem.ensureViews(this.mem.wasm.findAt(key.length, revision)) : 0;
   }
 
   /** Returns a zero-copy view of a handle's value. */
@@ -148,7 +148,7 @@ export class MemtableReads {
     while (node !== 0 && records.length < limit && bytes < maxBytes) {
       // `collect` has no byte limit, so start with a small batch in case `maxBytes` is reached early.
       const wanted = Math.min(limit - records.length, records.length === 0 ? 16 : BATCH_ENTRIES);
-      const found = mem.reach(wasm.collect(node, stop, revision, reverse, tombstones, wanted));
+      const found = mem.ensureViews(wasm.collect(node, stop, revision, reverse, tombstones, wanted));
       node = wasm.cursorNode();
       for (let i = 0; i < found; i++) {
         const record = mem.record(mem.keyView(mem.batchNode(i)), mem.batchVersion(i), keysOnly);
@@ -183,7 +183,7 @@ export class MemtableReads {
     let bytes = 0;
     while (node !== 0 && records.length < limit && bytes < maxBytes) {
       const wanted = Math.min(limit - records.length, records.length === 0 ? 16 : BATCH_ENTRIES);
-      const found = mem.reach(wasm.collectAll(node, version, stop, minRevision, maxRevision, wanted));
+      const found = mem.ensureViews(wasm.collectAll(node, version, stop, minRevision, maxRevision, wanted));
       node = wasm.cursorNode();
       version = wasm.cursorVersion();
       for (let i = 0; i < found; i++) {
@@ -219,7 +219,7 @@ class RecordIterator implements IterableIterator<StoredRecord> {
   private readonly mem: MemtableMemory;
   private readonly batch = new Uint32Array(2 * BATCH_ENTRIES);
   private found = 0;
-  private taken = 0;
+  private batchIndex = 0;
   private node: number;
   private version = 0;
 
@@ -233,8 +233,8 @@ class RecordIterator implements IterableIterator<StoredRecord> {
   }
 
   next(): IteratorResult<StoredRecord, undefined> {
-    if (this.taken === this.found && !this.fill()) return { done: true, value: undefined };
-    const entry = this.taken++ * 2;
+    if (this.batchIndex === this.found && !this.fill()) return { done: true, value: undefined };
+    const entry = this.batchIndex++ * 2;
     const key = this.mem.keyView(this.batch[entry]!);
     return { done: false, value: this.mem.record(key, this.batch[entry + 1]!, false) };
   }
@@ -243,7 +243,7 @@ class RecordIterator implements IterableIterator<StoredRecord> {
     if (this.node === 0) return false;
     const { wasm } = this.mem;
     this.found = wasm.collectAll(this.node, this.version, 0, 0, Number.MAX_SAFE_INTEGER, BATCH_ENTRIES);
-    this.taken = 0;
+    this.batchIndex = 0;
     this.node = wasm.cursorNode();
     this.version = wasm.cursorVersion();
     this.batch.set(this.mem.batch());

@@ -23,8 +23,8 @@ export class Generation {
   readonly number: number;
   readonly directory: string;
   readonly database: LevelDatabase;
-  #users = 0;
-  #ending: (() => void) | undefined;
+  #refCount = 0;
+  #onUnused: (() => void) | undefined;
 
   constructor(number: number, directory: string, database: LevelDatabase) {
     this.number = number;
@@ -34,16 +34,16 @@ export class Generation {
 
   /** Keeps the database open until `release`. */
   retain(): void {
-    this.#users++;
+    this.#refCount++;
   }
 
   release(): void {
-    if (--this.#users === 0) this.#ending?.();
+    if (--this.#refCount === 0) this.#onUnused?.();
   }
 
   /** Closes the database after its last user releases it. Do not call `retain` afterwards. */
   async close(): Promise<void> {
-    if (this.#users > 0) await new Promise<void>((resolve) => (this.#ending = resolve));
+    if (this.#refCount > 0) await new Promise<void>((resolve) => (this.#onUnused = resolve));
     try {
       await this.database.close();
     } catch (error) {
@@ -83,7 +83,7 @@ export class GenerationFiles {
    */
   async openCurrent(): Promise<Generation> {
     await this.#disk.makeDirectory(this.#path);
-    const numbers = await this.#numbers();
+    const numbers = await this.#listGenerations();
     const current = await this.#readCurrent();
     if (current === undefined) return this.#openFirst(numbers);
     if (!numbers.includes(current))
@@ -146,7 +146,7 @@ export class GenerationFiles {
     return Number(match[1]);
   }
 
-  async #numbers(): Promise<number[]> {
+  async #listGenerations(): Promise<number[]> {
     const matches = (await this.#disk.list(this.#path)).map((name) => DIRECTORY.exec(name));
     return matches.filter((match) => match !== null).map((match) => Number(match[1]));
   }

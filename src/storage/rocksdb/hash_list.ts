@@ -2,14 +2,14 @@
 import { KeyFilter } from './key_filter.ts';
 import { hashKey } from './key_hash.ts';
 
-const FIRST_HASHES = 4096;
+const INITIAL_CAPACITY = 4096;
 
 export function hashOf(key: Uint8Array): number {
   return hashKey(key, 0, key.length);
 }
 
 export class HashList {
-  #hashes = new Uint32Array(FIRST_HASHES);
+  #hashes = new Uint32Array(INITIAL_CAPACITY);
   #count = 0;
 
   add(hash: number): void {

@@ -73,7 +73,7 @@ export function levelOpen(module: unknown): LevelOpen {
 }
 
 /** Converts a RocksDB error to a KvError. */
-export function rocksDbError(error: unknown, doing: string): KvError {
+export function rocksDbError(error: unknown, context: string): KvError {
   if (error instanceof KvError) return error;
   // levelup wraps an error of the binding in one of its own.
   const inner = isError(error) && isError(error.cause) ? `: ${error.cause.message}` : '';
@@ -83,7 +83,7 @@ export function rocksDbError(error: unknown, doing: string): KvError {
     : /\block\b/i.test(message)
       ? 'LOCKED'
       : 'STORAGE_FAILED';
-  return new KvError(code, `RocksDB: ${doing}: ${message}`, { cause: error });
+  return new KvError(code, `RocksDB: ${context}: ${message}`, { cause: error });
 }
 
 function unexpected(what: string): KvError {

@@ -11,7 +11,7 @@ import { KvError } from '../../errors.ts';
 import type { Timers } from '../../ports.ts';
 
 const SCRIPT = "require(process.argv[1]); process.stdout.write('loaded');";
-const PROBE_LIMIT_MS = 30_000;
+const PROBE_TIMEOUT_MS = 30_000;
 const MAX_OUTPUT_BYTES = 4096;
 
 export interface ProbeOptions {
@@ -36,7 +36,7 @@ export async function probeRocksDb(options: ProbeOptions): Promise<string> {
   } catch (cause) {
     throw unavailable(`the package ${packageName} is not installed`, `npm install ${packageName}@5`, cause);
   }
-  const problem = await loadInChild(path, options.timers, options.limitMs ?? PROBE_LIMIT_MS);
+  const problem = await loadInChild(path, options.timers, options.limitMs ?? PROBE_TIMEOUT_MS);
   if (problem !== undefined) {
     throw unavailable(
       `${packageName} cannot be loaded by Node ${process.version} (${problem})`,
@@ -53,18 +53,18 @@ function loadInChild(path: string, timers: Timers, limitMs: number): Promise<str
     const child = spawn(process.execPath, ['--input-type=commonjs', '-e', SCRIPT, path], {
       stdio: ['ignore', 'pipe', 'pipe'],
     });
-    let loaded = '';
-    let complaint = '';
-    let late = false;
+    let stdout = '';
+    let stderr = '';
+    let timedOut = false;
     const limit = timers.after(limitMs, () => {
-      late = true;
+      timedOut = true;
       child.kill('SIGKILL');
     });
     child.stdout.on('data', (chunk) => {
-      if (loaded.length < MAX_OUTPUT_BYTES) loaded += String(chunk);
+      if (stdout.length < MAX_OUTPUT_BYTES) stdout += String(chunk);
     });
     child.stderr.on('data', (chunk) => {
-      if (complaint.length < MAX_OUTPUT_BYTES) complaint += String(chunk);
+      if (stderr.length < MAX_OUTPUT_BYTES) stderr += String(chunk);
     });
     const end = (problem: string | undefined) => {
       limit.cancel();
@@ -72,16 +72,16 @@ function loadInChild(path: string, timers: Timers, limitMs: number): Promise<str
     };
     child.on('error', (error) => end(error.message));
     child.on('close', (code, signal) => {
-      if (late) end(`no answer within ${limitMs} ms`);
-      else if (code === 0 && loaded.includes('loaded')) end(undefined);
-      else end([signal ?? `exit code ${code}`, lastLines(complaint)].filter(Boolean).join(': '));
+      if (timedOut) end(`no answer within ${limitMs} ms`);
+      else if (code === 0 && stdout.includes('loaded')) end(undefined);
+      else end([signal ?? `exit code ${code}`, errorLine(stderr)].filter(Boolean).join(': '));
     });
   });
 }
 
 /** Returns the most informative line of stderr: the first error message, or else the last line. */
-function lastLines(complaint: string): string {
-  const lines = complaint.split('\n').filter((line) => line.trim() !== '');
+function errorLine(stderr: string): string {
+  const lines = stderr.split('\n').filter((line) => line.trim() !== '');
   return (lines.find((line) => /Error|what\(\)|abort/i.test(line)) ?? lines.at(-1) ?? '').trim();
 }
 

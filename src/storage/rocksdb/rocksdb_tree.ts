@@ -31,9 +31,9 @@ import { RowWriter } from './row_writer.ts';
 import { RowsSnapshot } from './rows_snapshot.ts';
 
 /** A cleanup pass starts once at least one in this many rows may have been superseded since the last pass. */
-const CLEAN_SHARE = 4;
+const CLEANUP_DIVISOR = 4;
 const ROWS_PER_BATCH = 512;
-const LAST_FLUSH_EVER = Number.MAX_SAFE_INTEGER;
+const MAX_FLUSH_ID = Number.MAX_SAFE_INTEGER;
 
 export interface RocksDbTreeOptions {
   /** Must be the real disk, because RocksDB accesses the file system directly. */
@@ -65,12 +65,12 @@ export class RocksDbTree implements Tree {
   #recordCount = 0;
   #sizeBytes = 0;
   /** Written bytes that may still be in RocksDB's memtables, which its size estimate omits. */
-  #unsettledBytes = 0;
+  #bufferedBytes = 0;
   #compactRevision = 0;
   /**
    * Number of rows above the last cleanup's revision or flushed since. Only these can produce new garbage.
    */
-  #unclean = 0;
+  #cleanupCandidates = 0;
   #cleaning: Promise<void> | undefined;
   #failure: KvError | undefined;
   #closed = false;
@@ -98,8 +98,8 @@ export class RocksDbTree implements Tree {
       const state = await generation.readState();
       tree.#lastFlush = state?.flushId ?? 0;
       tree.#durable = state?.applied;
-      await tree.#takeStock();
-      await tree.#measure();
+      await tree.#scanOnOpen();
+      await tree.#refreshSize();
     } catch (error) {
       await generation.close();
       throw error;
@@ -129,7 +129,7 @@ export class RocksDbTree implements Tree {
   }
 
   flush(run: Run, applied: AppliedState): Promise<void> {
-    return this.#writes.run(() => this.#failing(() => this.#flush(run, applied)));
+    return this.#writes.run(() => this.#writeOrFail(() => this.#flush(run, applied)));
   }
 
   /** Nothing to sync, because every flush is already durable. */
@@ -144,7 +144,7 @@ export class RocksDbTree implements Tree {
   compact(revision: number): void {
     if (revision <= this.#compactRevision) return;
     this.#compactRevision = revision;
-    this.#clean();
+    this.#maybeStartCleanup();
   }
 
   /** @throws KvError NOT_FOUND when nothing was flushed yet, CLOSED */
@@ -166,7 +166,7 @@ export class RocksDbTree implements Tree {
   }
 
   stats(): TreeStats {
-    return { recordCount: this.#recordCount, sizeBytes: Math.max(this.#sizeBytes, this.#unsettledBytes) };
+    return { recordCount: this.#recordCount, sizeBytes: Math.max(this.#sizeBytes, this.#bufferedBytes) };
   }
 
   /** Ends background work and snapshots, waits for reads and closes the database. */
@@ -214,7 +214,7 @@ export class RocksDbTree implements Tree {
   }
 
   /** Runs a write. If it fails, the tree rejects all later writes. */
-  async #failing(write: () => Promise<void>): Promise<void> {
+  async #writeOrFail(write: () => Promise<void>): Promise<void> {
     this.#assertUsable();
     try {
       await write();
@@ -234,7 +234,7 @@ export class RocksDbTree implements Tree {
         if (!writer.put(record)) continue;
         await writer.write(false);
         this.#assertOpen();
-        if (slice.isOver()) await slice.rest();
+        if (slice.isExpired()) await slice.yieldToIo();
       }
       writer.putRaw(STATE_KEY, encodeState({ flushId, applied }));
       await writer.write(true);
@@ -244,11 +244,11 @@ export class RocksDbTree implements Tree {
     this.#lastFlush = flushId;
     this.#durable = copyApplied(applied);
     this.#recordCount += writer.rows;
-    this.#unclean += writer.rows;
-    this.#unsettledBytes += writer.totalBytes;
-    if (this.#filter.count > this.#filter.capacity) this.#filter = await this.#filterOf(database);
-    await this.#measure();
-    this.#clean();
+    this.#cleanupCandidates += writer.rows;
+    this.#bufferedBytes += writer.totalBytes;
+    if (this.#filter.count > this.#filter.capacity) this.#filter = await this.#buildFilter(database);
+    await this.#refreshSize();
+    this.#maybeStartCleanup();
   }
 
   async #install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void> {
@@ -273,9 +273,9 @@ export class RocksDbTree implements Tree {
       await this.#files.remove(fresh.number);
       throw error;
     }
-    const filter = await this.#filterOf(fresh.database);
+    const filter = await this.#buildFilter(fresh.database);
     // From here on a restart may find the new database active, so either switch to it or fail the tree.
-    await this.#failing(() => this.#files.makeCurrent(fresh.number)).catch(async (error: unknown) => {
+    await this.#writeOrFail(() => this.#files.makeCurrent(fresh.number)).catch(async (error: unknown) => {
       await fresh.close();
       throw error;
     });
@@ -284,10 +284,10 @@ export class RocksDbTree implements Tree {
     this.#durable = copyApplied(applied);
     this.#filter = filter;
     this.#recordCount = rows;
-    this.#unclean = rows;
-    this.#unsettledBytes = 0;
+    this.#cleanupCandidates = rows;
+    this.#bufferedBytes = 0;
     this.#compactRevision = 0;
-    await this.#measure();
+    await this.#refreshSize();
     this.#retire(old);
   }
 
@@ -305,37 +305,37 @@ export class RocksDbTree implements Tree {
   }
 
   /** Scans all row keys to count them, build the filter, and remove the rows of an interrupted flush. */
-  async #takeStock(): Promise<void> {
+  async #scanOnOpen(): Promise<void> {
     const { database } = this.#generation;
-    const pass = everyRow(database, LAST_FLUSH_EVER, false);
+    const pass = everyRow(database, MAX_FLUSH_ID, false);
     const hashes = new HashList();
-    let doomed: Buffer[] = [];
+    let toDelete: Buffer[] = [];
     let rows = 0;
     try {
       for (let ended = false; !ended; ) {
         ended = await pass.each(() => {
-          if (pass.row.flushId > this.#lastFlush) doomed.push(pass.row.bytes);
+          if (pass.row.flushId > this.#lastFlush) toDelete.push(pass.row.bytes);
           else {
             rows++;
             hashes.add(hashOf(pass.row.storedKey()));
           }
-          return doomed.length >= ROWS_PER_BATCH ? STOP : NEXT;
+          return toDelete.length >= ROWS_PER_BATCH ? STOP : NEXT;
         });
-        if (doomed.length > 0) await removeRows(database, doomed);
-        doomed = [];
+        if (toDelete.length > 0) await removeRows(database, toDelete);
+        toDelete = [];
       }
     } finally {
       await pass.end();
     }
     this.#recordCount = rows;
-    this.#unclean = rows;
+    this.#cleanupCandidates = rows;
     this.#filter = hashes.filter();
   }
 
   /** Builds a filter of all keys in a database, with capacity for twice as many. */
-  async #filterOf(database: LevelDatabase): Promise<KeyFilter> {
+  async #buildFilter(database: LevelDatabase): Promise<KeyFilter> {
     const hashes = new HashList();
-    const pass = everyRow(database, LAST_FLUSH_EVER, false);
+    const pass = everyRow(database, MAX_FLUSH_ID, false);
     try {
       await pass.each(() => {
         if (!pass.sameKey) hashes.add(hashOf(pass.row.storedKey()));
@@ -348,7 +348,7 @@ export class RocksDbTree implements Tree {
   }
 
   /** Asks RocksDB for the size of its files. */
-  async #measure(): Promise<void> {
+  async #refreshSize(): Promise<void> {
     const { database } = this.#generation;
     this.#sizeBytes = await new Promise<number>((resolve, reject) => {
       database.approximateSize(STATE_KEY, RECORDS_END, (error, size) =>
@@ -358,32 +358,40 @@ export class RocksDbTree implements Tree {
   }
 
   /** Starts a cleanup of superseded versions if one is due and none is running. */
-  #clean(): void {
-    const worthwhile = this.#unclean > 0 && this.#unclean * CLEAN_SHARE >= this.#recordCount;
+  #maybeStartCleanup(): void {
+    const worthwhile =
+      this.#cleanupCandidates > 0 && this.#cleanupCandidates * CLEANUP_DIVISOR >= this.#recordCount;
     if (this.#cleaning !== undefined || this.#closed || this.#compactRevision === 0 || !worthwhile) return;
     const revision = this.#compactRevision;
     const generation = this.#generation;
-    this.#unclean = 0;
-    this.#cleaning = this.#runClean(generation, revision)
+    this.#cleanupCandidates = 0;
+    this.#cleaning = this.#runCleanup(generation, revision)
       .catch((error: unknown) => {
         this.#failure ??= rocksDbError(error, 'cannot remove superseded versions');
       })
       .then(() => {
         this.#cleaning = undefined;
-        if (this.#compactRevision > revision && this.#failure === undefined) this.#clean();
+        if (this.#compactRevision > revision && this.#failure === undefined) this.#maybeStartCleanup();
       });
   }
 
-  async #runClean(generation: Generation, revision: number): Promise<void> {
-    const isWanted = () => !this.#closed && this.#generation === generation && this.#failure === undefined;
+  async #runCleanup(generation: Generation, revision: number): Promise<void> {
+    const shouldContinue = () =>
+      !this.#closed && this.#generation === generation && this.#failure === undefined;
     generation.retain();
     try {
       const slice = new TimeSlice(this.#ports);
-      const result = await removeSuperseded(generation.database, this.#lastFlush, revision, slice, isWanted);
-      if (result === undefined || !isWanted()) return;
+      const result = await removeSuperseded(
+        generation.database,
+        this.#lastFlush,
+        revision,
+        slice,
+        shouldContinue,
+      );
+      if (result === undefined || !shouldContinue()) return;
       this.#recordCount -= result.removedRows;
-      this.#unclean += result.rowsAbove;
-      await this.#measure();
+      this.#cleanupCandidates += result.rowsAbove;
+      await this.#refreshSize();
     } finally {
       generation.release();
     }

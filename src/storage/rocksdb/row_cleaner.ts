@@ -21,7 +21,7 @@ export interface CleanResult {
 }
 
 /**
- * @returns Undefined if `isWanted` cancelled the pass.
+ * @returns Undefined if `shouldContinue` cancelled the pass.
  * @throws KvError STORAGE_FAILED, CORRUPT
  */
 export async function removeSuperseded(
@@ -29,10 +29,10 @@ export async function removeSuperseded(
   lastFlush: number,
   revision: number,
   slice: TimeSlice,
-  isWanted: () => boolean,
+  shouldContinue: () => boolean,
 ): Promise<CleanResult | undefined> {
   const pass = everyRow(database, lastFlush, false);
-  let doomed: Buffer[] = [];
+  let toDelete: Buffer[] = [];
   let removedRows = 0;
   let rowsAbove = 0;
   let rowsSeen = 0;
@@ -40,13 +40,13 @@ export async function removeSuperseded(
   let tombstone: Buffer | undefined;
   const endKey = () => {
     superseded = false;
-    if (tombstone !== undefined) doomed.push(tombstone);
+    if (tombstone !== undefined) toDelete.push(tombstone);
     tombstone = undefined;
   };
   const remove = async () => {
-    if (doomed.length > 0) await removeRows(database, doomed);
-    removedRows += doomed.length;
-    doomed = [];
+    if (toDelete.length > 0) await removeRows(database, toDelete);
+    removedRows += toDelete.length;
+    toDelete = [];
   };
   try {
     for (;;) {
@@ -54,19 +54,19 @@ export async function removeSuperseded(
         const { row } = pass;
         const sameKey = pass.sameKey;
         if (!sameKey) endKey();
-        if (superseded || (sameKey && pass.sameVersion)) doomed.push(row.bytes);
+        if (superseded || (sameKey && pass.sameVersion)) toDelete.push(row.bytes);
         else if (row.modRevision > revision) rowsAbove++;
         else {
           superseded = true;
           if (row.isTombstone) tombstone = row.bytes;
         }
-        return doomed.length >= ROWS_PER_BATCH || ++rowsSeen % ROWS_PER_SLICE === 0 ? STOP : NEXT;
+        return toDelete.length >= ROWS_PER_BATCH || ++rowsSeen % ROWS_PER_SLICE === 0 ? STOP : NEXT;
       });
-      if (!isWanted()) return undefined;
+      if (!shouldContinue()) return undefined;
       if (ended) endKey();
       await remove();
       if (ended) return { removedRows, rowsAbove };
-      if (slice.isOver()) await slice.rest();
+      if (slice.isExpired()) await slice.yieldToIo();
     }
   } finally {
     await pass.end();

@@ -67,8 +67,8 @@ export function boundAfterKey(row: Row): Buffer {
 
 export function encodeRowKey(record: StoredRecord, flushId: number): Buffer {
   return keyWithSuffix(record.key, 17, (bound, at) => {
-    const behind = putInverted(bound, putInverted(bound, at, record.modRevision), flushId);
-    bound[behind] = record.flags;
+    const flagsAt = putInverted(bound, putInverted(bound, at, record.modRevision), flushId);
+    bound[flagsAt] = record.flags;
   });
 }
 
@@ -105,8 +105,8 @@ export class Row {
       throw damaged('a row key has a wrong form');
     this.bytes = bytes;
     this.escapedEnd = suffix;
-    this.modRevision = inverted(bytes, suffix + TERMINATOR_BYTES);
-    this.flushId = inverted(bytes, suffix + TERMINATOR_BYTES + 8);
+    this.modRevision = readInverted(bytes, suffix + TERMINATOR_BYTES);
+    this.flushId = readInverted(bytes, suffix + TERMINATOR_BYTES + 8);
     this.flags = bytes[bytes.length - 1]!;
   }
 
@@ -240,12 +240,12 @@ function keyWithSuffix(
 }
 
 function putInverted(target: Buffer, at: number, value: number): number {
-  const turned = Number.MAX_SAFE_INTEGER - value;
-  target.writeUInt32BE(Math.floor(turned / TWO_32), at);
-  return target.writeUInt32BE(turned % TWO_32, at + 4);
+  const complement = Number.MAX_SAFE_INTEGER - value;
+  target.writeUInt32BE(Math.floor(complement / TWO_32), at);
+  return target.writeUInt32BE(complement % TWO_32, at + 4);
 }
 
-function inverted(bytes: Buffer, at: number): number {
+function readInverted(bytes: Buffer, at: number): number {
   const value = Number.MAX_SAFE_INTEGER - (bytes.readUInt32BE(at) * TWO_32 + bytes.readUInt32BE(at + 4));
   if (value < 0) throw damaged('a row key holds an impossible number');
   return value;

@@ -36,7 +36,7 @@ export class RowPass {
   row = new Row();
   previous = new Row();
   #visited = false;
-  #passed = 0;
+  #skippedRows = 0;
 
   constructor(database: LevelDatabase, range: LevelRange, lastFlush: number) {
     this.#iterator = database.iterator({ highWaterMark: READ_AHEAD_BYTES, ...range });
@@ -95,13 +95,13 @@ export class RowPass {
   #visit(key: Buffer, value: Buffer, visit: (value: Buffer) => Step): Step {
     this.row.parse(key);
     if (this.row.flushId > this.#lastFlush) return NEXT;
-    if (!this.sameKey) this.#passed = 0;
+    if (!this.sameKey) this.#skippedRows = 0;
     const step = visit(value);
     const { row } = this;
     this.row = this.previous;
     this.previous = row;
     this.#visited = true;
-    if (step === NEXT_KEY && ++this.#passed > SEEK_AFTER_ROWS) this.#iterator.seek(boundAfterKey(row));
+    if (step === NEXT_KEY && ++this.#skippedRows > SEEK_AFTER_ROWS) this.#iterator.seek(boundAfterKey(row));
     return step;
   }
 }
@@ -193,20 +193,20 @@ function scanForward(pass: RowPass, page: Page, request: ScanRequest): Promise<b
 async function scanBackward(pass: RowPass, page: Page, request: ScanRequest): Promise<boolean> {
   let best: StoredRecord | undefined;
   let full = false;
-  const take = () => {
+  const emitBest = () => {
     if (best !== undefined) full = !page.add(best);
     best = undefined;
   };
   const ended = await pass.each((value) => {
     const { row } = pass;
-    if (!pass.sameKey) take();
+    if (!pass.sameKey) emitBest();
     if (full) return STOP;
     if (row.modRevision > request.revision) return NEXT;
     // A later row of the same version comes from a newer flush, so it correctly replaces this one.
     best = row.isTombstone && request.tombstones !== true ? undefined : row.record(value, request.keysOnly);
     return NEXT;
   });
-  if (ended) take();
+  if (ended) emitBest();
   return !ended;
 }
 
@@ -218,8 +218,9 @@ export async function versionRows(
   const { after, start, end } = request;
   const lt = end === undefined ? RECORDS_END : boundOf(end);
   const first = boundOf(start);
-  const behind = after === undefined ? undefined : boundAfterVersion(after.key, after.modRevision);
-  const range = behind === undefined || first.compare(behind) > 0 ? { gte: first, lt } : { gt: behind, lt };
+  const afterBound = after === undefined ? undefined : boundAfterVersion(after.key, after.modRevision);
+  const range =
+    afterBound === undefined || first.compare(afterBound) > 0 ? { gte: first, lt } : { gt: afterBound, lt };
   const pass = new RowPass(database, range, lastFlush);
   const page = new Page(request.limit, request.maxBytes);
   try {

@@ -21,7 +21,7 @@ export class RowWriter {
   #batch: LevelBatch;
   #batchBytes = 0;
   #batchRows = 0;
-  #underWay: Promise<void> = Promise.resolve();
+  #inFlight: Promise<void> = Promise.resolve();
   #failure: KvError | undefined;
   rows = 0;
   totalBytes = 0;
@@ -61,7 +61,7 @@ export class RowWriter {
     this.#batchBytes = 0;
     this.#batchRows = 0;
     await this.settled();
-    this.#underWay = batch.write({ sync }).then(
+    this.#inFlight = batch.write({ sync }).then(
       () => undefined,
       (error: unknown) => {
         this.#failure = rocksDbError(error, 'cannot write');
@@ -75,7 +75,7 @@ export class RowWriter {
    * @throws KvError STORAGE_FAILED if any write has failed.
    */
   async settled(): Promise<void> {
-    await this.#underWay;
+    await this.#inFlight;
     if (this.#failure !== undefined) throw this.#failure;
   }
 }

@@ -45,7 +45,7 @@ export class Epochs {
 
   /**
    * @param words Zeroed shared memory of `epochWords(readers)` words.
-   * @param expected Readers from this index on must be registered with `expect` before they read.
+   * @param expected Readers from this index on must be registered with `registerReader` before they read.
    */
   constructor(words: Int32Array, readers: number, expected = readers) {
     if (words.length < epochWords(readers)) {
@@ -57,7 +57,7 @@ export class Epochs {
   }
 
   /** Registers a reader before its thread starts. Checks skip the slots above the highest registered one. */
-  expect(reader: number): void {
+  registerReader(reader: number): void {
     this.#readers = Math.max(this.#readers, reader + 1);
   }
 
@@ -65,20 +65,20 @@ export class Epochs {
    * Returns true if any reader is inside an epoch. Otherwise objects unlinked before this call may be reused
    * without a stamp.
    */
-  anyInside(): boolean {
+  hasActiveReaders(): boolean {
     for (let reader = 0; reader < this.#readers; reader++)
       if (Atomics.load(this.#words, readerWord(reader)) !== IDLE) return true;
     return false;
   }
 
   /** Number of retired objects that are not freed yet. */
-  get waiting(): number {
+  get retiredCount(): number {
     return this.#retired.length;
   }
 
   /**
    * Ends the current epoch and returns its stamp. Call this after unlinking one or more objects. They may be
-   * reused once `isOver` returns true for the stamp.
+   * reused once `canReclaim` returns true for the stamp.
    */
   stamp(): number {
     const stamp = Atomics.load(this.#words, 0);
@@ -92,7 +92,7 @@ export class Epochs {
    * Returns true once no reader can reach objects unlinked before `stamp`. The result then stays true.
    * REQUIRES: `stamp` is among the last 2^31 stamps.
    */
-  isOver(stamp: number): boolean {
+  canReclaim(stamp: number): boolean {
     for (let reader = 0; reader < this.#readers; reader++) {
       const epoch = Atomics.load(this.#words, readerWord(reader));
       // Compare by signed difference, because epochs wrap around.
@@ -114,11 +114,11 @@ export class Epochs {
   collect(): number {
     const retired = this.#retired;
     if (retired.length === 0) return 0;
-    let over = 0;
-    while (over < retired.length && this.isOver(retired[over]!.stamp)) over++;
-    if (over === 0) return retired.length;
-    this.#retired = retired.slice(over);
-    for (let i = 0; i < over; i++) retired[i]!.free();
+    let reclaimable = 0;
+    while (reclaimable < retired.length && this.canReclaim(retired[reclaimable]!.stamp)) reclaimable++;
+    if (reclaimable === 0) return retired.length;
+    this.#retired = retired.slice(reclaimable);
+    for (let i = 0; i < reclaimable; i++) retired[i]!.free();
     return this.#retired.length;
   }
 
@@ -126,7 +126,7 @@ export class Epochs {
    * Marks a reader as idle.
    * REQUIRES: its thread has exited or never existed.
    */
-  forget(reader: number): void {
+  markIdle(reader: number): void {
     Atomics.store(this.#words, readerWord(reader), IDLE);
     this.collect();
   }

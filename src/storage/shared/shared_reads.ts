@@ -9,7 +9,7 @@
  *   readers have left that epoch.
  */
 import { KvError } from '../../errors.ts';
-import type { SharedTree, SharedTreePlace } from '../tree.ts';
+import type { SharedTree, SharedTreeSlot } from '../tree.ts';
 import type { WasmMemory } from '../wasm_module.ts';
 import { ControlWriter, epochsOf, MAX_READERS } from './control_block.ts';
 import { Epochs } from './epochs.ts';
@@ -27,7 +27,7 @@ export interface SharedAttachment {
   readonly readers: number;
   readonly memories: readonly { readonly id: number; readonly memory: WasmMemory }[];
   /** Undefined if the tree is not shared, so that tree reads must go through the engine's thread. */
-  readonly tree: SharedTreePlace | undefined;
+  readonly tree: SharedTreeSlot | undefined;
 }
 
 /** A memtable, reduced to the shared memory that readers search. */
@@ -44,7 +44,7 @@ export class SharedReads {
   readonly #senders = new Map<number, (message: MemoryMessage) => void>();
   /** The engine's tree, if it can be shared. Set before any reader attaches. */
   tree: SharedTree | undefined;
-  readonly #places = new Map<number, SharedTreePlace>();
+  readonly #treeSlots = new Map<number, SharedTreeSlot>();
   #newestId = 0;
 
   /** @throws KvError CONFIG_INVALID if the number of readers is out of range. */
@@ -99,7 +99,7 @@ export class SharedReads {
       throw new KvError('INTERNAL', `reader ${reader} is attached already or none of ${this.readers}`);
     }
     const tree = this.tree?.addReader();
-    if (tree !== undefined) this.#places.set(reader, tree);
+    if (tree !== undefined) this.#treeSlots.set(reader, tree);
     this.#senders.set(reader, send);
     const memories = [...this.#ids].map(([memtable, id]) => ({ id, memory: memtable.sharedMemory }));
     return { control: this.#control.buffer, reader, readers: this.readers, memories, tree };
@@ -108,10 +108,10 @@ export class SharedReads {
   /** Cleans up after a reader's thread exits, even in the middle of a read. */
   detach(reader: number): void {
     if (!this.#senders.delete(reader)) return;
-    this.epochs.forget(reader);
-    const place = this.#places.get(reader);
-    this.#places.delete(reader);
-    if (place !== undefined) this.tree?.removeReader(place);
+    this.epochs.markIdle(reader);
+    const treeSlot = this.#treeSlots.get(reader);
+    this.#treeSlots.delete(reader);
+    if (treeSlot !== undefined) this.tree?.removeReader(treeSlot);
   }
 
   /** Makes readers reject all further reads. */

@@ -29,7 +29,7 @@ export class SharedView {
     // Slot 0 of every memtable belongs to the writer.
     this.#slot = attachment.reader + 1;
     this.#nextMessage = nextMessage;
-    for (const { id, memory } of attachment.memories) this.take({ type: 'memory', id, memory });
+    for (const { id, memory } of attachment.memories) this.applyMessage({ type: 'memory', id, memory });
   }
 
   get closed(): boolean {
@@ -60,7 +60,7 @@ export class SharedView {
   }
 
   /** Applies a memory message. Call this for messages that do not arrive through `nextMessage`. */
-  take(message: MemoryMessage): void {
+  applyMessage(message: MemoryMessage): void {
     if (message.type === 'forget') {
       this.#memtables.delete(message.id);
       return;
@@ -73,7 +73,7 @@ export class SharedView {
     const version = this.#control.readList(this.#ids);
     // Drain messages after reading the list, because every memory in it was sent before it was published.
     for (let message = this.#nextMessage(); message !== undefined; message = this.#nextMessage())
-      this.take(message);
+      this.applyMessage(message);
     this.#list = this.#ids.map((id) => {
       const memtable = this.#memtables.get(id);
       if (memtable === undefined) throw new KvError('INTERNAL', `the memory of memtable ${id} never came`);

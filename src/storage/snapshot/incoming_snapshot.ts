@@ -10,7 +10,7 @@
  */
 import { KvError } from '../../errors.ts';
 import { type Disk, DiskError, type DiskFile } from '../disk/disk.ts';
-import { openSnapshot, readThrough } from './snapshot_reader.ts';
+import { openSnapshot, verifyBlocks } from './snapshot_reader.ts';
 
 const NAME = /^incoming-(\d{1,16})-(\d{1,16})-(\d{1,16})$/;
 const MAX_PENDING_BYTES = 16 * 1024 * 1024;
@@ -26,7 +26,7 @@ export class IncomingSnapshot {
   readonly #disk: Disk;
   readonly #directory: string;
   #key: SnapshotKey | undefined;
-  #wanted = 0;
+  #nextOffset = 0;
   #file: DiskFile | undefined;
   #pendingBytes = 0;
   #writes: Promise<void> = Promise.resolve();
@@ -53,7 +53,7 @@ export class IncomingSnapshot {
     const file = await disk.open(`${directory}/${found[0]}`, 'open');
     if (file.sizeBytes() > sizeBytes) await file.truncate(0);
     incoming.#key = { index, term, sizeBytes };
-    incoming.#wanted = file.sizeBytes();
+    incoming.#nextOffset = file.sizeBytes();
     incoming.#file = file;
     return incoming;
   }
@@ -66,11 +66,12 @@ export class IncomingSnapshot {
       throw failure;
     }
     if (!this.#isCurrent(key)) this.#startOver(key);
-    if (offset !== this.#wanted || data.length === 0) return this.#wanted;
-    if (this.#pendingBytes + data.length > MAX_PENDING_BYTES && this.#pendingBytes > 0) return this.#wanted;
+    if (offset !== this.#nextOffset || data.length === 0) return this.#nextOffset;
+    if (this.#pendingBytes + data.length > MAX_PENDING_BYTES && this.#pendingBytes > 0)
+      return this.#nextOffset;
     const bytes = new Uint8Array(data);
     this.#pendingBytes += bytes.length;
-    this.#wanted += bytes.length;
+    this.#nextOffset += bytes.length;
     this.#enqueue(async () => {
       try {
         // Skip writes after a failure, so that the file length never covers a gap.
@@ -79,7 +80,7 @@ export class IncomingSnapshot {
         this.#pendingBytes -= bytes.length;
       }
     });
-    return this.#wanted;
+    return this.#nextOffset;
   }
 
   /**
@@ -95,7 +96,7 @@ export class IncomingSnapshot {
       await this.discard();
       throw failure;
     }
-    if (key === undefined || this.#wanted !== key.sizeBytes || this.#file === undefined)
+    if (key === undefined || this.#nextOffset !== key.sizeBytes || this.#file === undefined)
       throw new KvError('INVALID_ARGUMENT', 'no incoming snapshot is complete');
     const path = this.#pathOf(key);
     try {
@@ -111,9 +112,9 @@ export class IncomingSnapshot {
   }
 
   /** Resets the state after the caller has renamed the finished file. */
-  taken(): void {
+  markPublished(): void {
     this.#key = undefined;
-    this.#wanted = 0;
+    this.#nextOffset = 0;
   }
 
   /** Deletes the received data, so that the transfer restarts from the beginning. */
@@ -149,7 +150,7 @@ export class IncomingSnapshot {
   #startOver(key: SnapshotKey | undefined): void {
     const old = this.#key;
     this.#key = key;
-    this.#wanted = 0;
+    this.#nextOffset = 0;
     this.#failure = undefined;
     this.#enqueue(async () => {
       await this.#file?.close();
@@ -181,7 +182,7 @@ export class IncomingSnapshot {
             details: { file: path, offset: 0 },
           },
         );
-      await readThrough(reader);
+      await verifyBlocks(reader);
     } finally {
       await reader.close();
     }

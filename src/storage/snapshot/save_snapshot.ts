@@ -20,18 +20,18 @@ export interface SavedSnapshot {
 /** @throws KvError CORRUPT, NO_SPACE, STORAGE_FAILED, or any error from `chunks`. */
 export async function saveSnapshot(disk: Disk, snapshot: SavedSnapshot): Promise<void> {
   const { path, directory } = snapshot;
-  const beside = `${path}.part`;
+  const tempPath = `${path}.part`;
   try {
     // Remove a temporary file left by a killed process.
-    if (await disk.exists(beside)) await disk.remove(beside);
+    if (await disk.exists(tempPath)) await disk.remove(tempPath);
     try {
-      await write(disk, beside, snapshot);
-      const reader = await openPortable(disk, beside);
+      await write(disk, tempPath, snapshot);
+      const reader = await openPortable(disk, tempPath);
       await reader.close();
-      await disk.rename(beside, path);
+      await disk.rename(tempPath, path);
       await disk.syncDirectory(directory);
     } catch (error) {
-      if (await disk.exists(beside)) await disk.remove(beside);
+      if (await disk.exists(tempPath)) await disk.remove(tempPath);
       throw error;
     }
   } catch (error) {

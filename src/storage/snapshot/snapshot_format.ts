@@ -91,16 +91,16 @@ export function decodeStateLength(fixed: Uint8Array, fileBytes: number): Decoded
  * Returns the format version if a newer release wrote the snapshot, otherwise undefined. `header` is the full
  * header if available, or else its fixed part.
  */
-export function laterVersion(header: Uint8Array): number | undefined {
+export function newerVersion(header: Uint8Array): number | undefined {
   if (header.length < HEADER_FIXED_BYTES || MAGIC.some((byte, i) => header[i] !== byte)) return undefined;
   const found = viewOf(header).getUint16(8, true);
   const end = header.length - CRC_BYTES;
-  const holdsWith = (version: number): boolean => {
+  const checksumMatches = (version: number): boolean => {
     const bytes = header.slice(0, end);
     viewOf(bytes).setUint16(8, version, true);
     return crc32(bytes) === viewOf(header).getUint32(end, true);
   };
-  return isNewer({ found, known: VERSION, holdsWith }) ? found : undefined;
+  return isNewer({ found, known: VERSION, checksumMatches }) ? found : undefined;
 }
 
 /** Decodes a complete header, sized according to `decodeStateLength`. */

@@ -8,7 +8,7 @@
 import { corruptFile, KvError } from '../../errors.ts';
 import { type AppliedState, compareKeys, type StoredRecord } from '../../record.ts';
 import type { Disk, DiskFile } from '../disk/disk.ts';
-import { newerFormat } from '../newer_format.ts';
+import { newerFormatError } from '../newer_format.ts';
 import { readBytes } from './read_bytes.ts';
 import { RecordReader } from './record_codec.ts';
 import {
@@ -22,9 +22,9 @@ import {
   extendBlocksCrc,
   FOOTER_BYTES,
   HEADER_FIXED_BYTES,
-  laterVersion,
   MAX_PAYLOAD_BYTES,
   MAX_STATE_BYTES,
+  newerVersion,
   VERSION,
 } from './snapshot_format.ts';
 
@@ -164,8 +164,8 @@ export async function headerLength(file: SnapshotFile, sizeBytes: number): Promi
   const fixed = await readBytes(file, 0, HEADER_FIXED_BYTES);
   const stateLength = decodeStateLength(fixed, sizeBytes);
   if (stateLength.ok) return HEADER_FIXED_BYTES + stateLength.value + CRC_BYTES;
-  const later = laterVersion(await laterHeader(file, fixed));
-  if (later !== undefined) throw newerFormat(file.path, 8, later, VERSION);
+  const newer = newerVersion(await readUnknownHeader(file, fixed));
+  if (newer !== undefined) throw newerFormatError(file.path, 8, newer, VERSION);
   throw corruptFile(file.path, 0, stateLength.problem);
 }
 
@@ -173,7 +173,7 @@ export async function headerLength(file: SnapshotFile, sizeBytes: number): Promi
  * Reads the header of an unknown format version, assuming the current layout. Returns only the fixed part if
  * the length is implausible.
  */
-async function laterHeader(file: SnapshotFile, fixed: Uint8Array): Promise<Uint8Array> {
+async function readUnknownHeader(file: SnapshotFile, fixed: Uint8Array): Promise<Uint8Array> {
   if (fixed.length < HEADER_FIXED_BYTES) return fixed;
   const stateLength = new DataView(fixed.buffer, fixed.byteOffset).getUint32(12, true);
   const length = HEADER_FIXED_BYTES + stateLength + CRC_BYTES;
@@ -199,7 +199,7 @@ export async function verifySnapshot(disk: Disk, path: string): Promise<FileProb
   let reader: SnapshotReader | undefined;
   try {
     reader = await openSnapshot(disk, path);
-    await readThrough(reader);
+    await verifyBlocks(reader);
     return [];
   } catch (error) {
     if (!(error instanceof KvError) || error.code !== 'CORRUPT') throw error;
@@ -214,6 +214,6 @@ export async function verifySnapshot(disk: Disk, path: string): Promise<FileProb
  * Reads and validates all remaining blocks.
  * @throws KvError CORRUPT; DiskError
  */
-export async function readThrough(reader: SnapshotReader): Promise<void> {
+export async function verifyBlocks(reader: SnapshotReader): Promise<void> {
   while ((await reader.nextBlock()) !== undefined);
 }

@@ -8,31 +8,31 @@
  * Invariants:
  * - A file gets its final name only after it is fully durable.
  * - Idle snapshots are deleted, because each is a full copy of the store.
- * - Up to `MAX_OLDER` older snapshots are kept if they were read recently, so that running transfers can
- *   finish.
+ * - Up to `MAX_OLDER_SNAPSHOTS` older snapshots are kept if they were read recently, so that running
+ *   transfers can finish.
  * - Opening removes all but the newest snapshot, and that one too if it is corrupt, so it cannot block
  *   startup.
  * - If a transfer restarts from offset 0, the snapshot is verified and deleted if corrupt. Otherwise it would
  *   be resent forever.
  */
-import { isDamage, KvError } from '../../errors.ts';
+import { isCorruptionError, KvError } from '../../errors.ts';
 import { type Disk, DiskError, type DiskFile } from '../disk/disk.ts';
 import { makeDurableDirectory } from '../disk/durable_directory.ts';
 import { SerialLock } from '../serial_lock.ts';
 import type { TreeSnapshot } from '../tree.ts';
 import { IncomingSnapshot, type SnapshotKey } from './incoming_snapshot.ts';
-import { openSnapshot, readThrough, type SnapshotReader } from './snapshot_reader.ts';
+import { openSnapshot, type SnapshotReader, verifyBlocks } from './snapshot_reader.ts';
 import { writeSnapshot } from './snapshot_writer.ts';
 
 const NAME = /^snapshot-(\d{16})-(\d{16})\.kvsnap$/;
 const PAGE_BYTES = 256 * 1024;
-const MAX_OLDER = 2;
+const MAX_OLDER_SNAPSHOTS = 2;
 /**
  * Number of `sweep` calls after which an unused snapshot or claim expires. The lower limit applies when disk
  * space is low.
  */
 const MAX_IDLE_ROUNDS = 60;
-const MAX_IDLE_ROUNDS_IN_NEED = 10;
+const LOW_SPACE_IDLE_ROUNDS = 10;
 
 /** Metadata of a finished snapshot. */
 export interface SnapshotFile {
@@ -51,7 +51,7 @@ export interface SnapshotClaim {
   release(): void;
 }
 
-interface Held extends SnapshotFile {
+interface OpenSnapshot extends SnapshotFile {
   readonly file: DiskFile;
   /** Claims by readers in this process, each with its number of idle sweeps. */
   readonly claims: Map<SnapshotClaim, number>;
@@ -75,7 +75,7 @@ export class SnapshotStore {
   readonly #disk: Disk;
   readonly #path: string;
   /** Oldest first. */
-  #held: Held[] = [];
+  #snapshots: OpenSnapshot[] = [];
   readonly #incoming: IncomingSnapshot;
   readonly #lock = new SerialLock();
   #closed = false;
@@ -83,7 +83,7 @@ export class SnapshotStore {
    * Called with the error when an unreadable snapshot is discarded or a deletion fails. Set by the owner for
    * logging.
    */
-  onThrownAway: (error: unknown) => void = () => undefined;
+  onDiscarded: (error: unknown) => void = () => undefined;
 
   private constructor(disk: Disk, path: string, incoming: IncomingSnapshot) {
     this.#disk = disk;
@@ -104,13 +104,13 @@ export class SnapshotStore {
     for (const name of names)
       if (name !== newest && (NAME.test(name) || name.endsWith('.tmp'))) await disk.remove(`${path}/${name}`);
     const store = new SnapshotStore(disk, path, incoming);
-    if (newest !== undefined) await store.#holdOrRemove(`${path}/${newest}`);
+    if (newest !== undefined) await store.#loadOrRemove(`${path}/${newest}`);
     return store;
   }
 
   /** The newest finished snapshot. */
   latest(): SnapshotFile | undefined {
-    return this.#held.at(-1);
+    return this.#snapshots.at(-1);
   }
 
   /**
@@ -135,9 +135,9 @@ export class SnapshotStore {
 
   /** Reads a snapshot's content. @throws KvError NOT_FOUND, CORRUPT; DiskError */
   async open(index: number): Promise<SnapshotReader> {
-    const held = this.#find(index);
-    if (held === undefined) throw new KvError('NOT_FOUND', `there is no snapshot at index ${index}`);
-    return openSnapshot(this.#disk, held.path);
+    const snapshot = this.#find(index);
+    if (snapshot === undefined) throw new KvError('NOT_FOUND', `there is no snapshot at index ${index}`);
+    return openSnapshot(this.#disk, snapshot.path);
   }
 
   /**
@@ -145,12 +145,12 @@ export class SnapshotStore {
    * longer exists.
    */
   readSync(index: number, offset: number, maxBytes: number): Uint8Array | undefined {
-    const held = this.#find(index);
-    if (held === undefined) return undefined;
-    held.read = true;
-    held.idleRounds = 0;
-    if (offset === 0 && ++held.begun >= held.checkAt) this.#suspect(held);
-    return readPart(held, offset, maxBytes);
+    const snapshot = this.#find(index);
+    if (snapshot === undefined) return undefined;
+    snapshot.read = true;
+    snapshot.idleRounds = 0;
+    if (offset === 0 && ++snapshot.begun >= snapshot.checkAt) this.#verifyInBackground(snapshot);
+    return readPart(snapshot, offset, maxBytes);
   }
 
   /**
@@ -158,31 +158,32 @@ export class SnapshotStore {
    * Releasing the last claim deletes the snapshot unless other nodes are reading it.
    */
   claim(index: number): SnapshotClaim | undefined {
-    const held = this.#find(index);
-    if (held === undefined) return undefined;
+    const snapshot = this.#find(index);
+    if (snapshot === undefined) return undefined;
     const claim: SnapshotClaim = {
       read: (offset, maxBytes) => {
-        if (!held.claims.has(claim) || !this.#held.includes(held)) return undefined;
-        held.claims.set(claim, 0);
-        return readPart(held, offset, maxBytes);
+        if (!snapshot.claims.has(claim) || !this.#snapshots.includes(snapshot)) return undefined;
+        snapshot.claims.set(claim, 0);
+        return readPart(snapshot, offset, maxBytes);
       },
       release: () => {
-        if (held.claims.delete(claim) && held.claims.size === 0 && !held.read) this.#drop(held);
+        if (snapshot.claims.delete(claim) && snapshot.claims.size === 0 && !snapshot.read)
+          this.#drop(snapshot);
       },
     };
-    held.claims.set(claim, 0);
+    snapshot.claims.set(claim, 0);
     return claim;
   }
 
   /** Expires idle claims and deletes idle snapshots. Call this once a second. */
-  sweep(roomIsShort: boolean): void {
-    const maxRounds = roomIsShort ? MAX_IDLE_ROUNDS_IN_NEED : MAX_IDLE_ROUNDS;
-    for (const held of this.#held) {
-      for (const [claim, rounds] of held.claims) {
-        if (rounds < maxRounds) held.claims.set(claim, rounds + 1);
-        else held.claims.delete(claim);
+  sweep(lowOnSpace: boolean): void {
+    const maxRounds = lowOnSpace ? LOW_SPACE_IDLE_ROUNDS : MAX_IDLE_ROUNDS;
+    for (const snapshot of this.#snapshots) {
+      for (const [claim, rounds] of snapshot.claims) {
+        if (rounds < maxRounds) snapshot.claims.set(claim, rounds + 1);
+        else snapshot.claims.delete(claim);
       }
-      if (held.claims.size === 0 && ++held.idleRounds > maxRounds) this.#drop(held);
+      if (snapshot.claims.size === 0 && ++snapshot.idleRounds > maxRounds) this.#drop(snapshot);
     }
   }
 
@@ -208,7 +209,7 @@ export class SnapshotStore {
       const { key, path } = await this.#incoming.finish();
       try {
         const file = await this.#publish(path, this.#pathOf(key.index, key.term));
-        this.#incoming.taken();
+        this.#incoming.markPublished();
         return file;
       } catch (error) {
         await this.#incoming.discard();
@@ -222,7 +223,7 @@ export class SnapshotStore {
     this.#closed = true;
     await this.#lock.run(async () => {
       await this.#incoming.close();
-      for (const held of this.#held.splice(0)) await held.file.close();
+      for (const snapshot of this.#snapshots.splice(0)) await snapshot.file.close();
     });
   }
 
@@ -242,8 +243,8 @@ export class SnapshotStore {
     if (this.#closed) throw new KvError('CLOSED', 'the snapshot store is closed');
   }
 
-  #find(index: number): Held | undefined {
-    return this.#held.find((held) => held.index === index);
+  #find(index: number): OpenSnapshot | undefined {
+    return this.#snapshots.find((snapshot) => snapshot.index === index);
   }
 
   #pathOf(index: number, term: number): string {
@@ -254,60 +255,62 @@ export class SnapshotStore {
    * Verifies a snapshot in the background. Backs off exponentially, because offset 0 is also reread while a
    * response is still in flight.
    */
-  #suspect(held: Held): void {
-    held.checkAt = Number.POSITIVE_INFINITY;
-    this.#check(held).then(
+  #verifyInBackground(snapshot: OpenSnapshot): void {
+    snapshot.checkAt = Number.POSITIVE_INFINITY;
+    this.#check(snapshot).then(
       () => {
-        held.checkAt = 2 * held.begun;
+        snapshot.checkAt = 2 * snapshot.begun;
       },
-      (error: unknown) => this.#throwAway(held, error),
+      (error: unknown) => this.#discard(snapshot, error),
     );
   }
 
-  async #check(held: Held): Promise<void> {
-    const reader = await openSnapshot(this.#disk, held.path);
+  async #check(snapshot: OpenSnapshot): Promise<void> {
+    const reader = await openSnapshot(this.#disk, snapshot.path);
     try {
-      await readThrough(reader);
+      await verifyBlocks(reader);
     } finally {
       await reader.close();
     }
   }
 
-  #throwAway(held: Held, reason: unknown): void {
-    if (this.#held.includes(held)) this.onThrownAway(reason);
-    this.#drop(held);
+  #discard(snapshot: OpenSnapshot, reason: unknown): void {
+    if (this.#snapshots.includes(snapshot)) this.onDiscarded(reason);
+    this.#drop(snapshot);
   }
 
   /** Makes a snapshot unavailable immediately and deletes its file in the background. */
-  #drop(held: Held): void {
-    if (!this.#held.includes(held)) return;
-    this.#held = this.#held.filter((other) => other !== held);
+  #drop(snapshot: OpenSnapshot): void {
+    if (!this.#snapshots.includes(snapshot)) return;
+    this.#snapshots = this.#snapshots.filter((other) => other !== snapshot);
     this.#lock
       .run(async () => {
-        await held.file.close();
-        await this.#disk.remove(held.path);
+        await snapshot.file.close();
+        await this.#disk.remove(snapshot.path);
       })
-      .catch((error: unknown) => this.onThrownAway(error));
+      .catch((error: unknown) => this.onDiscarded(error));
   }
 
   /** Renames a complete file to its final name and deletes unused older snapshots. */
   async #publish(from: string, path: string): Promise<SnapshotFile> {
     await this.#disk.rename(from, path);
     await this.#disk.syncDirectory(this.#path);
-    const replaced = this.#held.find((held) => held.path === path);
+    const replaced = this.#snapshots.find((snapshot) => snapshot.path === path);
     if (replaced !== undefined) {
-      this.#held = this.#held.filter((held) => held !== replaced);
+      this.#snapshots = this.#snapshots.filter((snapshot) => snapshot !== replaced);
       await replaced.file.close();
     }
-    const newest = await this.#hold(path);
-    const older = this.#held.filter((held) => held !== newest);
-    const kept = older.filter((held) => held.read || held.claims.size > 0).slice(-MAX_OLDER);
-    this.#held = [...kept, newest];
-    for (const held of kept) held.read = false;
-    for (const held of older) {
-      if (kept.includes(held)) continue;
-      await held.file.close();
-      await this.#disk.remove(held.path);
+    const newest = await this.#load(path);
+    const older = this.#snapshots.filter((snapshot) => snapshot !== newest);
+    const retained = older
+      .filter((snapshot) => snapshot.read || snapshot.claims.size > 0)
+      .slice(-MAX_OLDER_SNAPSHOTS);
+    this.#snapshots = [...retained, newest];
+    for (const snapshot of retained) snapshot.read = false;
+    for (const snapshot of older) {
+      if (retained.includes(snapshot)) continue;
+      await snapshot.file.close();
+      await this.#disk.remove(snapshot.path);
     }
     return newest;
   }
@@ -316,11 +319,11 @@ export class SnapshotStore {
    * Opens a snapshot found at startup. Deletes it if it is corrupt, and ignores it if a newer release wrote
    * it.
    */
-  async #holdOrRemove(path: string): Promise<void> {
+  async #loadOrRemove(path: string): Promise<void> {
     try {
-      await this.#hold(path);
+      await this.#load(path);
     } catch (error) {
-      if (isDamage(error)) {
+      if (isCorruptionError(error)) {
         await this.#disk.remove(path);
         // Without this sync, the file could reappear after a power loss.
         await this.#disk.syncDirectory(this.#path);
@@ -328,12 +331,12 @@ export class SnapshotStore {
     }
   }
 
-  async #hold(path: string): Promise<Held> {
+  async #load(path: string): Promise<OpenSnapshot> {
     const reader = await openSnapshot(this.#disk, path);
     await reader.close();
     const { index, term, state } = reader.applied;
     const file = await this.#disk.open(path, 'read');
-    const held: Held = {
+    const snapshot: OpenSnapshot = {
       path,
       index,
       term,
@@ -346,12 +349,12 @@ export class SnapshotStore {
       begun: 0,
       checkAt: 2,
     };
-    this.#held.push(held);
-    return held;
+    this.#snapshots.push(snapshot);
+    return snapshot;
   }
 }
 
-function readPart({ file, sizeBytes }: Held, offset: number, maxBytes: number): Uint8Array {
+function readPart({ file, sizeBytes }: OpenSnapshot, offset: number, maxBytes: number): Uint8Array {
   const bytes = new Uint8Array(Math.max(0, Math.min(maxBytes, sizeBytes - offset)));
   return bytes.length === 0 ? bytes : bytes.subarray(0, file.readSync(bytes, offset));
 }

@@ -103,7 +103,7 @@ export async function writeSnapshot(
   try {
     sizeBytes = await writeTo(file, applied, nextRecords);
   } catch (error) {
-    await abandon(disk, file, error);
+    await removePartialFile(disk, file, error);
     throw error;
   }
   await file.close();
@@ -140,7 +140,7 @@ async function writeTo(
  * Closes and removes a partial file. A cleanup error is attached to the original error instead of replacing
  * it.
  */
-async function abandon(disk: Disk, file: DiskFile, cause: unknown): Promise<void> {
+async function removePartialFile(disk: Disk, file: DiskFile, cause: unknown): Promise<void> {
   try {
     await file.close();
     await disk.remove(file.path);

@@ -23,7 +23,7 @@ import {
   pickCompaction,
   pickGarbage,
 } from './compaction/compaction_picker.ts';
-import { fitToRoom } from './compaction/fitting_compaction.ts';
+import { fitToFreeSpace } from './compaction/fitting_compaction.ts';
 import { garbageBytes } from './compaction/garbage.ts';
 import { compactionRate, RateLimiter } from './compaction/rate_limiter.ts';
 import { parseTableName, type TableInfo, type TableOptions } from './format/format.ts';
@@ -33,13 +33,13 @@ import type { TableStore } from './table_store.ts';
 
 const RETRY_MS = 5_000;
 /** A compaction leaves free space for this many flushes, if possible. */
-const AMPLE_FLUSHES = 3;
+const HEADROOM_FLUSHES = 3;
 /** Level 0 run counts, as multiples of `l0Trigger`, at which writes are throttled and at which they stall. */
-const SLOW_AT = 2;
-const STOP_AT = 5;
+const L0_SLOWDOWN_FACTOR = 2;
+const L0_STALL_FACTOR = 5;
 /** The throttle and stall thresholds for pending compaction bytes, as multiples of `levelBaseBytes`. */
-const SLOW_AT_BASES = 64;
-const STOP_AT_BASES = 256;
+const BACKLOG_SLOWDOWN_FACTOR = 64;
+const BACKLOG_STALL_FACTOR = 256;
 /**
  * Maximum write pressure while damage blocks compaction. Writes must not stall, because repair needs them.
  */
@@ -73,16 +73,16 @@ export class Compactor {
   #control: { cancelled: boolean } | undefined;
   #retry: TimerHandle | undefined;
   /** No compaction starts while this is above 0. */
-  #holds = 0;
+  #pauseCount = 0;
   #blocked = false;
   #pressure = 0;
   /**
    * Whether output estimates subtract garbage. Cleared when a merge runs out of space, and set again once
    * compaction has caught up.
    */
-  #countsOnGarbage = true;
+  #subtractsGarbage = true;
   /** Estimated output size of merges whose inputs are not deleted yet. */
-  #borrowedBytes = 0;
+  #temporaryBytes = 0;
 
   constructor(options: CompactorOptions) {
     this.#options = options;
@@ -93,14 +93,16 @@ export class Compactor {
     return this.#control !== undefined;
   }
 
-  /** Write backpressure from the compaction backlog: 0 up to `SLOW_AT`, 1 when writes must stall. */
+  /**
+   * Write backpressure from the compaction backlog: 0 up to `L0_SLOWDOWN_FACTOR`, 1 when writes must stall.
+   */
   get pressure(): number {
     return this.#pressure;
   }
 
   /** Disk space that merges use temporarily and release when they finish. */
-  get borrowedBytes(): number {
-    return this.#borrowedBytes;
+  get compactionTempBytes(): number {
+    return this.#temporaryBytes;
   }
 
   get pendingBytes(): number {
@@ -111,8 +113,8 @@ export class Compactor {
    * Looks for work after a change. Also retries at once a compaction that was postponed for lack of space.
    */
   wake(): void {
-    this.#measure();
-    if (this.#running !== undefined || this.#holds > 0) return;
+    this.#updatePressure();
+    if (this.#running !== undefined || this.#pauseCount > 0) return;
     this.#retry?.cancel();
     this.#retry = undefined;
     if (this.#options.store.failure !== undefined) return;
@@ -120,8 +122,8 @@ export class Compactor {
   }
 
   /** Cancels the running compaction and starts no other until `resume`. */
-  async hold(): Promise<void> {
-    this.#holds++;
+  async pause(): Promise<void> {
+    this.#pauseCount++;
     if (this.#control !== undefined) this.#control.cancelled = true;
     // Unblock a merge waiting in the rate limiter, so that it sees the cancellation.
     this.#limiter.setRate(Number.POSITIVE_INFINITY);
@@ -129,7 +131,7 @@ export class Compactor {
   }
 
   resume(): void {
-    this.#holds--;
+    this.#pauseCount--;
     this.wake();
   }
 
@@ -141,7 +143,7 @@ export class Compactor {
   async close(): Promise<void> {
     this.#retry?.cancel();
     this.#retry = undefined;
-    await this.hold();
+    await this.pause();
     this.#limiter.release();
   }
 
@@ -149,14 +151,14 @@ export class Compactor {
     // Yield, so that picking does not run in the caller's event loop turn.
     await new Promise<void>((resolve) => this.#options.ports.timers.afterIo(resolve));
     const { store, picking, damaged } = this.#options;
-    while (this.#holds === 0 && store.failure === undefined) {
+    while (this.#pauseCount === 0 && store.failure === undefined) {
       const next = pickCompaction(store.levels, store.compactRevision, picking, damaged);
       this.#blocked = next === undefined && damaged.size > 0;
-      if (next === undefined) this.#countsOnGarbage = true;
+      if (next === undefined) this.#subtractsGarbage = true;
       if (next === undefined || !(await this.#compact(next))) break;
-      this.#measure();
+      this.#updatePressure();
     }
-    this.#measure();
+    this.#updatePressure();
     // Clear this in the same turn as the last pick, so that any later `wake` starts a new run.
     this.#running = undefined;
   }
@@ -167,14 +169,14 @@ export class Compactor {
     this.#control = control;
     let fitting: Compaction | undefined = compaction;
     try {
-      fitting = await this.#fitting(compaction);
-      if (fitting === undefined) return this.#later();
+      fitting = await this.#fitToFreeSpace(compaction);
+      if (fitting === undefined) return this.#scheduleRetry();
       if (fitting.kind === 'move') await this.#move(fitting);
       else await this.#merge(fitting, control);
       this.compactions++;
       return true;
     } catch (error) {
-      return this.#survives(error, fitting ?? compaction);
+      return this.#handleFailure(error, fitting ?? compaction);
     } finally {
       this.#control = undefined;
     }
@@ -196,8 +198,8 @@ export class Compactor {
     const { cutBefore, tableSizeBytes } = merge;
     const cuts = cutBefore?.length ?? 0;
     const numbers = store.reserve(16 + 4 * Math.ceil(inputBytes / tableSizeBytes) + cuts);
-    const borrowed = new Borrowed(inputBytes, this.#outputBytes(merge), (bytes) => {
-      this.#borrowedBytes += bytes;
+    const temporarySpace = new TemporarySpace(inputBytes, this.#outputBytes(merge), (bytes) => {
+      this.#temporaryBytes += bytes;
     });
     try {
       const outputs = await runner.merge(
@@ -209,7 +211,7 @@ export class Compactor {
           options: { ...tables, tableSizeBytes, ...(cutBefore === undefined ? {} : { cutBefore }) },
           numbers,
         },
-        this.#controlOf(control, borrowed),
+        this.#createMergeControl(control, temporarySpace),
       );
       this.bytesRead += inputBytes;
       this.bytesWritten += totalFileBytes(outputs);
@@ -217,11 +219,11 @@ export class Compactor {
       await this.#commitMerge(merge, inputs, outputs, compactRevision);
     } catch (error) {
       await this.#discard(numbers);
-      borrowed.end();
+      temporarySpace.end();
       throw error;
     }
     // Not awaited: inputs that a reader still holds are deleted later.
-    void store.tidy().then(() => borrowed.end());
+    void store.waitForDeletions().then(() => temporarySpace.end());
   }
 
   async #commitMerge(
@@ -239,11 +241,14 @@ export class Compactor {
     });
   }
 
-  #controlOf(control: { readonly cancelled: boolean }, borrowed: Borrowed): MergeControl {
+  #createMergeControl(
+    control: { readonly cancelled: boolean },
+    temporarySpace: TemporarySpace,
+  ): MergeControl {
     const limiter = this.#limiter;
     return {
       take: (bytes) => {
-        borrowed.merged(bytes);
+        temporarySpace.merged(bytes);
         return control.cancelled ? undefined : limiter.take(bytes);
       },
       get cancelled() {
@@ -265,21 +270,21 @@ export class Compactor {
    * Returns the compaction, or a part of it, that fits the free space together with a flush. Otherwise
    * returns a garbage-removing compaction that fits, if there is one.
    */
-  async #fitting(compaction: Compaction): Promise<Compaction | undefined> {
+  async #fitToFreeSpace(compaction: Compaction): Promise<Compaction | undefined> {
     if (compaction.kind === 'move') return compaction;
     const { disk, store, tables, picking, damaged } = this.#options;
-    const leftBytes = await disk.spaceLeftBytes(store.directory);
+    const freeBytes = await disk.spaceLeftBytes(store.directory);
     const { levels, compactRevision } = store;
     // Assume that a small store has small flushes.
     const flushBytes = Math.min(tables.tableSizeBytes, bytesOfTables(levels.all()));
     // Writes continue during the merge, so use up the flush headroom only as a last resort.
-    for (const flushes of [AMPLE_FLUSHES, 1]) {
-      const roomBytes = leftBytes - flushes * flushBytes;
-      const fits = (merge: Merge): boolean => this.#outputBytes(merge) <= roomBytes;
-      const fitting = fitToRoom(levels, compaction, picking, fits);
+    for (const flushes of [HEADROOM_FLUSHES, 1]) {
+      const availableBytes = freeBytes - flushes * flushBytes;
+      const fits = (merge: Merge): boolean => this.#outputBytes(merge) <= availableBytes;
+      const fitting = fitToFreeSpace(levels, compaction, picking, fits);
       if (fitting !== undefined) return fitting;
       const garbage = pickGarbage(levels, compactRevision, picking, damaged);
-      const smaller = garbage === undefined ? undefined : fitToRoom(levels, garbage, picking, fits);
+      const smaller = garbage === undefined ? undefined : fitToFreeSpace(levels, garbage, picking, fits);
       if (smaller !== undefined) return smaller;
     }
     return undefined;
@@ -289,23 +294,23 @@ export class Compactor {
   #outputBytes(merge: Merge): number {
     const { store } = this.#options;
     const inputs = merge.inputs.flat();
-    if (!this.#countsOnGarbage) return bytesOfTables(inputs);
+    if (!this.#subtractsGarbage) return bytesOfTables(inputs);
     const lower = new Set(store.levels.level(merge.level).filter((table) => inputs.includes(table)));
     const records = [...lower].reduce((sum, { info }) => sum + info.recordCount, 0);
     // Average bytes that one upper-level tombstone removes. On a full disk, the merge fits only if these are
     // counted.
-    const hiddenBytes = records === 0 ? 0 : bytesOfTables([...lower]) / records;
+    const shadowedBytes = records === 0 ? 0 : bytesOfTables([...lower]) / records;
     const isBottom = merge.below.length === 0;
     let outputBytes = 0;
     for (const table of inputs) {
-      const hidden = lower.has(table) ? 0 : hiddenBytes;
+      const hidden = lower.has(table) ? 0 : shadowedBytes;
       outputBytes += table.info.fileBytes - garbageBytes(table, store.compactRevision, isBottom, hidden);
     }
     return Math.max(0, outputBytes);
   }
 
-  #later(): boolean {
-    if (this.#holds > 0) return false;
+  #scheduleRetry(): boolean {
+    if (this.#pauseCount > 0) return false;
     this.#retry = this.#options.ports.timers.after(RETRY_MS, () => {
       this.#retry = undefined;
       this.wake();
@@ -314,63 +319,69 @@ export class Compactor {
   }
 
   /** Handles a failed compaction. Returns whether to pick another one immediately. */
-  #survives(error: unknown, compaction: Compaction): boolean {
+  #handleFailure(error: unknown, compaction: Compaction): boolean {
     const { store } = this.#options;
     if (error instanceof KvError) {
       if (error.code === 'CANCELLED') return false;
       // Lack of memory or disk space may be temporary.
-      if (error.code === 'UNAVAILABLE' || error.code === 'NO_SPACE') return this.#later();
+      if (error.code === 'UNAVAILABLE' || error.code === 'NO_SPACE') return this.#scheduleRetry();
     }
-    if (error instanceof DiskError && error.code === 'NO_SPACE') this.#countsOnGarbage = false;
+    if (error instanceof DiskError && error.code === 'NO_SPACE') this.#subtractsGarbage = false;
     const damaged = compaction.kind === 'merge' ? damagedInput(error, compaction) : undefined;
     if (damaged !== undefined) {
       this.#options.onDamage(damaged.fileNumber, damaged.error);
       return true;
     }
-    const judged = store.judge(error);
-    return judged instanceof DiskError ? this.#later() : false;
+    const classified = store.classifyFailure(error);
+    return classified instanceof DiskError ? this.#scheduleRetry() : false;
   }
 
   /** Recomputes the write pressure and the compaction rate from the current levels. */
-  #measure(): void {
+  #updatePressure(): void {
     const { store, picking, idleBytesPerSecond } = this.#options;
     const runs = store.levels.runCount() / picking.l0Trigger;
-    const bases = pendingCompactionBytes(store.levels, picking) / picking.levelBaseBytes;
-    const pressure = Math.max(share(runs, SLOW_AT, STOP_AT), share(bases, SLOW_AT_BASES, STOP_AT_BASES));
+    const backlogRatio = pendingCompactionBytes(store.levels, picking) / picking.levelBaseBytes;
+    const pressure = Math.max(
+      clampedFraction(runs, L0_SLOWDOWN_FACTOR, L0_STALL_FACTOR),
+      clampedFraction(backlogRatio, BACKLOG_SLOWDOWN_FACTOR, BACKLOG_STALL_FACTOR),
+    );
     this.#pressure = this.#blocked ? Math.min(pressure, BLOCKED_PRESSURE) : pressure;
-    if (this.#holds > 0) return;
-    const urgency = Math.max(share(runs, 1, STOP_AT), share(bases, 0, STOP_AT_BASES));
+    if (this.#pauseCount > 0) return;
+    const urgency = Math.max(
+      clampedFraction(runs, 1, L0_STALL_FACTOR),
+      clampedFraction(backlogRatio, 0, BACKLOG_STALL_FACTOR),
+    );
     this.#limiter.setRate(compactionRate(urgency, idleBytesPerSecond));
   }
 }
 
 /** Estimates a running merge's output size from the fraction of its input processed so far. */
-class Borrowed {
+class TemporarySpace {
   readonly #outputShare: number;
-  readonly #change: (bytes: number) => void;
-  readonly #mostBytes: number;
+  readonly #onChange: (bytes: number) => void;
+  readonly #maxBytes: number;
   #bytes = 0;
 
-  constructor(inputBytes: number, outputBytes: number, change: (bytes: number) => void) {
+  constructor(inputBytes: number, outputBytes: number, onChange: (bytes: number) => void) {
     this.#outputShare = outputBytes / Math.max(1, inputBytes);
-    this.#mostBytes = outputBytes;
-    this.#change = change;
+    this.#maxBytes = outputBytes;
+    this.#onChange = onChange;
   }
 
   merged(bytes: number): void {
-    const more = Math.min(bytes * this.#outputShare, this.#mostBytes - this.#bytes);
+    const more = Math.min(bytes * this.#outputShare, this.#maxBytes - this.#bytes);
     this.#bytes += more;
-    this.#change(more);
+    this.#onChange(more);
   }
 
   end(): void {
-    this.#change(-this.#bytes);
+    this.#onChange(-this.#bytes);
     this.#bytes = 0;
   }
 }
 
 /** Returns the position of `value` between `low` and `high`, clamped to [0, 1]. */
-function share(value: number, low: number, high: number): number {
+function clampedFraction(value: number, low: number, high: number): number {
   return Math.min(1, Math.max(0, (value - low) / (high - low)));
 }
 
@@ -378,9 +389,9 @@ function share(value: number, low: number, high: number): number {
 function damagedInput(error: unknown, merge: Merge): { fileNumber: number; error: KvError } | undefined {
   const damage = asDamage(error);
   const path = String(damage?.details['file'] ?? '');
-  const named = parseTableName(path.slice(path.lastIndexOf('/') + 1));
-  const input = merge.inputs.flat().find((table) => table.info.fileNumber === named?.fileNumber);
-  if (damage === undefined || input === undefined || named?.finished !== true) return undefined;
+  const parsed = parseTableName(path.slice(path.lastIndexOf('/') + 1));
+  const input = merge.inputs.flat().find((table) => table.info.fileNumber === parsed?.fileNumber);
+  if (damage === undefined || input === undefined || parsed?.finished !== true) return undefined;
   return { fileNumber: input.info.fileNumber, error: damage };
 }
 
@@ -402,6 +413,6 @@ function checkOutputs(
 ): void {
   const before = inputs.reduce((sum, table) => sum + table.info.recordCount, 0);
   const after = outputs.reduce((sum, info) => sum + info.recordCount, 0);
-  const isRight = compactRevision === 0 ? after === before : after <= before;
-  if (!isRight) throw new KvError('INTERNAL', `a merge of ${before} records gave ${after}`);
+  const isValid = compactRevision === 0 ? after === before : after <= before;
+  if (!isValid) throw new KvError('INTERNAL', `a merge of ${before} records gave ${after}`);
 }

@@ -36,7 +36,7 @@ export class DamageList {
   readonly #fileNumbers = new Set<number>();
 
   /** Records a CORRUPT error. Returns false if it names no table file or the table is already listed. */
-  note(error: KvError): boolean {
+  record(error: KvError): boolean {
     const file = String(error.details['file'] ?? '');
     const table = parseTableName(file.slice(file.lastIndexOf('/') + 1));
     if (table === undefined || this.#tables.has(table.fileNumber)) return false;

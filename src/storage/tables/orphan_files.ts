@@ -19,13 +19,13 @@ export async function removeOrphans(
   for (const name of await disk.list(directory)) {
     const table = parseTableName(name);
     if (table === undefined || !isOrphan(table.fileNumber, table.finished)) continue;
-    await removeIfThere(disk, `${directory}/${name}`);
+    await removeIfExists(disk, `${directory}/${name}`);
     removed++;
   }
   return removed;
 }
 
-export async function removeIfThere(disk: Disk, path: string): Promise<void> {
+export async function removeIfExists(disk: Disk, path: string): Promise<void> {
   try {
     await disk.remove(path);
   } catch (error) {

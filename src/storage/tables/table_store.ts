@@ -30,11 +30,11 @@ import {
 } from './format/manifest.ts';
 import type { FileNumbers } from './jobs/job_runner.ts';
 import { TableSet } from './lookup/table_set.ts';
-import { removeIfThere, removeOrphans } from './orphan_files.ts';
+import { removeIfExists, removeOrphans } from './orphan_files.ts';
 
 export const TABLES_DIRECTORY = 'tables';
 /** Number of tables opened concurrently at startup. */
-const OPEN_AT_ONCE = 8;
+const OPEN_CONCURRENCY = 8;
 
 export interface TableStoreOptions {
   readonly disk: Disk;
@@ -66,16 +66,16 @@ export class TableStore {
   /** May be ahead of the manifest's value until the next commit. */
   #compactRevision: number;
   #failure: KvError | undefined;
-  readonly #changes = new SerialLock();
+  readonly #commitLock = new SerialLock();
   readonly #clock: Clock;
   /** Latency of manifest replacements. */
   readonly commitSeconds = new Histogram(SYNC_BOUNDS);
   /** Tables removed from the manifest whose files are not deleted yet. */
-  readonly #leaving = new Set<number>();
-  #tidyWaiters: (() => void)[] = [];
+  readonly #obsoleteFiles = new Set<number>();
+  #deletionWaiters: (() => void)[] = [];
   /** Called after new levels are published. */
   onPublished: () => void = () => {};
-  #named: Set<number>;
+  #liveFiles: Set<number>;
 
   private constructor(options: TableStoreOptions, manifest: Manifest, set: TableSet) {
     this.#disk = options.disk;
@@ -86,8 +86,8 @@ export class TableStore {
     this.#manifest = manifest;
     this.#nextFileNumber = manifest.nextFileNumber;
     this.#compactRevision = manifest.compactRevision;
-    this.#named = numbersOf(manifest.levels);
-    set.onClosed = (fileNumber) => this.#closed(fileNumber);
+    this.#liveFiles = fileNumbersOf(manifest.levels);
+    set.onClosed = (fileNumber) => this.#onTableClosed(fileNumber);
   }
 
   /**
@@ -101,9 +101,9 @@ export class TableStore {
     const directory = `${path}/${TABLES_DIRECTORY}`;
     await makeDurableDirectory(disk, directory);
     const manifest = (await readManifest(disk, path)) ?? (await createManifest(disk, path));
-    await removeIfThere(disk, `${path}/${MANIFEST_TEMPORARY_NAME}`);
-    const named = numbersOf(manifest.levels);
-    await removeOrphans(disk, directory, (fileNumber, finished) => !finished || !named.has(fileNumber));
+    await removeIfExists(disk, `${path}/${MANIFEST_TEMPORARY_NAME}`);
+    const liveFiles = fileNumbersOf(manifest.levels);
+    await removeOrphans(disk, directory, (fileNumber, finished) => !finished || !liveFiles.has(fileNumber));
     const set = TableSet.create({
       disk,
       directory,
@@ -174,12 +174,12 @@ export class TableStore {
    * @throws DiskError NO_SPACE, in which case the store is unchanged.
    */
   commit(change: StoreChange): Promise<void> {
-    return this.#changes.run(async () => {
+    return this.#commitLock.run(async () => {
       this.assertUsable();
       try {
         await this.#commit(change);
       } catch (error) {
-        throw this.judge(error);
+        throw this.classifyFailure(error);
       }
     });
   }
@@ -188,7 +188,7 @@ export class TableStore {
     const { added } = change;
     if (added.length > 0) {
       await this.#disk.syncDirectory(this.directory).catch((error) => {
-        throw finalError('cannot sync the directory of the tables', error);
+        throw fatalError('cannot sync the directory of the tables', error);
       });
     }
     const levels = change.levels(this.levels);
@@ -212,9 +212,10 @@ export class TableStore {
     this.commitSeconds.observe((this.#clock.monotonicMs() - startedMs) / 1_000);
     this.#manifest = manifest;
     if (change.compactRevision !== undefined) this.#compactRevision = change.compactRevision;
-    const before = this.#named;
-    this.#named = numbersOf(levels);
-    for (const fileNumber of before) if (!this.#named.has(fileNumber)) this.#leaving.add(fileNumber);
+    const before = this.#liveFiles;
+    this.#liveFiles = fileNumbersOf(levels);
+    for (const fileNumber of before)
+      if (!this.#liveFiles.has(fileNumber)) this.#obsoleteFiles.add(fileNumber);
     this.set.publish(levels.fileNumbers());
     this.onPublished();
   }
@@ -233,7 +234,7 @@ export class TableStore {
     } catch (error) {
       for (const fileNumber of opened) this.set.discard(fileNumber);
       if (error instanceof KvError && error.code === 'CORRUPT')
-        throw finalError('a table that was just written does not read back', error);
+        throw fatalError('a table that was just written does not read back', error);
       throw error;
     }
     return opened;
@@ -243,9 +244,9 @@ export class TableStore {
    * Records a fatal failure and returns the error to throw. KvErrors and NO_SPACE pass through. Any other
    * error becomes STORAGE_FAILED.
    */
-  judge(error: unknown): unknown {
+  classifyFailure(error: unknown): unknown {
     if (error instanceof DiskError && error.code === 'NO_SPACE') return error;
-    const failure = error instanceof KvError ? error : finalError('the tables cannot be written', error);
+    const failure = error instanceof KvError ? error : fatalError('the tables cannot be written', error);
     if (failure.code === 'STORAGE_FAILED' || failure.code === 'INTERNAL') this.#failure ??= failure;
     return failure;
   }
@@ -257,7 +258,7 @@ export class TableStore {
       await removeOrphans(
         this.#disk,
         this.directory,
-        (fileNumber) => fileNumber >= first && fileNumber < first + count && !this.#named.has(fileNumber),
+        (fileNumber) => fileNumber >= first && fileNumber < first + count && !this.#liveFiles.has(fileNumber),
       );
     } catch (error) {
       if (!(error instanceof DiskError)) throw error;
@@ -265,26 +266,27 @@ export class TableStore {
   }
 
   /** Waits until all obsolete tables without readers have been deleted. */
-  async tidy(): Promise<void> {
+  async waitForDeletions(): Promise<void> {
     // Do not wait for obsolete tables that are still open: those are pinned.
-    while (this.#leaving.size > Math.max(0, this.set.stats().openTables - this.#named.size))
-      await new Promise<void>((resolve) => this.#tidyWaiters.push(resolve));
+    while (this.#obsoleteFiles.size > Math.max(0, this.set.stats().openTables - this.#liveFiles.size))
+      await new Promise<void>((resolve) => this.#deletionWaiters.push(resolve));
   }
 
   async close(): Promise<void> {
-    await this.#changes.run(async () => undefined);
+    await this.#commitLock.run(async () => undefined);
     await this.set.close();
-    while (this.#leaving.size > 0) await new Promise<void>((resolve) => this.#tidyWaiters.push(resolve));
+    while (this.#obsoleteFiles.size > 0)
+      await new Promise<void>((resolve) => this.#deletionWaiters.push(resolve));
   }
 
   /**
    * Deletes a closed table's file if it is obsolete. Live tables are also closed at shutdown, and must stay.
    */
-  #closed(fileNumber: number): void {
-    if (!this.#leaving.has(fileNumber)) return;
+  #onTableClosed(fileNumber: number): void {
+    if (!this.#obsoleteFiles.has(fileNumber)) return;
     void this.#remove(fileNumber).then(() => {
-      this.#leaving.delete(fileNumber);
-      for (const wake of this.#tidyWaiters.splice(0)) wake();
+      this.#obsoleteFiles.delete(fileNumber);
+      for (const wake of this.#deletionWaiters.splice(0)) wake();
     });
   }
 
@@ -292,7 +294,7 @@ export class TableStore {
     // After a fatal failure, the manifest on disk may still reference this file.
     if (this.#failure !== undefined) return;
     try {
-      await removeIfThere(this.#disk, tablePath(this.directory, fileNumber));
+      await removeIfExists(this.#disk, tablePath(this.directory, fileNumber));
     } catch (error) {
       // Ignore disk errors: the next open deletes the file.
       if (!(error instanceof DiskError)) throw error;
@@ -323,21 +325,21 @@ async function createManifest(disk: Disk, path: string): Promise<Manifest> {
 
 async function openAll(set: TableSet, directory: string, tables: readonly TableInfo[]): Promise<void> {
   const waiting = tables.values();
-  const openOnes = async (): Promise<void> => {
+  const openRemaining = async (): Promise<void> => {
     for (const info of waiting) {
       try {
         await set.openTable(info);
       } catch (error) {
-        throw asMissing(error, tablePath(directory, info.fileNumber));
+        throw missingAsCorrupt(error, tablePath(directory, info.fileNumber));
       }
     }
   };
-  const results = await Promise.allSettled(Array.from({ length: OPEN_AT_ONCE }, openOnes));
+  const results = await Promise.allSettled(Array.from({ length: OPEN_CONCURRENCY }, openRemaining));
   for (const result of results) if (result.status === 'rejected') throw result.reason;
 }
 
 /** Converts NOT_FOUND for a table listed in the manifest to CORRUPT. */
-function asMissing(error: unknown, file: string): unknown {
+function missingAsCorrupt(error: unknown, file: string): unknown {
   if (!(error instanceof DiskError && error.code === 'NOT_FOUND')) return error;
   const problem = 'the manifest names this table, and the file is missing';
   return new KvError('CORRUPT', `${file}: ${problem}`, {
@@ -346,13 +348,13 @@ function asMissing(error: unknown, file: string): unknown {
   });
 }
 
-function finalError(what: string, cause: unknown): KvError {
+function fatalError(what: string, cause: unknown): KvError {
   const message = messageOf(cause);
   const details = cause instanceof DiskError ? { file: cause.path, diskError: cause.code } : {};
   return new KvError('STORAGE_FAILED', `${what}: ${message}`, { cause, details });
 }
 
-function numbersOf(levels: Levels): Set<number> {
+function fileNumbersOf(levels: Levels): Set<number> {
   return new Set(levels.fileNumbers().flat());
 }
 

@@ -14,7 +14,7 @@
  *   never gets a valid checksum.
  */
 
-import { isDamage, KvError } from '../../errors.ts';
+import { isCorruptionError, KvError } from '../../errors.ts';
 import type { Ports } from '../../ports.ts';
 import {
   type AppliedState,
@@ -34,7 +34,7 @@ import { Compactor } from './compactor.ts';
 import { type DamagedTable, DamageList } from './damage_list.ts';
 import type { TableInfo, TableOptions } from './format/format.ts';
 import { LEVEL_COUNT, Levels, type PlacedTable, totalFileBytes } from './format/levels.ts';
-import { type FileNumbers, InlineRunner, type JobRunner, numberSource } from './jobs/job_runner.ts';
+import { type FileNumbers, fileNumberAllocator, InlineRunner, type JobRunner } from './jobs/job_runner.ts';
 import { SharedTables } from './lookup/shared_tables.ts';
 import { RunPins } from './merge/pinned_runs.ts';
 import { TableScanner } from './merge/scan.ts';
@@ -46,7 +46,7 @@ import { buildTables } from './writer/record_table_builder.ts';
 const MIB = 1024 * 1024;
 const BITS_PER_KEY = 10;
 /** File numbers reserved for a snapshot install, whose table count is not known in advance. */
-const INSTALL_NUMBERS = 1_000_000;
+const INSTALL_FILE_NUMBERS = 1_000_000;
 
 export interface TablesTreeSettings {
   readonly blockSizeBytes: number;
@@ -95,10 +95,10 @@ export class TablesTree implements Tree {
   readonly #scanner: TableScanner;
   readonly #runs: RunPins;
   readonly #damages = new DamageList();
-  readonly #tables: TableOptions;
-  readonly #picking: CompactionOptions;
+  readonly #tableOptions: TableOptions;
+  readonly #pickerOptions: CompactionOptions;
   /** Serializes flushes and installs. */
-  readonly #writes = new SerialLock();
+  readonly #writeLock = new SerialLock();
   readonly #snapshots = new Set<TablesSnapshot>();
   #bytesFlushed = 0;
   #closed = false;
@@ -110,9 +110,9 @@ export class TablesTree implements Tree {
     this.#disk = disk;
     this.#store = store;
     this.shared = new SharedTables(store.set, store.directory, ports.timers);
-    this.#runner = options.runner ?? InlineRunner.inSlices(disk, ports);
-    this.#tables = { blockSizeBytes, bitsPerKey: BITS_PER_KEY, compression, tableSizeBytes };
-    this.#picking = { levelBaseBytes, growth, l0Trigger, tableSizeBytes };
+    this.#runner = options.runner ?? InlineRunner.timeSliced(disk, ports);
+    this.#tableOptions = { blockSizeBytes, bitsPerKey: BITS_PER_KEY, compression, tableSizeBytes };
+    this.#pickerOptions = { levelBaseBytes, growth, l0Trigger, tableSizeBytes };
     this.#runs = new RunPins(store.set);
     this.#scanner = new TableScanner({ tables: this.#runs, ports });
     this.#compactor = new Compactor({
@@ -120,11 +120,11 @@ export class TablesTree implements Tree {
       store,
       runner: this.#runner,
       ports,
-      picking: this.#picking,
-      tables: this.#tables,
+      picking: this.#pickerOptions,
+      tables: this.#tableOptions,
       idleBytesPerSecond: settings.compactionRateBytes,
       damaged: this.#damages.fileNumbers,
-      onDamage: (_, error) => this.#damaged(error),
+      onDamage: (_, error) => this.#reportDamage(error),
     });
     store.onPublished = () => {
       this.#scanner.tablesChanged();
@@ -167,9 +167,9 @@ export class TablesTree implements Tree {
   get(key: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined> {
     try {
       const record = this.#store.set.get(key, revision);
-      return record instanceof Promise ? record.catch((error) => this.#notice(error)) : record;
+      return record instanceof Promise ? record.catch((error) => this.#reportAndThrow(error)) : record;
     } catch (error) {
-      return this.#notice(error);
+      return this.#reportAndThrow(error);
     }
   }
 
@@ -177,7 +177,7 @@ export class TablesTree implements Tree {
     try {
       return this.#store.set.getNow(key, revision);
     } catch (error) {
-      return this.#notice(error);
+      return this.#reportAndThrow(error);
     }
   }
 
@@ -186,31 +186,31 @@ export class TablesTree implements Tree {
   }
 
   scan(request: ScanRequest): MaybePromise<ScanPage> {
-    return this.#noticing(() => this.#scanner.scan(request));
+    return this.#readReportingDamage(() => this.#scanner.scan(request));
   }
 
   scanNow(request: ScanRequest): ScanPage {
     try {
       return this.#scanner.scanNow(request);
     } catch (error) {
-      return this.#notice(error);
+      return this.#reportAndThrow(error);
     }
   }
 
   versions(request: VersionsRequest): MaybePromise<ScanPage> {
-    return this.#noticing(() => this.#scanner.versions(request));
+    return this.#readReportingDamage(() => this.#scanner.versions(request));
   }
 
   /** @throws KvError STORAGE_FAILED (fatal), CLOSED; DiskError NO_SPACE (retryable) */
   flush(run: Run, applied: AppliedState): Promise<void> {
-    return this.#writes.run(async () => {
+    return this.#writeLock.run(async () => {
       this.#assertUsable();
-      const { tableSizeBytes } = this.#tables;
+      const { tableSizeBytes } = this.#tableOptions;
       const numbers = this.#store.reserve(
         16 + 4 * Math.ceil((run.dataBytes + 64 * run.recordCount) / tableSizeBytes),
       );
       const compactRevision = run.source?.compactRevision ?? 0;
-      await this.#writing(numbers, async () => {
+      await this.#writeOrDiscard(numbers, async () => {
         const added = run.recordCount === 0 ? [] : await this.#writeRun(run, numbers);
         await this.#store.commit({
           levels: (levels) => levels.withFlush(added, compactRevision),
@@ -245,12 +245,12 @@ export class TablesTree implements Tree {
       throw new KvError('NOT_FOUND', 'there is no snapshot of a tree into which nothing was flushed');
     const { runs, release } = this.#runs.pinRuns();
     let snapshot: TablesSnapshot | undefined;
-    const letGo = (): void => {
+    const unpin = (): void => {
       if (snapshot !== undefined) this.#snapshots.delete(snapshot);
       release();
     };
     try {
-      snapshot = new TablesSnapshot({ pinned: { runs, release: letGo }, applied, compactRevision });
+      snapshot = new TablesSnapshot({ pinned: { runs, release: unpin }, applied, compactRevision });
     } catch (error) {
       release();
       throw error;
@@ -264,9 +264,9 @@ export class TablesTree implements Tree {
    * @throws Errors from `records`; KvError STORAGE_FAILED (fatal), CLOSED; DiskError NO_SPACE
    */
   install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void> {
-    return this.#writes.run(async () => {
+    return this.#writeLock.run(async () => {
       this.#assertUsable();
-      await this.#compactor.hold();
+      await this.#compactor.pause();
       try {
         await this.#install(applied, records);
       } finally {
@@ -286,10 +286,18 @@ export class TablesTree implements Tree {
       if (info.fileBytes > largestFileBytes) largestFileBytes = info.fileBytes;
     }
     const liveBytes = liveBytesOf(levels);
-    const { borrowedBytes } = this.#compactor;
+    const { compactionTempBytes } = this.#compactor;
     const metrics = treeMetrics(this.tableStats());
     const { commitSeconds } = this.#store;
-    return { recordCount, sizeBytes, liveBytes, largestFileBytes, borrowedBytes, commitSeconds, metrics };
+    return {
+      recordCount,
+      sizeBytes,
+      liveBytes,
+      largestFileBytes,
+      compactionTempBytes,
+      commitSeconds,
+      metrics,
+    };
   }
 
   tableStats(): TablesTreeStats {
@@ -304,7 +312,7 @@ export class TablesTree implements Tree {
   /** Waits until compaction is idle and its inputs are deleted, except pinned ones. */
   async settled(): Promise<void> {
     await this.#compactor.settled();
-    await this.#store.tidy();
+    await this.#store.waitForDeletions();
   }
 
   /** Aborts compaction and any install, waits for a running flush and releases snapshots. */
@@ -312,7 +320,7 @@ export class TablesTree implements Tree {
     if (this.#closed) return;
     this.#closed = true;
     await this.#compactor.close();
-    await this.#writes.run(async () => undefined);
+    await this.#writeLock.run(async () => undefined);
     await this.#runner.close();
     this.shared.close();
     this.#scanner.close();
@@ -331,48 +339,48 @@ export class TablesTree implements Tree {
 
   #writeRun(run: Run, numbers: FileNumbers): Promise<TableInfo[]> {
     const { directory } = this.#store;
-    const options = this.#tables;
+    const options = this.#tableOptions;
     if (run.source !== undefined) {
       const { memory, compactRevision } = run.source;
       return this.#runner.flush({ directory, memory, compactRevision, options, numbers });
     }
     const records = pagesOf(run);
-    const nextFileNumber = numberSource(numbers);
+    const nextFileNumber = fileNumberAllocator(numbers);
     return buildTables({ disk: this.#disk, directory, records, options, nextFileNumber });
   }
 
   /** Runs `work`. On failure, deletes its tables unless the manifest might reference them. */
-  async #writing(numbers: FileNumbers, work: () => Promise<void>): Promise<void> {
+  async #writeOrDiscard(numbers: FileNumbers, work: () => Promise<void>): Promise<void> {
     try {
       await work();
     } catch (error) {
-      const judged = error instanceof StreamFailure ? error.cause : this.#store.judge(error);
+      const classified = error instanceof StreamFailure ? error.cause : this.#store.classifyFailure(error);
       if (this.#store.failure === undefined) await this.#store.discard(numbers);
-      throw judged;
+      throw classified;
     }
   }
 
   async #install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void> {
     const { directory } = this.#store;
-    const numbers = this.#store.reserve(INSTALL_NUMBERS);
-    await this.#writing(numbers, async () => {
+    const numbers = this.#store.reserve(INSTALL_FILE_NUMBERS);
+    await this.#writeOrDiscard(numbers, async () => {
       const added = await buildTables({
         disk: this.#disk,
         directory,
         records: this.#whileOpen(records),
-        options: this.#tables,
-        nextFileNumber: numberSource(numbers),
+        options: this.#tableOptions,
+        nextFileNumber: fileNumberAllocator(numbers),
       });
       this.#assertOpen();
-      const levels = this.#contentOf(added);
+      const levels = this.#levelsForInstall(added);
       await this.#store.commit({ levels: () => levels, added, applied, compactRevision: 0 });
     });
   }
 
   /** Builds levels that contain only `tables`, all in the bottom level for their size. */
-  #contentOf(tables: readonly TableInfo[]): Levels {
+  #levelsForInstall(tables: readonly TableInfo[]): Levels {
     const flushSequence = this.#store.levels.flushSequence + 1;
-    const level = lastLevelFor(totalFileBytes(tables), this.#picking);
+    const level = lastLevelFor(totalFileBytes(tables), this.#pickerOptions);
     const placed: PlacedTable[] = tables.map((info) => ({ info, flushSequence, cleanedRevision: 0 }));
     return Levels.of(
       Array.from({ length: LEVEL_COUNT }, (_, at) => (at === level ? placed : [])),
@@ -391,22 +399,22 @@ export class TablesTree implements Tree {
     }
   }
 
-  #noticing(read: () => MaybePromise<ScanPage>): MaybePromise<ScanPage> {
+  #readReportingDamage(read: () => MaybePromise<ScanPage>): MaybePromise<ScanPage> {
     try {
       const page = read();
-      return page instanceof Promise ? page.catch((error) => this.#notice(error)) : page;
+      return page instanceof Promise ? page.catch((error) => this.#reportAndThrow(error)) : page;
     } catch (error) {
-      return this.#notice(error);
+      return this.#reportAndThrow(error);
     }
   }
 
-  #notice(error: unknown): never {
-    if (error instanceof KvError && isDamage(error)) this.#damaged(error);
+  #reportAndThrow(error: unknown): never {
+    if (error instanceof KvError && isCorruptionError(error)) this.#reportDamage(error);
     throw error;
   }
 
-  #damaged(error: KvError): void {
-    this.#damages.note(error);
+  #reportDamage(error: KvError): void {
+    this.#damages.record(error);
     this.onDamage(error);
   }
 }

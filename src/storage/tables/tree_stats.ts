@@ -43,7 +43,7 @@ export function liveBytesOf(levels: Levels): number {
   let bytes = 0;
   levels.levels.forEach((tables, level) => {
     for (const [at, { info }] of tables.entries()) {
-      if (levels.liesAbove(level, info)) continue;
+      if (levels.overlapsDeeperLevel(level, info)) continue;
       if (level === 0 && tables.slice(at + 1).some((older) => overlaps(older.info, info))) continue;
       const live = Math.max(0, info.keyCount - info.tombstoneCount);
       bytes += (info.fileBytes * live) / info.recordCount;

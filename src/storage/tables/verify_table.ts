@@ -43,7 +43,7 @@ export interface VerifyOptions {
 }
 
 /** Limit on findings per table. More would add no information. */
-const MAX_DAMAGES = 1000;
+const MAX_FINDINGS = 1000;
 
 /**
  * Returns up to 1000 findings for a table file, or an empty list if it is intact. `info` is its manifest
@@ -61,7 +61,7 @@ export async function verifyTable(
   try {
     file = await disk.open(path, 'read');
   } catch (error) {
-    verifier.report(0, `cannot be opened: ${textOf(error)}`);
+    verifier.report(0, `cannot be opened: ${diskErrorMessage(error)}`);
     return verifier.damages;
   }
   try {
@@ -73,7 +73,7 @@ export async function verifyTable(
 }
 
 /** Returns the message of a DiskError. Rethrows any other error. */
-function textOf(error: unknown): string {
+function diskErrorMessage(error: unknown): string {
   if (!(error instanceof DiskError)) throw error;
   return error.message;
 }
@@ -92,7 +92,7 @@ class TableVerifier {
 
   /** Records a finding. `keyRange` defaults to the whole table. */
   report(offset: number, problem: string, keyRange = this.#wholeRange()): void {
-    if (this.damages.length === MAX_DAMAGES) return;
+    if (this.damages.length === MAX_FINDINGS) return;
     this.damages.push({ file: this.#path, offset, problem, ...(keyRange === undefined ? {} : { keyRange }) });
   }
 
@@ -106,16 +106,17 @@ class TableVerifier {
     const footerAt = Math.max(0, fileBytes - FOOTER_BYTES);
     const footerBytes = await this.#read(file, footerAt, Math.min(fileBytes, FOOTER_BYTES));
     if (footerBytes === undefined) return;
-    const footer = this.#take(footerAt, decodeFooter(footerBytes, fileBytes));
+    const footer = this.#unwrapOrReport(footerAt, decodeFooter(footerBytes, fileBytes));
     if (footer === undefined) return;
-    this.#checkNumber(footer, footerAt);
+    this.#checkFileNumber(footer, footerAt);
     const { filterOffset, indexOffset, propertiesOffset } = footer;
     const filterSection = await this.#read(file, filterOffset, footer.filterLength);
     const indexSection = await this.#read(file, indexOffset, footer.indexLength);
     const propertiesSection = await this.#read(file, propertiesOffset, footer.propertiesLength);
-    const filter = filterSection && this.#take(filterOffset, decodeFilter(filterSection));
-    const index = indexSection && this.#take(indexOffset, decodeIndex(indexSection, filterOffset));
-    const properties = propertiesSection && this.#take(propertiesOffset, decodeProperties(propertiesSection));
+    const filter = filterSection && this.#unwrapOrReport(filterOffset, decodeFilter(filterSection));
+    const index = indexSection && this.#unwrapOrReport(indexOffset, decodeIndex(indexSection, filterOffset));
+    const properties =
+      propertiesSection && this.#unwrapOrReport(propertiesOffset, decodeProperties(propertiesSection));
     if (filter && index && properties) {
       const crc = sectionsCrc(
         sectionCrc(filterSection),
@@ -126,7 +127,7 @@ class TableVerifier {
     }
     if (properties) this.#compareInfo(properties, footer, propertiesOffset);
     if (!index) return;
-    const totals = new Totals();
+    const totals = new BlockTotals();
     const checker = new BlockChecker(index, filter, this.#options.build ?? 'release');
     const complete = await this.#verifyBlocks(file, index, checker, totals);
     if (complete && properties) this.#compareTotals(totals, properties, propertiesOffset);
@@ -143,21 +144,21 @@ class TableVerifier {
       if ((await file.read(target, offset)) === target.length) return true;
       this.report(offset, 'the file ends too early', keyRange);
     } catch (error) {
-      this.report(offset, `cannot be read: ${textOf(error)}`, keyRange);
+      this.report(offset, `cannot be read: ${diskErrorMessage(error)}`, keyRange);
     }
     return false;
   }
 
-  #take<T>(offset: number, decoded: Decoded<T>): T | undefined {
+  #unwrapOrReport<T>(offset: number, decoded: Decoded<T>): T | undefined {
     if (decoded.ok) return decoded.value;
     if (decoded.newerVersion !== undefined) return decodedOrThrow(this.#path, offset, decoded);
     this.report(offset, decoded.problem);
     return undefined;
   }
 
-  #checkNumber({ fileNumber }: TableFooter, footerAt: number): void {
-    const named = parseTableName(this.#path.slice(this.#path.lastIndexOf('/') + 1));
-    const expected = this.#info?.fileNumber ?? named?.fileNumber ?? fileNumber;
+  #checkFileNumber({ fileNumber }: TableFooter, footerAt: number): void {
+    const parsed = parseTableName(this.#path.slice(this.#path.lastIndexOf('/') + 1));
+    const expected = this.#info?.fileNumber ?? parsed?.fileNumber ?? fileNumber;
     if (fileNumber !== expected)
       this.report(footerAt, `the file is table ${fileNumber}, expected: ${expected}`);
   }
@@ -189,13 +190,13 @@ class TableVerifier {
     file: DiskFile,
     index: IndexView,
     checker: BlockChecker,
-    totals: Totals,
+    totals: BlockTotals,
   ): Promise<boolean> {
     const { window } = checker;
     let complete = true;
     let windowAt = 0;
     let windowEnd = 0;
-    for (let block = 0; block < index.count && this.damages.length < MAX_DAMAGES; block++) {
+    for (let block = 0; block < index.count && this.damages.length < MAX_FINDINGS; block++) {
       const offset = index.offset(block);
       const length = index.length(block);
       const range = this.#rangeOf(index, block);
@@ -216,7 +217,7 @@ class TableVerifier {
           if (!(await this.#fill(file, window.subarray(0, length), offset, range))) {
             complete = false;
             windowEnd = 0;
-            totals.gap();
+            totals.skipBlock();
             continue;
           }
         }
@@ -225,13 +226,13 @@ class TableVerifier {
       if ('problem' in checked) {
         this.report(offset, `block ${block}: ${checked.problem}`, range);
         complete = false;
-        totals.gap();
+        totals.skipBlock();
       } else {
         const problem = totals.add(checked.summary, index, block);
         if (problem !== undefined) this.report(offset, `block ${block}: ${problem}`, range);
       }
     }
-    return complete && this.damages.length < MAX_DAMAGES;
+    return complete && this.damages.length < MAX_FINDINGS;
   }
 
   /** Returns false on failure without recording a finding. The caller then retries block by block. */
@@ -239,7 +240,7 @@ class TableVerifier {
     try {
       return (await file.read(checker.window.subarray(0, end - start), start)) === end - start;
     } catch (error) {
-      textOf(error);
+      diskErrorMessage(error);
       return false;
     }
   }
@@ -253,14 +254,14 @@ class TableVerifier {
     return { start: new Uint8Array(start), end: keyAfter(index.separator(block)) };
   }
 
-  #compareTotals(totals: Totals, properties: TableProperties, offset: number): void {
+  #compareTotals(totals: BlockTotals, properties: TableProperties, offset: number): void {
     const problem = totals.compare(properties);
     if (problem !== undefined) this.report(offset, problem);
   }
 }
 
 /** Accumulates block statistics and checks the order of consecutive blocks. */
-class Totals {
+class BlockTotals {
   #recordCount = 0;
   #keyCount = 0;
   #tombstoneCount = 0;
@@ -273,7 +274,7 @@ class Totals {
   #lastRevision = 0;
 
   /** Marks a damaged block, so that the next block is not compared with its predecessor. */
-  gap(): void {
+  skipBlock(): void {
     this.#lastKey = undefined;
   }
 

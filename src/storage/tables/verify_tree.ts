@@ -45,40 +45,40 @@ export async function verifyTree(
   options: VerifyOptions = {},
 ): Promise<TreeReport> {
   const directory = `${path}/${TABLES_DIRECTORY}`;
-  const names = await namesIn(disk, path);
-  const tableNames = await namesIn(disk, directory);
+  const names = await listIfExists(disk, path);
+  const tableNames = await listIfExists(disk, directory);
   const damages: TreeFinding[] = [];
   const notes: TreeFinding[] = [];
-  const manifest = await takeManifest(disk, path, tableNames, damages);
+  const manifest = await readManifestOrReport(disk, path, tableNames, damages);
   const tables = manifest?.levels.all() ?? [];
-  const named = new Set<number>();
+  const referenced = new Set<number>();
   for (const [done, { info }] of tables.entries()) {
     progress(done, tables.length);
-    named.add(info.fileNumber);
+    referenced.add(info.fileNumber);
     damages.push(...(await verifyTable(disk, tablePath(directory, info.fileNumber), info, options)));
   }
   progress(tables.length, tables.length);
   if (manifest !== undefined) {
     for (const name of tableNames) {
       const table = parseTableName(name);
-      if (table?.finished === true && named.has(table.fileNumber)) continue;
-      notes.push(note(`${directory}/${name}`, table !== undefined));
+      if (table?.finished === true && referenced.has(table.fileNumber)) continue;
+      notes.push(strayFileNote(`${directory}/${name}`, table !== undefined));
     }
   }
   for (const name of names)
     if (name !== MANIFEST_NAME && name !== TABLES_DIRECTORY)
-      notes.push(note(`${path}/${name}`, name === MANIFEST_TEMPORARY_NAME));
+      notes.push(strayFileNote(`${path}/${name}`, name === MANIFEST_TEMPORARY_NAME));
   return { files: names.length + tableNames.length, damages, notes, applied: manifest?.applied };
 }
 
-function note(file: string, isOurs: boolean): TreeFinding {
-  const problem = isOurs
+function strayFileNote(file: string, isTreeFile: boolean): TreeFinding {
+  const problem = isTreeFile
     ? 'no manifest names this file: the next start removes it'
     : 'this is no file of the tree';
   return { file, offset: undefined, problem };
 }
 
-async function takeManifest(
+async function readManifestOrReport(
   disk: Disk,
   path: string,
   tableNames: readonly string[],
@@ -105,7 +105,7 @@ function problemOf(error: unknown): { offset: number; problem: string } {
   return { offset: Number(offset), problem: String(problem) };
 }
 
-async function namesIn(disk: Disk, path: string): Promise<string[]> {
+async function listIfExists(disk: Disk, path: string): Promise<string[]> {
   try {
     return await disk.list(path);
   } catch (error) {

@@ -20,7 +20,7 @@ export const FRAME_HEADER_BYTES = 4;
  * Parts up to this size are copied into one buffer. In benchmarks, such a copy costs no more than an extra
  * buffer in a vectored write.
  */
-export const GATHER_COPY_BYTES = 4 * 1024;
+export const MAX_COALESCED_PART_BYTES = 4 * 1024;
 
 /** At this many queued bytes, the writer flushes before the end of the turn to keep the network busy. */
 export const EAGER_WRITE_BYTES = 256 * 1024;
@@ -82,9 +82,9 @@ export class FrameDecoder {
    */
   end(): void {
     if (this.#stopped || this.atBoundary) return;
-    const have = this.#splitter.unreadBytes;
+    const receivedBytes = this.#splitter.unreadBytes;
     this.stop();
-    throw new KvError('PROTOCOL', `the stream ended inside a frame, after ${have} bytes of it`);
+    throw new KvError('PROTOCOL', `the stream ended inside a frame, after ${receivedBytes} bytes of it`);
   }
 }
 
@@ -166,7 +166,7 @@ export class FrameWriter {
       start = -1;
     }
     if (start >= 0) this.#queue(EMPTY, start);
-    this.#queued();
+    this.#flushOrSchedule();
     return true;
   }
 
@@ -176,7 +176,7 @@ export class FrameWriter {
       throw frameTooLarge(payload.length, this.#options.maxFrameBytes);
     if (!this.#admit(payload.length)) return false;
     this.#queue(payload, payload.length);
-    this.#queued();
+    this.#flushOrSchedule();
     return true;
   }
 
@@ -199,7 +199,7 @@ export class FrameWriter {
       const part = parts[i]!;
       const start = starts[i]!;
       if (start >= 0) at = block.writeUInt32LE(start, at);
-      if (part.length <= GATHER_COPY_BYTES) {
+      if (part.length <= MAX_COALESCED_PART_BYTES) {
         block.set(part, at);
         at += part.length;
         continue;
@@ -226,10 +226,10 @@ export class FrameWriter {
     this.#parts.push(part);
     this.#starts.push(start);
     this.#pendingBytes += headerBytes + part.length;
-    this.#copyBytes += part.length <= GATHER_COPY_BYTES ? headerBytes + part.length : headerBytes;
+    this.#copyBytes += part.length <= MAX_COALESCED_PART_BYTES ? headerBytes + part.length : headerBytes;
   }
 
-  #queued(): void {
+  #flushOrSchedule(): void {
     if (this.#pendingBytes >= EAGER_WRITE_BYTES) {
       this.flush();
     } else if (!this.#scheduled) {

@@ -9,28 +9,28 @@
 import type { ByteStream } from '../../streams/byte_stream.ts';
 import { ByteWriter } from './varint.ts';
 
-const FIRST_BUFFER_BYTES = 16 * 1024;
+const INITIAL_BUFFER_BYTES = 16 * 1024;
 /** Maximum buffer memory that an idle connection retains after a burst. */
 const MAX_REUSED_BUFFER_BYTES = 1024 * 1024;
 
 export class SocketWriter extends ByteWriter {
   /** The buffer of the previous write, which the socket may still hold. */
-  #lent: Buffer | undefined;
+  #inFlightBuffer: Buffer | undefined;
 
   constructor() {
-    super(FIRST_BUFFER_BYTES);
+    super(INITIAL_BUFFER_BYTES);
   }
 
   /** Writes all buffered bytes to the socket and resets the writer. Always pass the same socket. */
   sendTo(socket: Pick<ByteStream, 'write' | 'writableLength'>): void {
-    const released = socket.writableLength === 0 ? this.#lent : undefined;
+    const released = socket.writableLength === 0 ? this.#inFlightBuffer : undefined;
     socket.write(this.view());
     if (socket.writableLength === 0 && this.capacityBytes <= MAX_REUSED_BUFFER_BYTES) {
-      this.#lent = undefined;
+      this.#inFlightBuffer = undefined;
       this.reset();
       return;
     }
-    const lent = this.replaceBuffer(released);
-    this.#lent = lent.length <= MAX_REUSED_BUFFER_BYTES / 2 ? lent : undefined;
+    const inFlight = this.replaceBuffer(released);
+    this.#inFlightBuffer = inFlight.length <= MAX_REUSED_BUFFER_BYTES / 2 ? inFlight : undefined;
   }
 }

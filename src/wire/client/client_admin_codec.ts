@@ -96,11 +96,11 @@ export function readStatus(reader: ByteReader): NodeStatus {
 }
 
 export function writeStatuses(writer: ByteWriter, statuses: readonly NodeStatus[]): void {
-  const one = new ByteWriter();
+  const statusWriter = new ByteWriter();
   writer.varint(statuses.length);
   for (const status of statuses) {
-    writeStatus(one.reset(), status);
-    writer.byteString(one.view());
+    writeStatus(statusWriter.reset(), status);
+    writer.byteString(statusWriter.view());
   }
 }
 

@@ -201,12 +201,12 @@ export function readGet(reader: ByteReader): GetRequest {
   return { level, minRevision, revision, atTimeMs, key };
 }
 
-export function writeGot(writer: ByteWriter, response: GetResponse): void {
+export function writeGetResponse(writer: ByteWriter, response: GetResponse): void {
   writer.varint(response.revision).bool(response.record !== undefined);
   if (response.record !== undefined) encodeRecord(response.record, writer);
 }
 
-export function readGot(reader: ByteReader): GetResponse {
+export function readGetResponse(reader: ByteReader): GetResponse {
   const revision = reader.varint();
   const record = reader.bool() ? decodeRecord(reader) : undefined;
   reader.expectEnd();
@@ -280,15 +280,15 @@ export function readRange(reader: ByteReader): RangeRequest {
 /** Typical encoded size of a record, excluding its key and value. */
 const RECORD_FIELDS_BYTES = 40;
 
-export function writeRanged(writer: ByteWriter, answer: RangeResponse): void {
+export function writeRangeResponse(writer: ByteWriter, response: RangeResponse): void {
   let sizeBytes = 0;
-  for (const { key, value } of answer.records) sizeBytes += key.length + value.length + RECORD_FIELDS_BYTES;
+  for (const { key, value } of response.records) sizeBytes += key.length + value.length + RECORD_FIELDS_BYTES;
   writer.reserve(sizeBytes);
-  writer.varint(answer.revision).bool(answer.more).varint(answer.count).varint(answer.records.length);
-  for (const record of answer.records) encodeRecord(record, writer);
+  writer.varint(response.revision).bool(response.more).varint(response.count).varint(response.records.length);
+  for (const record of response.records) encodeRecord(record, writer);
 }
 
-export function readRanged(reader: ByteReader): RangeResponse {
+export function readRangeResponse(reader: ByteReader): RangeResponse {
   const revision = reader.varint();
   const more = reader.bool();
   const count = reader.varint();

@@ -13,7 +13,7 @@
  */
 
 import type { ByteReader, ByteWriter } from '../bytes/varint.ts';
-import { readIds, readLease, writeIds } from '../commands/lease_codec.ts';
+import { readLease, readLeaseIds, writeLeaseIds } from '../commands/lease_codec.ts';
 import type {
   LeaseKeepAliveResponse,
   LeasesResponse,
@@ -24,16 +24,19 @@ export function writeLease(writer: ByteWriter, lease: bigint): ByteWriter {
   return writer.bigU64(BigInt.asUintN(64, lease));
 }
 
-export function writeKeptAlive(writer: ByteWriter, { revision, ttlMs }: LeaseKeepAliveResponse): void {
+export function writeKeepAliveResponse(
+  writer: ByteWriter,
+  { revision, ttlMs }: LeaseKeepAliveResponse,
+): void {
   writer.varint(revision).varint(ttlMs);
 }
 
-export function readKeptAlive(reader: ByteReader): LeaseKeepAliveResponse {
+export function readKeepAliveResponse(reader: ByteReader): LeaseKeepAliveResponse {
   return { revision: reader.varint(), ttlMs: reader.varint() };
 }
 
-export function writeTimeToLive(writer: ByteWriter, answer: LeaseTimeToLiveResponse): void {
-  const { revision, lease, ttlMs, remainingMs, keys } = answer;
+export function writeTimeToLive(writer: ByteWriter, response: LeaseTimeToLiveResponse): void {
+  const { revision, lease, ttlMs, remainingMs, keys } = response;
   writeLease(writer.varint(revision), lease).varint(ttlMs);
   writer.varint(Math.floor(remainingMs) + 1).varint(keys.length);
   for (const key of keys) writer.byteString(key);
@@ -51,9 +54,9 @@ export function readTimeToLive(reader: ByteReader): LeaseTimeToLiveResponse {
 }
 
 export function writeLeases(writer: ByteWriter, { revision, leases }: LeasesResponse): void {
-  writeIds(writer.varint(revision), leases);
+  writeLeaseIds(writer.varint(revision), leases);
 }
 
 export function readLeases(reader: ByteReader): LeasesResponse {
-  return { revision: reader.varint(), leases: readIds(reader) };
+  return { revision: reader.varint(), leases: readLeaseIds(reader) };
 }

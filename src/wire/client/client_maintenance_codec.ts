@@ -70,15 +70,15 @@ export function readKeyHash(reader: ByteReader): KeyHash {
   return { revision, compactRevision, versions, hash: Buffer.from(hash).toString('hex') };
 }
 
-export function writeClusterHash(writer: ByteWriter, answer: ClusterHash): void {
-  writer.varint(answer.revision).varint(answer.compactRevision).varint(answer.members.length);
-  for (const { id, hash, problem } of answer.members) {
+export function writeClusterHash(writer: ByteWriter, response: ClusterHash): void {
+  writer.varint(response.revision).varint(response.compactRevision).varint(response.members.length);
+  for (const { id, hash, problem } of response.members) {
     writer.varint(id).bool(hash !== undefined);
     if (hash === undefined) writer.string(problem);
     else writeKeyHash(writer, hash);
   }
-  writer.varint(answer.differing.length);
-  for (const id of answer.differing) writer.varint(id);
+  writer.varint(response.differing.length);
+  for (const id of response.differing) writer.varint(id);
 }
 
 export function readClusterHash(reader: ByteReader): ClusterHash {
@@ -95,12 +95,12 @@ export function readClusterHash(reader: ByteReader): ClusterHash {
   return { revision, compactRevision, members, differing };
 }
 
-export function writeAlarmsAnswer(writer: ByteWriter, { revision, alarms }: AlarmsResponse): void {
+export function writeAlarmsResponse(writer: ByteWriter, { revision, alarms }: AlarmsResponse): void {
   writer.varint(revision);
   writeAlarms(writer, alarms);
 }
 
-export function readAlarmsAnswer(reader: ByteReader): AlarmsResponse {
+export function readAlarmsResponse(reader: ByteReader): AlarmsResponse {
   return { revision: reader.varint(), alarms: readAlarms(reader) };
 }
 
@@ -115,7 +115,7 @@ export function readQuotaRequest(reader: ByteReader): QuotaRequest {
   return { prefix, limits: reader.bool() ? readQuotaLimits(reader) : undefined };
 }
 
-export function writeQuotasAnswer(writer: ByteWriter, { revision, quotas }: QuotasResponse): void {
+export function writeQuotasResponse(writer: ByteWriter, { revision, quotas }: QuotasResponse): void {
   writer.varint(revision).varint(quotas.length);
   for (const quota of quotas) {
     writer.byteString(quota.prefix);
@@ -126,7 +126,7 @@ export function writeQuotasAnswer(writer: ByteWriter, { revision, quotas }: Quot
 }
 
 /** The returned prefixes are copied from the input. */
-export function readQuotasAnswer(reader: ByteReader): QuotasResponse {
+export function readQuotasResponse(reader: ByteReader): QuotasResponse {
   const revision = reader.varint();
   const quotas: QuotaUsage[] = [];
   for (let left = reader.count(MIN_QUOTA_BYTES); left > 0; left--) {

@@ -10,7 +10,7 @@
  * - Every release that supports roles stores, replicates and restores these grants like any other.
  */
 import { KvError } from '../../errors.ts';
-import { nearestOf } from '../../foundation/did_you_mean.ts';
+import { findSimilarWord } from '../../foundation/did_you_mean.ts';
 import type { Grant } from '../../kv/model/auth_types.ts';
 import { SPACE_SYSTEM } from '../../kv/model/keyspace.ts';
 import { compareKeys } from '../../record.ts';
@@ -64,8 +64,8 @@ export function actionOf({ key, end }: Pick<Grant, 'key' | 'end'>): AdminAction 
 export function parseAction(name: unknown): AdminAction {
   const found = ACTIONS.find((action) => action === name);
   if (found !== undefined) return found;
-  const near = typeof name === 'string' ? nearestOf(name, ACTIONS) : undefined;
-  const hint = near === undefined ? '' : ` (did you mean ${near}?)`;
+  const suggestion = typeof name === 'string' ? findSimilarWord(name, ACTIONS) : undefined;
+  const hint = suggestion === undefined ? '' : ` (did you mean ${suggestion}?)`;
   throw new KvError(
     'INVALID_ARGUMENT',
     `there is no action ${JSON.stringify(name)}${hint}; the actions are ${ACTIONS.join(', ')}`,

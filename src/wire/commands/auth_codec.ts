@@ -54,7 +54,7 @@ const MIN_USER_BYTES = 5;
 const MIN_ROLE_BYTES = 3;
 const MIN_GRANT_BYTES = 3;
 const MIN_SESSION_BYTES = 2;
-const NOTHING = new Uint8Array(0);
+const EMPTY_BYTES = new Uint8Array(0);
 
 export function writeAuthChange(writer: ByteWriter, change: AuthChange): void {
   writer.u8(CHANGES.indexOf(change.type) + 1);
@@ -66,7 +66,7 @@ export function writeAuthChange(writer: ByteWriter, change: AuthChange): void {
       return;
     case 'userAdd':
     case 'userChangePassword':
-      writer.string(change.user).byteString(change.passwordHash ?? NOTHING);
+      writer.string(change.user).byteString(change.passwordHash ?? EMPTY_BYTES);
       return;
     case 'userDelete':
       writer.string(change.user);
@@ -123,12 +123,12 @@ export function readAuthChange(reader: ByteReader): AuthChange {
 
 /** Returns an empty array if the store never had an auth change. */
 export function encodeAuthState(state: AuthState | undefined): Uint8Array {
-  if (state === undefined) return NOTHING;
+  if (state === undefined) return EMPTY_BYTES;
   const writer = new ByteWriter(256);
   writer.bool(state.enabled).varint(state.revision).varint(state.lastGeneration).byteString(state.secret);
   writer.varint(state.users.length);
   for (const { name, passwordHash, generation, roles } of state.users) {
-    writer.string(name).byteString(passwordHash ?? NOTHING);
+    writer.string(name).byteString(passwordHash ?? EMPTY_BYTES);
     writer.varint(generation).varint(roles.length);
     for (const role of roles) writer.string(role);
   }
@@ -152,31 +152,31 @@ export function decodeAuthState(bytes: Uint8Array): AuthState {
   const secret = reader.byteString();
   if (secret.length !== SECRET_BYTES && (enabled || secret.length > 0))
     throw malformed(`a secret of ${secret.length} bytes`);
-  const users = readInOrder(reader, MIN_USER_BYTES, (one) => readUser(one, lastGeneration));
-  const roles = readInOrder(reader, MIN_ROLE_BYTES, readRole);
+  const users = readSortedByName(reader, MIN_USER_BYTES, (one) => readUser(one, lastGeneration));
+  const roles = readSortedByName(reader, MIN_ROLE_BYTES, readRole);
   const sessions: { session: number; user: string }[] = [];
-  let before = 0;
+  let previous = 0;
   for (let left = reader.count(MIN_SESSION_BYTES); left > 0; left--) {
     const session = reader.varint();
-    if (session <= before) throw malformed(`session ${session} out of order`);
-    before = session;
+    if (session <= previous) throw malformed(`session ${session} out of order`);
+    previous = session;
     sessions.push({ session, user: readName(reader) });
   }
   reader.expectEnd();
   return { enabled, revision, lastGeneration, secret, users, roles, sessions };
 }
 
-function readInOrder<T extends { readonly name: string }>(
+function readSortedByName<T extends { readonly name: string }>(
   reader: ByteReader,
   minBytes: number,
   read: (reader: ByteReader) => T,
 ): T[] {
   const items: T[] = [];
-  let before = '';
+  let previous = '';
   for (let left = reader.count(minBytes); left > 0; left--) {
     const item = read(reader);
-    if (item.name <= before) throw malformed('a name out of order');
-    before = item.name;
+    if (item.name <= previous) throw malformed('a name out of order');
+    previous = item.name;
     items.push(item);
   }
   return items;
@@ -188,11 +188,11 @@ function readUser(reader: ByteReader, lastGeneration: number): UserState {
   if (passwordHash !== undefined && passwordHash.length > MAX_HASH_BYTES) throw malformed('a long hash');
   const generation = reader.varintUpTo(lastGeneration, 'the generation');
   const roles: string[] = [];
-  let before = '';
+  let previous = '';
   for (let left = reader.count(1); left > 0; left--) {
     const role = readName(reader);
-    if (role <= before) throw malformed('a role out of order');
-    before = role;
+    if (role <= previous) throw malformed('a role out of order');
+    previous = role;
     roles.push(role);
   }
   return { name, passwordHash, generation, roles };
@@ -203,8 +203,8 @@ function readRole(reader: ByteReader): RoleState {
   const grants: Grant[] = [];
   for (let left = reader.count(MIN_GRANT_BYTES); left > 0; left--) {
     const grant = readGrant(reader);
-    const before = grants.at(-1);
-    if (before !== undefined && !inOrder(before, grant)) throw malformed('a grant out of order');
+    const previous = grants.at(-1);
+    if (previous !== undefined && !inOrder(previous, grant)) throw malformed('a grant out of order');
     grants.push(grant);
   }
   return { name, grants };
@@ -212,7 +212,7 @@ function readRole(reader: ByteReader): RoleState {
 
 function inOrder(a: Grant, b: Grant): boolean {
   const order = compareKeys(a.key, b.key);
-  return order < 0 || (order === 0 && compareKeys(a.end ?? NOTHING, b.end ?? NOTHING) < 0);
+  return order < 0 || (order === 0 && compareKeys(a.end ?? EMPTY_BYTES, b.end ?? EMPTY_BYTES) < 0);
 }
 
 function readName(reader: ByteReader): string {
@@ -247,7 +247,7 @@ function writeKeys(writer: ByteWriter, key: Uint8Array, end: Uint8Array | undefi
 }
 
 function readKeys(reader: ByteReader): { key: Uint8Array; end: Uint8Array | undefined } {
-  const ranged = reader.bool();
+  const hasEnd = reader.bool();
   const key = reader.byteString();
-  return { key, end: ranged ? reader.byteString() : undefined };
+  return { key, end: hasEnd ? reader.byteString() : undefined };
 }

@@ -41,13 +41,13 @@ import { readAuthChange, writeAuthChange } from './auth_codec.ts';
 import { checkLeaseId, readLeaseCommand, writeLeaseCommand } from './lease_codec.ts';
 import { readMaintenanceCommand, writeMaintenanceCommand } from './maintenance_codec.ts';
 import {
+  maxOperationBytes,
+  maxTxnBytes,
   OP_PUT,
-  operationBytesAtMost,
   PUT_PREV_KV,
   PUT_TTL,
   readOperation,
   readTxnBody,
-  txnBytesAtMost,
   writeOperation,
   writeTxnBody,
 } from './operation_codec.ts';
@@ -69,7 +69,7 @@ const { latin1Write, utf8Write } = Buffer.alloc(0);
 
 /** Encodes a command into a new buffer. Throws RangeError if a number is not a safe integer. */
 export function encodeCommand(command: Command): Uint8Array {
-  const writer = new ByteWriter(commandBytesAtMost(command));
+  const writer = new ByteWriter(estimateCommandBytes(command));
   writeCommand(writer, command);
   return writer.finish();
 }
@@ -185,23 +185,23 @@ function readBody(reader: ByteReader, kind: number): PlainCommand {
     case KIND_AUTH_CHANGE:
       return { type: 'authChange', change: readAuthChange(reader) };
     default:
-      return readCommandOfPart(reader, kind);
+      return readLeaseOrMaintenance(reader, kind);
   }
 }
 
 /** Delegates lease and maintenance commands to their own codecs. */
-function readCommandOfPart(reader: ByteReader, kind: number): PlainCommand {
+function readLeaseOrMaintenance(reader: ByteReader, kind: number): PlainCommand {
   const command = readLeaseCommand(reader, kind) ?? readMaintenanceCommand(reader, kind);
   if (command === undefined) throw new KvError('UNSUPPORTED', `unknown command kind ${kind}`);
   return command;
 }
 
 /** Sizes the writer's buffer, so that it need not grow and copy. */
-function commandBytesAtMost(command: Command): number {
+function estimateCommandBytes(command: Command): number {
   let size = 2 + MAX_WRITE_ID_BYTES;
-  if (command.type === 'write') size += operationBytesAtMost(command.operation);
+  if (command.type === 'write') size += maxOperationBytes(command.operation);
   if (command.type === 'expire') for (const key of command.keys) size += key.length + 8;
-  if (command.type === 'txn') size += txnBytesAtMost(command);
+  if (command.type === 'txn') size += maxTxnBytes(command);
   return size;
 }
 
@@ -230,7 +230,7 @@ export function encodePut(
   bytes[1] = KIND_WRITE;
   let at = putVarint(bytes, 2, session);
   if (session !== 0) at = putVarint(bytes, putVarint(bytes, at, sequence), outstanding);
-  putPutOperation(bytes, at, key, keyBytes, value, valueBytes, ttlMs, prevKv);
+  writePutOperation(bytes, at, key, keyBytes, value, valueBytes, ttlMs, prevKv);
   return bytes;
 }
 
@@ -239,7 +239,7 @@ export function textBytes(text: Uint8Array | string): number {
   return typeof text === 'string' ? Buffer.byteLength(text) : text.length;
 }
 
-/** Returns the size that `putPlainPut` writes. `keyBytes` includes the key space prefix. */
+/** Returns the size that `writePlainPut` writes. `keyBytes` includes the key space prefix. */
 export function plainPutBytes(keyBytes: number, valueBytes: number, ttlMs: number): number {
   const size = 5 + varintBytes(keyBytes) + keyBytes + varintBytes(valueBytes) + valueBytes;
   return ttlMs === 0 ? size : size + varintBytes(ttlMs);
@@ -250,7 +250,7 @@ export function plainPutBytes(keyBytes: number, valueBytes: number, ttlMs: numbe
  * any, and the value length. The value comes last.
  * REQUIRES: sizes from `textBytes`, plus one for the key, and space for `plainPutBytes`.
  */
-export function putPlainPut(
+export function writePlainPut(
   bytes: Uint8Array,
   at: number,
   key: Uint8Array | string,
@@ -262,10 +262,10 @@ export function putPlainPut(
   bytes[at] = COMMAND_VERSION;
   bytes[at + 1] = KIND_WRITE;
   bytes[at + 2] = 0;
-  return putPutOperation(bytes, at + 3, key, keyBytes, value, valueBytes, ttlMs, false);
+  return writePutOperation(bytes, at + 3, key, keyBytes, value, valueBytes, ttlMs, false);
 }
 
-function putPutOperation(
+function writePutOperation(
   bytes: Uint8Array,
   start: number,
   key: Uint8Array | string,
@@ -319,11 +319,11 @@ export function checkClientCommand(command: Command, limits: ClientCommandLimits
   }
   switch (command.type) {
     case 'write':
-      checkWindow(command.id, limits);
+      checkSessionWindow(command.id, limits);
       checkOperation(command.operation, limits);
       return;
     case 'txn':
-      checkWindow(command.id, limits);
+      checkSessionWindow(command.id, limits);
       checkTxn(command, limits, { operations: limits.maxTxnOperations }, limits.maxTxnDepth);
       return;
     case 'openSession':
@@ -332,10 +332,10 @@ export function checkClientCommand(command: Command, limits: ClientCommandLimits
     case 'alarm':
       return;
     case 'leaseGrant':
-      checkWindow(command.id, limits);
+      checkSessionWindow(command.id, limits);
       return;
     case 'leaseRevoke':
-      checkWindow(command.id, limits);
+      checkSessionWindow(command.id, limits);
       checkLeaseId(command.lease);
       return;
     case 'quota':
@@ -347,7 +347,7 @@ export function checkClientCommand(command: Command, limits: ClientCommandLimits
 }
 
 /** Limits a session's unacknowledged writes, whose results nodes must retain. Throws OVERLOADED. */
-function checkWindow(
+function checkSessionWindow(
   { sequence, acknowledgedBelow }: WriteId,
   { maxSessionResults }: ClientCommandLimits,
 ): void {

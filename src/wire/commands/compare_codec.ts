@@ -46,6 +46,6 @@ export function readCompare(reader: ByteReader): Compare {
 }
 
 /** Returns an upper bound on the comparison's encoded size. */
-export function compareBytesAtMost({ key, end, value }: Compare): number {
+export function maxCompareBytes({ key, end, value }: Compare): number {
   return key.length + (end === undefined ? 0 : end.length) + value.length + 32;
 }

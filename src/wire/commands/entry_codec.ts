@@ -14,7 +14,7 @@
 import { KvError } from '../../errors.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import { ByteReader, MAX_VARINT_BYTES, malformed, putVarint, varintBytes } from '../bytes/varint.ts';
-import { decodeLimits, namesLimits } from './entry_limits.ts';
+import { decodeLimits, isLimitsRecord } from './entry_limits.ts';
 
 export const ENTRY_VERSION = 1;
 const HEADER_BYTES = 13;
@@ -52,7 +52,7 @@ export class EntryBuilder {
    * REQUIRES: at least one command, and `timeMs` is a safe integer >= 0.
    */
   finish(timeMs: number): Uint8Array {
-    const bytes = this.take(this.size);
+    const bytes = this.allocate(this.size);
     bytes[0] = ENTRY_VERSION;
     bytes.writeUInt32LE(timeMs % TWO_32, 1);
     bytes.writeUInt32LE(Math.floor(timeMs / TWO_32), 5);
@@ -69,7 +69,7 @@ export class EntryBuilder {
   }
 
   /** Small entries share a slab, because allocating an ArrayBuffer costs more than filling it. */
-  private take(size: number): Buffer {
+  private allocate(size: number): Buffer {
     if (size > MAX_SHARED_BYTES) return Buffer.allocUnsafeSlow(size);
     if (size > this.slab.length - this.slabUsed) {
       this.slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
@@ -85,7 +85,7 @@ export class EntryBuilder {
  * Encodes single-command entries into one reused buffer. The caller must finish with an entry before starting
  * the next. It copies or encodes the command into `bytes` between `begin` and `end`.
  */
-export class SingleEntry {
+export class SingleCommandEntry {
   /** The reused buffer into which the caller writes the command. */
   readonly bytes: Buffer;
   /** The last view returned. Cached because consecutive entries usually have the same size. */
@@ -178,7 +178,7 @@ export class EntryReader {
       this.start = reader.offset;
       reader.skip(size);
       this.end = reader.offset;
-      if (!namesLimits(this.bytes, this.start, this.end)) return true;
+      if (!isLimitsRecord(this.bytes, this.start, this.end)) return true;
       this.limits = decodeLimits(this.bytes, this.start, this.end);
     }
     reader.expectEnd();

@@ -46,7 +46,7 @@ export function encodeLimits(limits: StateMachineLimits): Uint8Array {
 }
 
 /** Returns whether the command in [start, end) is a limits record. */
-export function namesLimits(bytes: Uint8Array, start: number, end: number): boolean {
+export function isLimitsRecord(bytes: Uint8Array, start: number, end: number): boolean {
   return (
     bytes[start + 1] === KIND_EXPIRE &&
     end - start > KEY_AT + 1 &&
@@ -57,7 +57,7 @@ export function namesLimits(bytes: Uint8Array, start: number, end: number): bool
 }
 
 /**
- * REQUIRES: `namesLimits` is true for the range.
+ * REQUIRES: `isLimitsRecord` is true for the range.
  * @throws KvError PROTOCOL, or UNSUPPORTED if the record has limits unknown to this build.
  */
 export function decodeLimits(bytes: Uint8Array, start: number, end: number): StateMachineLimits {
@@ -108,15 +108,15 @@ export function dependsOnLimits(command: Uint8Array): boolean {
  * offset of the write ID.
  */
 function isPlainWrite(command: Uint8Array, at: number): boolean {
-  let operation = afterVarint(command, at);
-  if (command[at] !== 0) operation = afterVarint(command, afterVarint(command, operation));
+  let operation = skipVarint(command, at);
+  if (command[at] !== 0) operation = skipVarint(command, skipVarint(command, operation));
   const flags = command[operation + 1] as number;
-  const number = command[operation];
-  if (number === OP_PUT) return (flags & ~(PUT_PREV_KV | PUT_TTL)) === 0;
-  return number === OP_TOUCH || flags === 0;
+  const opcode = command[operation];
+  if (opcode === OP_PUT) return (flags & ~(PUT_PREV_KV | PUT_TTL)) === 0;
+  return opcode === OP_TOUCH || flags === 0;
 }
 
-function afterVarint(bytes: Uint8Array, start: number): number {
+function skipVarint(bytes: Uint8Array, start: number): number {
   let at = start;
   while ((bytes[at] as number) >= 0x80) at++;
   return at + 1;

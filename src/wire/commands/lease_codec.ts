@@ -43,10 +43,10 @@ export function writeLeaseCommand(writer: ByteWriter, command: LeaseCommand): vo
       writer.bigU64(BigInt.asUintN(64, command.lease));
       break;
     case 'leaseRenew':
-      writeIds(writer.u8(KIND_LEASE_RENEW), command.leases);
+      writeLeaseIds(writer.u8(KIND_LEASE_RENEW), command.leases);
       break;
     case 'leaseExpire':
-      writeIds(writer.u8(KIND_LEASE_EXPIRE), command.leases);
+      writeLeaseIds(writer.u8(KIND_LEASE_EXPIRE), command.leases);
   }
 }
 
@@ -66,21 +66,21 @@ export function readLeaseCommand(reader: ByteReader, kind: number): LeaseCommand
     case KIND_LEASE_REVOKE:
       return { type: 'leaseRevoke', id: readWriteId(reader), lease: readLease(reader) };
     case KIND_LEASE_RENEW:
-      return { type: 'leaseRenew', leases: readIds(reader) };
+      return { type: 'leaseRenew', leases: readLeaseIds(reader) };
     case KIND_LEASE_EXPIRE:
-      return { type: 'leaseExpire', leases: readIds(reader) };
+      return { type: 'leaseExpire', leases: readLeaseIds(reader) };
     default:
       return undefined;
   }
 }
 
-export function writeIds(writer: ByteWriter, leases: readonly bigint[]): void {
+export function writeLeaseIds(writer: ByteWriter, leases: readonly bigint[]): void {
   writer.varint(leases.length);
   for (const lease of leases) writer.bigU64(BigInt.asUintN(64, lease));
 }
 
 /** @throws KvError PROTOCOL */
-export function readIds(reader: ByteReader): bigint[] {
+export function readLeaseIds(reader: ByteReader): bigint[] {
   const leases: bigint[] = [];
   for (let left = reader.count(ID_BYTES); left > 0; left--) leases.push(readLease(reader));
   return leases;

@@ -13,7 +13,7 @@
  */
 import { compareAlarms, MAX_ALARMS } from '../../kv/alarms.ts';
 import type { Alarm, AlarmType, MaintenanceCommand } from '../../kv/model/maintenance_command.ts';
-import { MAX_TIMES, type TimeRows } from '../../kv/time_index.ts';
+import { MAX_TIME_ROWS, type TimeRows } from '../../kv/time_index.ts';
 import { ByteReader, ByteWriter, malformed } from '../bytes/varint.ts';
 import { readQuotaCommand, writeQuotaCommand } from './quota_codec.ts';
 
@@ -55,8 +55,8 @@ export function readAlarms(reader: ByteReader): Alarm[] {
   const alarms: Alarm[] = [];
   for (let left = reader.count(MIN_ALARM_BYTES); left > 0; left--) {
     const alarm = readAlarm(reader);
-    const before = alarms.at(-1);
-    if (before !== undefined && compareAlarms(before, alarm) >= 0) throw malformed('alarms out of order');
+    const previous = alarms.at(-1);
+    if (previous !== undefined && compareAlarms(previous, alarm) >= 0) throw malformed('alarms out of order');
     alarms.push(alarm);
   }
   if (alarms.length > MAX_ALARMS) throw malformed(`${alarms.length} alarms`);
@@ -113,7 +113,7 @@ export function encodeTimesSection(times: TimeRows | undefined): Uint8Array {
  * Decodes the revision timestamps and validates them against the state's latest revision and time.
  * @throws KvError PROTOCOL
  */
-export function decodeTimesSection(body: Uint8Array, newest: number, timeMs: number): TimeRows {
+export function decodeTimesSection(body: Uint8Array, latestRevision: number, timeMs: number): TimeRows {
   const reader = new ByteReader(body);
   const ms: number[] = [];
   const revisions: number[] = [];
@@ -128,7 +128,8 @@ export function decodeTimesSection(body: Uint8Array, newest: number, timeMs: num
     revisions.push(revision);
   }
   reader.expectEnd();
-  if (revision !== newest || atMs > timeMs) throw malformed('times that do not end at the newest revision');
-  if (ms.length > MAX_TIMES || (ms.length === 1 && revision === 1)) throw malformed(`${ms.length} times`);
+  if (revision !== latestRevision || atMs > timeMs)
+    throw malformed('times that do not end at the newest revision');
+  if (ms.length > MAX_TIME_ROWS || (ms.length === 1 && revision === 1)) throw malformed(`${ms.length} times`);
   return { ms, revisions };
 }

@@ -24,7 +24,7 @@ import { KvError } from '../../errors.ts';
 import type { Compare, DeleteOp, Operation, PutOp, RangeOp, TxnBody } from '../../kv/model/command.ts';
 import { MAX_TXN_DEPTH } from '../../kv/model/limits.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
-import { compareBytesAtMost, MIN_COMPARE_BYTES, readCompare, writeCompare } from './compare_codec.ts';
+import { MIN_COMPARE_BYTES, maxCompareBytes, readCompare, writeCompare } from './compare_codec.ts';
 import { isPlainSelection, PLAIN_SELECTION, readSelection, writeSelection } from './selection_codec.ts';
 
 export const OP_PUT = 1;
@@ -151,8 +151,8 @@ export function checkDepth(depth: number): void {
 }
 
 /** Returns an upper bound on the operation's encoded size. */
-export function operationBytesAtMost(operation: Operation): number {
-  if (operation.type === 'txn') return 2 + txnBytesAtMost(operation);
+export function maxOperationBytes(operation: Operation): number {
+  if (operation.type === 'txn') return 2 + maxTxnBytes(operation);
   const size = operation.key.length + 48;
   if (operation.type === 'put') return size + operation.value.length;
   if (operation.type === 'touch') return size;
@@ -161,11 +161,11 @@ export function operationBytesAtMost(operation: Operation): number {
 }
 
 /** Returns an upper bound on the encoded size of a transaction body, excluding its header. */
-export function txnBytesAtMost({ compares, success, failure }: TxnBody): number {
+export function maxTxnBytes({ compares, success, failure }: TxnBody): number {
   let size = 24;
-  for (const compare of compares) size += compareBytesAtMost(compare);
-  for (const operation of success) size += operationBytesAtMost(operation);
-  for (const operation of failure) size += operationBytesAtMost(operation);
+  for (const compare of compares) size += maxCompareBytes(compare);
+  for (const operation of success) size += maxOperationBytes(operation);
+  for (const operation of failure) size += maxOperationBytes(operation);
   return size;
 }
 
@@ -192,7 +192,7 @@ function readPut(reader: ByteReader, flags: number): PutOp {
   const ignoreLease = (flags & PUT_IGNORE_LEASE) !== 0;
   if (ignoreLease && (flags & PUT_LEASE) !== 0) throw malformed('a put with a lease that ignores it');
   const key = reader.byteString();
-  const ttlMs = (flags & PUT_TTL) === 0 ? 0 : present(reader.varint());
+  const ttlMs = (flags & PUT_TTL) === 0 ? 0 : requireNonZero(reader.varint());
   const lease = (flags & PUT_LEASE) === 0 ? 0n : BigInt.asIntN(64, reader.bigU64());
   if ((flags & PUT_LEASE) !== 0 && lease === 0n) throw malformed('lease 0 written out');
   const value = ignoreValue ? NO_VALUE : reader.byteString();
@@ -221,8 +221,8 @@ function writeRange(writer: ByteWriter, operation: RangeOp): void {
   const plain = isPlainSelection(operation);
   const flags = (end !== undefined ? RANGE_END : 0) | (revision !== 0 ? RANGE_REVISION : 0);
   if (plain) {
-    const more = (keysOnly ? RANGE_KEYS_ONLY : 0) | (limit !== 0 ? RANGE_LIMIT : 0);
-    writer.u8(OP_RANGE).u8(flags | more | (sortOrder === 'descend' ? RANGE_REVERSE : 0));
+    const extraFlags = (keysOnly ? RANGE_KEYS_ONLY : 0) | (limit !== 0 ? RANGE_LIMIT : 0);
+    writer.u8(OP_RANGE).u8(flags | extraFlags | (sortOrder === 'descend' ? RANGE_REVERSE : 0));
   } else {
     writer.u8(OP_SELECT).u8(flags);
     writeSelection(writer, operation);
@@ -236,8 +236,8 @@ function readRange(reader: ByteReader, flags: number): RangeOp {
   if (flags > RANGE_FLAGS) throw malformed(`flags ${flags} of a range`);
   const key = reader.byteString();
   const end = (flags & RANGE_END) === 0 ? undefined : reader.byteString();
-  const revision = (flags & RANGE_REVISION) === 0 ? 0 : present(reader.varint());
-  const limit = (flags & RANGE_LIMIT) === 0 ? 0 : present(reader.varint());
+  const revision = (flags & RANGE_REVISION) === 0 ? 0 : requireNonZero(reader.varint());
+  const limit = (flags & RANGE_LIMIT) === 0 ? 0 : requireNonZero(reader.varint());
   const keysOnly = (flags & RANGE_KEYS_ONLY) !== 0;
   const sortOrder = (flags & RANGE_REVERSE) === 0 ? 'none' : 'descend';
   return { type: 'range', key, end, revision, ...PLAIN_SELECTION, limit, keysOnly, sortOrder };
@@ -249,11 +249,11 @@ function readSelect(reader: ByteReader, flags: number): RangeOp {
   if (isPlainSelection(selection)) throw malformed('a range written as a select');
   const key = reader.byteString();
   const end = (flags & RANGE_END) === 0 ? undefined : reader.byteString();
-  const revision = (flags & RANGE_REVISION) === 0 ? 0 : present(reader.varint());
+  const revision = (flags & RANGE_REVISION) === 0 ? 0 : requireNonZero(reader.varint());
   return { type: 'range', key, end, revision, ...selection };
 }
 
-function present(number: number): number {
+function requireNonZero(number: number): number {
   if (number === 0) throw malformed('a 0 written out');
   return number;
 }

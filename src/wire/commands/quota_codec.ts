@@ -78,7 +78,7 @@ export function encodeQuotasSection(quotas: readonly QuotaState[] | undefined): 
     writer.byteString(quota.prefix);
     writeQuotaLimits(writer, quota);
     writer.varint(quota.countingFrom);
-    const encode = quota.countingFrom === 0 ? (value: number) => value : encodeDifference;
+    const encode = quota.countingFrom === 0 ? (value: number) => value : encodeZigzag;
     writer.varint(encode(quota.bytes)).varint(encode(quota.keys));
   }
   return writer.finish();
@@ -97,14 +97,14 @@ export function decodeQuotasSection(
   const quotas: QuotaState[] = [];
   for (let left = reader.count(MIN_QUOTA_BYTES); left > 0; left--) {
     const prefix = new Uint8Array(reader.byteString());
-    const before = quotas.at(-1);
-    if (prefix[0] !== SPACE_USER || (before !== undefined && compareKeys(before.prefix, prefix) >= 0))
+    const previous = quotas.at(-1);
+    if (prefix[0] !== SPACE_USER || (previous !== undefined && compareKeys(previous.prefix, prefix) >= 0))
       throw malformed('prefixes of quotas out of order');
     const limits = readQuotaLimits(reader);
     const countingFrom = reader.varintUpTo(revision, 'the revision that is counted');
     if (countingFrom !== 0 && countingFrom < compactRevision)
       throw malformed('a quota is counted at a revision that is compacted');
-    const decode = countingFrom === 0 ? (value: number) => value : decodeDifference;
+    const decode = countingFrom === 0 ? (value: number) => value : decodeZigzag;
     const bytes = decode(reader.varint());
     quotas.push({ prefix, ...limits, countingFrom, bytes, keys: decode(reader.varint()) });
   }
@@ -113,11 +113,11 @@ export function decodeQuotasSection(
   return quotas;
 }
 
-function encodeDifference(value: number): number {
+function encodeZigzag(value: number): number {
   return value >= 0 ? 2 * value : -2 * value - 1;
 }
 
-function decodeDifference(encoded: number): number {
+function decodeZigzag(encoded: number): number {
   if (encoded > 2 * MAX_DIFFERENCE) throw malformed('a difference that is too large');
   return encoded % 2 === 0 ? encoded / 2 : -(encoded + 1) / 2;
 }

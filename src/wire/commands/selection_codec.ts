@@ -21,7 +21,7 @@ const KEYS_ONLY = 1;
 const COUNT_ONLY = 2;
 const COUNTED = 4;
 /** Presence bit of the first optional number. The others use the next higher bits. */
-const FIRST_NUMBER = 8;
+const FIRST_PRESENCE_BIT = 8;
 
 /** The default selection: all keys and values in key order, without a total count. */
 export const PLAIN_SELECTION: RangeSelection = Object.freeze({
@@ -61,38 +61,38 @@ export function writeSelection(writer: ByteWriter, selection: RangeSelection): v
     selection.minCreateRevision,
     selection.maxCreateRevision,
   ];
-  let what = 0;
-  if (selection.keysOnly) what |= KEYS_ONLY;
-  if (selection.countOnly) what |= COUNT_ONLY;
-  if (selection.counted) what |= COUNTED;
-  for (const [at, number] of numbers.entries()) if (number !== 0) what |= FIRST_NUMBER << at;
-  writer.u8(what).u8(TARGETS.indexOf(selection.sortTarget) | (ORDERS.indexOf(selection.sortOrder) << 4));
+  let flags = 0;
+  if (selection.keysOnly) flags |= KEYS_ONLY;
+  if (selection.countOnly) flags |= COUNT_ONLY;
+  if (selection.counted) flags |= COUNTED;
+  for (const [at, number] of numbers.entries()) if (number !== 0) flags |= FIRST_PRESENCE_BIT << at;
+  writer.u8(flags).u8(TARGETS.indexOf(selection.sortTarget) | (ORDERS.indexOf(selection.sortOrder) << 4));
   for (const number of numbers) if (number !== 0) writer.varint(number);
 }
 
 /** @throws KvError PROTOCOL */
 export function readSelection(reader: ByteReader): RangeSelection {
-  const what = reader.u8();
+  const flags = reader.u8();
   const sort = reader.u8();
   const sortTarget = TARGETS[sort & 0xf];
   const sortOrder = ORDERS[sort >> 4];
   if (sortTarget === undefined || sortOrder === undefined) throw malformed(`sort ${sort}`);
   return {
-    limit: numberIn(reader, what, 0),
+    limit: readOptionalNumber(reader, flags, 0),
     sortTarget,
     sortOrder,
-    keysOnly: (what & KEYS_ONLY) !== 0,
-    countOnly: (what & COUNT_ONLY) !== 0,
-    counted: (what & COUNTED) !== 0,
-    minModRevision: numberIn(reader, what, 1),
-    maxModRevision: numberIn(reader, what, 2),
-    minCreateRevision: numberIn(reader, what, 3),
-    maxCreateRevision: numberIn(reader, what, 4),
+    keysOnly: (flags & KEYS_ONLY) !== 0,
+    countOnly: (flags & COUNT_ONLY) !== 0,
+    counted: (flags & COUNTED) !== 0,
+    minModRevision: readOptionalNumber(reader, flags, 1),
+    maxModRevision: readOptionalNumber(reader, flags, 2),
+    minCreateRevision: readOptionalNumber(reader, flags, 3),
+    maxCreateRevision: readOptionalNumber(reader, flags, 4),
   };
 }
 
-function numberIn(reader: ByteReader, what: number, at: number): number {
-  if ((what & (FIRST_NUMBER << at)) === 0) return 0;
+function readOptionalNumber(reader: ByteReader, flags: number, at: number): number {
+  if ((flags & (FIRST_PRESENCE_BIT << at)) === 0) return 0;
   const number = reader.varint();
   if (number === 0) throw malformed('a 0 written out');
   return number;

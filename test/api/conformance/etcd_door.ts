@@ -1,5 +1,5 @@
 /** etcd's door, by whichever transport: its messages and texts brought to the suite's shape. */
-import { ETCD_ERRORS, grpcErrorOf } from '../../../src/api/grpc/etcd_errors.ts';
+import { ETCD_ERRORS, toGrpcError } from '../../../src/api/grpc/etcd_errors.ts';
 import {
   CompactionRequest,
   CompactionResponse,
@@ -101,7 +101,7 @@ export class EtcdDoorClient implements Door {
   }
 
   shows(code: ErrorCode): ErrorCode {
-    const { code: status, message } = grpcErrorOf(new KvError(code, ''));
+    const { code: status, message } = toGrpcError(new KvError(code, ''));
     return named(status, message) ?? code;
   }
 
@@ -198,7 +198,7 @@ export class EtcdDoorClient implements Door {
 /** The first of the codes that etcd tells of by these very words. */
 function named(status: number, message: string): ErrorCode | undefined {
   return CODES.find((code) => {
-    const known = grpcErrorOf(new KvError(code, ''));
+    const known = toGrpcError(new KvError(code, ''));
     return known.code === status && known.message === message;
   });
 }

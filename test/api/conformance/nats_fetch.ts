@@ -1,6 +1,6 @@
 /** `fetch` for clients of the REST door that asks over a NATS server: each route is the call that has its name, with the parameters as fields. */
 import { createInbox, headers, type Msg, type NatsConnection } from '@nats-io/transport-node';
-import { ROUTE_OF_CALL } from '../../../src/api/nats/json_routes.ts';
+import { ROUTE_BY_CALL } from '../../../src/api/nats/json_routes.ts';
 import { RouteTable } from '../../../src/api/rest/routing/route_table.ts';
 import { subjectsOf } from '../../../src/nats/subjects.ts';
 
@@ -9,8 +9,8 @@ export type Fetch = (
   init: { readonly method: string; readonly headers: Record<string, string>; readonly body?: string },
 ) => Promise<Response>;
 
-const TABLE = new RouteTable([...ROUTE_OF_CALL.values()]);
-const NAMES = new Map([...ROUTE_OF_CALL].map(([name, route]) => [route, name]));
+const TABLE = new RouteTable([...ROUTE_BY_CALL.values()]);
+const NAMES = new Map([...ROUTE_BY_CALL].map(([name, route]) => [route, name]));
 
 export function natsFetch(connection: NatsConnection): Fetch {
   const { call } = subjectsOf('main');

@@ -1,9 +1,9 @@
 /** A server of bare HTTP/2 for tests: each request goes to `answer`; what the clients sent raw is up to them. */
 import { connect, type Socket } from 'node:net';
-import { AnswerBudget } from '../../../src/api/answer_budget.ts';
 import { Http2Connection, type Http2Options } from '../../../src/api/http2/connection.ts';
 import type { RequestHead } from '../../../src/api/http2/request_head.ts';
 import type { Http2Stream } from '../../../src/api/http2/stream.ts';
+import { ResponseBudget } from '../../../src/api/response_budget.ts';
 import { realPorts } from '../../../src/real_ports.ts';
 import type { ByteStream } from '../../../src/streams/byte_stream.ts';
 import { listenTcp } from '../../../src/streams/net_streams.ts';
@@ -53,7 +53,7 @@ export function respond(stream: Http2Stream, body: Uint8Array | undefined): void
 
 export async function startH2Server(options: H2ServerOptions = {}): Promise<H2Server> {
   const ports = realPorts();
-  const answers = new AnswerBudget({ limitBytes: 64 * 1024 * 1024, ports });
+  const answers = new ResponseBudget({ limitBytes: 64 * 1024 * 1024, ports });
   const connections = new Set<Http2Connection>();
   const requests: TestRequest[] = [];
   const closed: string[] = [];
@@ -63,7 +63,7 @@ export async function startH2Server(options: H2ServerOptions = {}): Promise<H2Se
     const connection = new Http2Connection(socket, {
       limits: { ...TEST_LIMITS, ...options.limits },
       ports,
-      answers: answers.connect(undefined, (reason) => connection.endUnread(reason)),
+      answers: answers.connect(undefined, (reason) => connection.closeStalled(reason)),
       request(stream, head, end) {
         const request: TestRequest = { stream, head, body: Buffer.alloc(0), aborted: false };
         requests.push(request);
@@ -80,12 +80,12 @@ export async function startH2Server(options: H2ServerOptions = {}): Promise<H2Se
           aborted() {
             request.aborted = true;
           },
-          roomAgain: () => options.roomAgain?.(request),
+          onDrain: () => options.roomAgain?.(request),
           goingAway: () => undefined,
         };
       },
-      boundMet: (bound) => void met.push(bound),
-      failed(error) {
+      onLimitHit: (bound) => void met.push(bound),
+      onError(error) {
         throw error;
       },
       closed(gone, reason) {

@@ -154,7 +154,7 @@ test('an answer that a client does not want to read is given up alone', async ()
   assert.is((await send(session, Buffer.from('beside'))).body.toString(), 'beside');
   const [connection] = server.connections;
   assert.ok(connection?.sender.hasWaiting && connection.sender.socketBytes === 0);
-  connection.endUnread('not read');
+  connection.closeStalled('not read');
   unread.resume();
   assert.is(await failed, constants.NGHTTP2_ENHANCE_YOUR_CALM);
   assert.is(connection.sender.hasWaiting, false, 'what waited is gone');
@@ -179,7 +179,7 @@ test('a connection whose client reads nothing at all is given up', async () => {
     await new Promise((resolve) => setImmediate(resolve));
     stuck = [...server.connections].find(isStuck);
   }
-  stuck.endUnread('reads nothing');
+  stuck.closeStalled('reads nothing');
   assert.equal(server.closed, ['reads nothing']);
   client.close();
   await server.close();

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { HeaderDecoder } from '../../../src/api/http2/hpack/decoder.ts';
 import { HeaderEncoder } from '../../../src/api/http2/hpack/encoder.ts';
-import { decodedBytesAtMost, decodeHuffman } from '../../../src/api/http2/hpack/huffman.ts';
+import { decodeHuffman, maxDecodedBytes } from '../../../src/api/http2/hpack/huffman.ts';
 import { Http2Error } from '../../../src/api/http2/http2_error.ts';
 import { test } from '../../suite.ts';
 
@@ -102,7 +102,7 @@ test('Huffman strings: padding must be ones, less than a byte, and no end-of-str
   assert.throws(() => decode('1fff'));
   assert.throws(() => decode('fffffffc'));
   assert.is(decode(''), '');
-  assert.is(decodedBytesAtMost(5), 8);
+  assert.is(maxDecodedBytes(5), 8);
 });
 
 test('a list that is too long is not kept, but the table stays right', () => {
@@ -147,7 +147,7 @@ test('what the encoder writes is what a decoder reads, whatever the order of blo
       for (const one of blocks) {
         const out = new ByteOutput();
         if (one === 'table') {
-          encoder.tableSize(100);
+          encoder.setTableSize(100);
           continue;
         }
         if (one === 'grpc') encoder.grpcHeaders(out);

@@ -26,7 +26,7 @@ test('wherever in a page the limit falls', async () => {
       limit,
     } as RangePageRequest;
     const range = new LongRange(service, realPorts(), request, {});
-    const { options } = await range.answer((revision) => ResponseHeader.create({ revision }));
+    const { options } = await range.toResponse((revision) => ResponseHeader.create({ revision }));
     const sent = new ByteOutput();
     for await (const page of options.pages()) RangeResponse.encode(sent, page as RangeResponse);
     assert.is(options.listBytes, sent.length, `limit ${limit}`);

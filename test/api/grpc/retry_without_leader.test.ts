@@ -1,6 +1,6 @@
 /** Calls that find no leader are tried again, in virtual time; those that may have taken effect, and all other errors, are not. */
 import * as assert from 'uvu/assert';
-import { grpcErrorOf } from '../../../src/api/grpc/etcd_errors.ts';
+import { toGrpcError } from '../../../src/api/grpc/etcd_errors.ts';
 import { PutRequest, PutResponse, RangeRequest, RangeResponse } from '../../../src/api/grpc/messages/kv.ts';
 import { type CallContext, type Method, unary } from '../../../src/api/grpc/method.ts';
 import { retryingService } from '../../../src/api/grpc/services/context/retry_without_leader.ts';
@@ -106,7 +106,7 @@ test('what may have taken effect is not tried again, and says so in words of etc
   const { tries, error } = await called([lost]);
   assert.is(tries, 1);
   assert.is(
-    grpcErrorOf(error).message,
+    toGrpcError(error).message,
     'etcdserver: request timed out, possibly due to previous leader failure',
   );
 });

@@ -1,7 +1,7 @@
 /** Web pages may not use a node unless they are allowed to; programs notice nothing. */
 import * as assert from 'uvu/assert';
-import type { HttpAnswer, HttpHeaders, HttpRequest } from '../../../src/api/http/exchange.ts';
-import { guardAgainstPages, type WebGuardOptions } from '../../../src/api/http/web_guard.ts';
+import type { HttpHeaders, HttpRequest, HttpResponse } from '../../../src/api/http/exchange.ts';
+import { type WebGuardOptions, withOriginGuard } from '../../../src/api/http/web_guard.ts';
 import { test } from '../../suite.ts';
 
 const NODE = '10.0.0.5';
@@ -18,7 +18,7 @@ function ask(
   request: Partial<HttpRequest> = {},
 ): Answered {
   let answered: Answered | undefined;
-  const answer: HttpAnswer = {
+  const answer: HttpResponse = {
     send: (status, _type, body, given = {}) => {
       answered = { status, body: body.toString(), headers: given };
     },
@@ -26,10 +26,10 @@ function ask(
       throw new Error('nothing here is answered in parts');
     },
     onAborted: () => undefined,
-    onRoom: () => undefined,
+    onDrain: () => undefined,
     onGoingAway: () => undefined,
   };
-  const guard = guardAgainstPages((_request, given) => given.send(200, 'text/plain', 'served'), {
+  const guard = withOriginGuard((_request, given) => given.send(200, 'text/plain', 'served'), {
     allowedOrigins: '',
     allowedHosts: '',
     addresses: () => ['kvorum-0.kvorum:7400', `${NODE}:7400`],

@@ -6,7 +6,7 @@ import { storedKey } from '../../../src/kv/model/keyspace.ts';
 import { encodeOpen } from '../../../src/nats/packet.ts';
 import { ByteWriter } from '../../../src/wire/bytes/varint.ts';
 import { readMembers, readStatus } from '../../../src/wire/client/client_admin_codec.ts';
-import { readGot, readPage, writeScan } from '../../../src/wire/client/client_codec.ts';
+import { readGetResponse, readPage, writeScan } from '../../../src/wire/client/client_codec.ts';
 import { requireBinaries } from '../../binaries.ts';
 import { failureOf } from '../../outcomes.ts';
 import { test } from '../../suite.ts';
@@ -24,7 +24,7 @@ if (binaries !== undefined) {
 
   test('writes and reads a key', async () => {
     const revision = await lab.put('a.b c*>', 'one');
-    const found = readGot(await lab.ask('get', getPayload('a.b c*>')));
+    const found = readGetResponse(await lab.ask('get', getPayload('a.b c*>')));
     assert.is(Buffer.from(found.record!.value).toString(), 'one');
     assert.is(found.record!.modRevision, revision);
   });

@@ -1,9 +1,9 @@
 /** How streams over NATS go on and end while time passes. */
 import * as assert from 'uvu/assert';
-import { AnswerBudget } from '../../../src/api/answer_budget.ts';
-import { AnswerOutput } from '../../../src/api/nats/replies/answer_output.ts';
 import type { MessageStream } from '../../../src/api/nats/replies/message_stream.ts';
 import { MessageStreams } from '../../../src/api/nats/replies/message_streams.ts';
+import { ResponseOutput } from '../../../src/api/nats/replies/response_output.ts';
+import { ResponseBudget } from '../../../src/api/response_budget.ts';
 import type { KvError } from '../../../src/errors.ts';
 import type { BusMessage, BusSubscription } from '../../../src/nats/bus.ts';
 import { subjectsOf } from '../../../src/nats/subjects.ts';
@@ -18,7 +18,7 @@ class Lab {
   readonly time = new TestTime();
   readonly bus = new MemoryBus();
   readonly streams: MessageStreams;
-  readonly output: AnswerOutput;
+  readonly output: ResponseOutput;
   readonly got: BusMessage[] = [];
   readonly ended: unknown[] = [];
   readonly client: BusSubscription;
@@ -28,9 +28,9 @@ class Lab {
   constructor() {
     const { bus } = this;
     const ports = this.time.ports();
-    const budget = new AnswerBudget({ limitBytes: 64 * MIB, ports });
-    const [roomAgain, stalled] = [() => this.streams.roomAgain(), () => undefined];
-    this.output = new AnswerOutput({ bus, budget, maxBytes: MIB, roomAgain, stalled });
+    const budget = new ResponseBudget({ limitBytes: 64 * MIB, ports });
+    const [roomAgain, stalled] = [() => this.streams.onDrain(), () => undefined];
+    this.output = new ResponseOutput({ bus, budget, maxBytes: MIB, onDrain: roomAgain, onStalled: stalled });
     this.streams = new MessageStreams({ bus, subjects: subjectsOf('main'), nodeId: 1, ports, maxStreams: 2 });
     this.client = bus.subscribe(INBOX, (message) => {
       this.got.push(message);
@@ -40,7 +40,7 @@ class Lab {
 
   open(): MessageStream {
     const stream = this.streams.open(INBOX, this.output, (error) => void this.ended.push(error));
-    stream.from({
+    stream.setSource({
       acknowledged: () => undefined,
       stop: (error) => stream.end(error),
       abandon: () => void this.abandoned++,
@@ -64,7 +64,7 @@ test('while nothing happens there are heartbeats, and a client that answers them
     lab.got.map(({ headers }) => Number(headers?.get('Kvorum-Sequence'))),
     lab.got.map((_, at) => at + 1),
   );
-  assert.not(stream.isOver);
+  assert.not(stream.isClosed);
   lab.streams.close();
   assert.is(lab.states().at(-1), 'end');
   assert.is(lab.got.at(-1)!.headers!.get('Kvorum-Code'), 'UNAVAILABLE');
@@ -77,9 +77,9 @@ test('a client that does not answer for 30 seconds is given up, and told so', as
   const stream = lab.open();
   stream.send(Uint8Array.of(1));
   await lab.time.pass(29_000);
-  assert.not(stream.isOver);
+  assert.not(stream.isClosed);
   await lab.time.pass(4_000);
-  assert.ok(stream.isOver);
+  assert.ok(stream.isClosed);
   assert.is((lab.ended[0] as KvError).code, 'TIMEOUT');
   assert.is(lab.states().at(-1), 'end');
 });
@@ -90,11 +90,11 @@ test('a client whose inbox nobody listens to any more is given up at once', asyn
   stream.send(Uint8Array.of(1));
   lab.client.close();
   stream.send(Uint8Array.of(2));
-  assert.ok(stream.isOver);
+  assert.ok(stream.isClosed);
   assert.is(lab.abandoned, 1);
   const other = lab.open();
   await lab.time.pass(8_000);
-  assert.ok(other.isOver, 'a heartbeat shows it where nothing happens');
+  assert.ok(other.isClosed, 'a heartbeat shows it where nothing happens');
 });
 
 test('a lost connection ends streams, because messages may have been lost with it', async () => {
@@ -108,8 +108,8 @@ test('a lost connection ends streams, because messages may have been lost with i
   await lab.time.pass(3_000);
   assert.equal(lab.got, [], 'the client may not be back yet');
   await lab.time.pass(2_000);
-  assert.ok(stream.isOver);
-  assert.not(later.isOver);
+  assert.ok(stream.isClosed);
+  assert.not(later.isClosed);
   const end = lab.got.find(({ headers }) => headers?.get('Kvorum-Stream') === 'end');
   assert.is(end!.headers!.get('Kvorum-Code'), 'UNAVAILABLE');
 });

@@ -3,7 +3,7 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
-import { readGot } from '../../../src/wire/client/client_codec.ts';
+import { readGetResponse } from '../../../src/wire/client/client_codec.ts';
 import { requireBinaries } from '../../binaries.ts';
 import { test } from '../../suite.ts';
 import { getPayload, NatsLab, timeoutOnly } from './nats_lab.ts';
@@ -50,7 +50,7 @@ if (binaries !== undefined) {
     const token = (await lab.ask('authenticate', login)).string();
     // Header names come in any spelling.
     const headers = { authorization: `Bearer ${token}` };
-    const found = readGot(await lab.ask('get', getPayload('k'), { headers }));
+    const found = readGetResponse(await lab.ask('get', getPayload('k'), { headers }));
     assert.is(Buffer.from(found.record!.value).toString(), 'v');
     await lab.stop();
   });

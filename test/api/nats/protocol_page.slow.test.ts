@@ -6,8 +6,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
-import { OPCODE_OF_CALL } from '../../../src/api/nats/call_names.ts';
-import { ROUTE_OF_CALL } from '../../../src/api/nats/json_routes.ts';
+import { OPCODE_BY_CALL } from '../../../src/api/nats/call_names.ts';
+import { ROUTE_BY_CALL } from '../../../src/api/nats/json_routes.ts';
 import { connect as connectStore } from '../../../src/connect.ts';
 import { requireBinaries } from '../../binaries.ts';
 import { blocksOf, ROOT, textOf } from '../../docs/blocks.ts';
@@ -23,8 +23,8 @@ test('the tables name every call, and none that does not exist', () => {
     [...text.matchAll(/^\| (`.*?) +\|/gm)]
       .flatMap(([, cell]) => cell!.replaceAll('`', '').split(', '))
       .sort();
-  assert.equal(namedIn(json), [...ROUTE_OF_CALL.keys(), 'watch'].sort());
-  assert.equal(namedIn(bytes.split('\n## ')[0]!), [...OPCODE_OF_CALL.keys()].sort());
+  assert.equal(namedIn(json), [...ROUTE_BY_CALL.keys(), 'watch'].sort());
+  assert.equal(namedIn(bytes.split('\n## ')[0]!), [...OPCODE_BY_CALL.keys()].sort());
 });
 
 if (binaries !== undefined) {

@@ -1,7 +1,7 @@
 /** Of the nodes of a queue group the server picks anyone: one that does not reach its leader has to leave it. */
 import * as assert from 'uvu/assert';
-import { AnswerBudget } from '../../../src/api/answer_budget.ts';
 import { startNatsDoor } from '../../../src/api/nats/door.ts';
+import { ResponseBudget } from '../../../src/api/response_budget.ts';
 import { parseConfig } from '../../../src/config.ts';
 import { KvError } from '../../../src/errors.ts';
 import { type BusMessage, isNoResponders } from '../../../src/nats/bus.ts';
@@ -22,7 +22,7 @@ test('a node takes requests that any node may answer only while it is ready', as
     if (name === 'get' && !led) throw new KvError('NO_LEADER', 'nobody leads');
   };
   const { server: config, limits } = parseConfig({});
-  const answers = new AnswerBudget({ limitBytes: config.maxQueuedBytes, ports });
+  const answers = new ResponseBudget({ limitBytes: config.maxQueuedBytes, ports });
   const door = await startNatsDoor({ bus, cluster: 'main', service, config, limits, ports, answers });
   const isAnswered = async (): Promise<boolean> => {
     const got: BusMessage[] = [];

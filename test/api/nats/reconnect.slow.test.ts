@@ -5,7 +5,7 @@
 import type { Msg } from '@nats-io/transport-node';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
-import { readGot } from '../../../src/wire/client/client_codec.ts';
+import { readGetResponse } from '../../../src/wire/client/client_codec.ts';
 import { requireBinaries } from '../../binaries.ts';
 import { test } from '../../suite.ts';
 import { getPayload, NatsLab, SUBJECTS } from './nats_lab.ts';
@@ -33,7 +33,7 @@ if (binaries !== undefined) {
     await lab.untilReady();
     const first = (await lab.message('batch', add, keyed)).json();
     assert.equal((await lab.message('batch', add, keyed)).json(), first);
-    const found = readGot(await lab.ask('get', getPayload('lost')));
+    const found = readGetResponse(await lab.ask('get', getPayload('lost')));
     assert.is(found.record!.version, 1);
   });
 
@@ -60,7 +60,7 @@ if (binaries !== undefined) {
 
   test('the largest message is what the server takes now, not what it took before', async () => {
     await lab.put('grown', Buffer.alloc(50_000));
-    assert.is(readGot(await lab.ask('get', getPayload('grown'))).record!.value.length, 50_000);
+    assert.is(readGetResponse(await lab.ask('get', getPayload('grown'))).record!.value.length, 50_000);
     await lab.nats.kill();
     await lab.nats.start('max_payload: 32768');
     await lab.untilReady();

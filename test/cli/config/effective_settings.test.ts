@@ -6,10 +6,10 @@ import * as assert from 'uvu/assert';
 import { readConfigFile } from '../../../src/cli/config/config_file.ts';
 import { effectiveSettings } from '../../../src/cli/config/effective_settings.ts';
 import { environmentSettings, unknownVariables, variableOf } from '../../../src/cli/config/environment.ts';
+import { settingsAsJson, settingsAsYaml } from '../../../src/cli/config/format_settings.ts';
 import { knownSettings } from '../../../src/cli/config/known_settings.ts';
 import { readSettings } from '../../../src/cli/config/setting_options.ts';
 import { page as settingsPage } from '../../../src/cli/config/settings_page.ts';
-import { settingsAsJson, settingsAsYaml } from '../../../src/cli/config/shown_settings.ts';
 import { page as errorsPage } from '../../../src/cli/terminal/errors_page.ts';
 import { parseConfig } from '../../../src/config.ts';
 import { KvError } from '../../../src/errors.ts';
@@ -46,10 +46,10 @@ test('options come before the environment, that before a file, and that before t
     assert.is(settings.config.node.historyHours, 7);
     assert.is(settings.config.storage.relaxedFlushMs, 1_000);
     assert.is(settings.config.node.tokenTtlMs, 3_600_000);
-    assert.is(settings.placeOf('node', 'logLevel'), '--log-level');
-    assert.is(settings.placeOf('node', 'historyHours'), 'KVORUM_NODE_HISTORY_HOURS');
-    assert.is(settings.placeOf('storage', 'relaxedFlushMs'), `${config}, line 5`);
-    assert.is(settings.placeOf('node', 'tokenTtlMs'), undefined);
+    assert.is(settings.locationOf('node', 'logLevel'), '--log-level');
+    assert.is(settings.locationOf('node', 'historyHours'), 'KVORUM_NODE_HISTORY_HOURS');
+    assert.is(settings.locationOf('storage', 'relaxedFlushMs'), `${config}, line 5`);
+    assert.is(settings.locationOf('node', 'tokenTtlMs'), undefined);
   } finally {
     for (const name of ['HISTORY_HOURS', 'LOG_LEVEL', 'TOKEN_TTL_MS'])
       delete process.env[`KVORUM_NODE_${name}`];

@@ -1,9 +1,9 @@
 /** What `kvorum top` shows of a cluster, in windows of every size, whatever the nodes say. */
 import * as assert from 'uvu/assert';
 import { type ClusterSample, viewOf } from '../../../src/cli/top/cluster_sample.ts';
-import { cutTo, lineOf, widthOf } from '../../../src/cli/top/text_width.ts';
+import { escapeInvisible, truncateTo, widthOf } from '../../../src/cli/top/text_width.ts';
 import { plainTable, topLines, type Window } from '../../../src/cli/top/top_lines.ts';
-import { conditionMetrics } from '../../../src/service/member_metrics.ts';
+import { memberHealthMetrics } from '../../../src/service/member_metrics.ts';
 import type { MemberInfo, NodeStatus } from '../../../src/wire/messages/messages.ts';
 import { test } from '../../suite.ts';
 
@@ -32,7 +32,7 @@ const busy = (reads: number, writes: number): Record<string, number> => ({
 });
 
 /** Node 3 is dead, node 4 a spare. */
-const conditions = conditionMetrics([
+const conditions = memberHealthMetrics([
   { id: 3, silentMs: 60_000, replacedInMs: 120_000 },
   { id: 4, isSpare: true },
 ]);
@@ -120,8 +120,8 @@ test('wide characters take two columns, accents none', () => {
   assert.is(widthOf('日本'), 4);
   assert.is(widthOf('e\u0301'), 1);
   assert.is(widthOf('🚀!'), 3);
-  assert.is(cutTo('日本語', 5), '日本');
-  assert.is(lineOf('a\tb'), 'a\\u{9}b');
+  assert.is(truncateTo('日本語', 5), '日本');
+  assert.is(escapeInvisible('a\tb'), 'a\\u{9}b');
 });
 
 test.run();

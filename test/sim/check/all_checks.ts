@@ -2,7 +2,11 @@
 import { ClockBounds } from '../../../src/history/events/clock_bounds.ts';
 import { EventHistory } from '../../../src/history/events/event_history.ts';
 import type { Violation } from '../../../src/history/events/observations.ts';
-import { checkLives, checkStoreTime, ttlLives } from '../../../src/history/guarantees/lease_check.ts';
+import {
+  checkStoreTime,
+  checkTtlPeriods,
+  keyTtlPeriods,
+} from '../../../src/history/guarantees/lease_check.ts';
 import { checkReadLevels } from '../../../src/history/guarantees/read_level_check.ts';
 import { checkRevisions } from '../../../src/history/guarantees/revision_check.ts';
 import { checkSessions } from '../../../src/history/guarantees/session_check.ts';
@@ -18,7 +22,7 @@ export function allViolations(run: PerfectRun): readonly Violation[] {
     ...checkSessions(operations, history),
     ...checkRevisions(operations, watchers, history),
     ...checkReadLevels(operations, history),
-    ...checkLives(ttlLives(operations, watchers, history), {
+    ...checkTtlPeriods(keyTtlPeriods(operations, watchers, history), {
       clocks: new ClockBounds(['n1'], []),
       graceMs: 1_000,
       disturbances: [],

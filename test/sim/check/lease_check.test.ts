@@ -2,12 +2,12 @@
 
 import * as assert from 'uvu/assert';
 import { ClockBounds } from '../../../src/history/events/clock_bounds.ts';
-import { checkLives, type Life } from '../../../src/history/guarantees/lease_check.ts';
+import { checkTtlPeriods, type TtlPeriod } from '../../../src/history/guarantees/lease_check.ts';
 import { test } from '../../suite.ts';
 
 const RIGHT = new ClockBounds([1, 2, 3], []);
 
-function life(changes: Partial<Life>): Life {
+function life(changes: Partial<TtlPeriod>): TtlPeriod {
   return {
     name: 'lease 1',
     ttlMs: 1_000,
@@ -21,11 +21,11 @@ function life(changes: Partial<Life>): Life {
 }
 
 function messages(
-  one: Life,
+  one: TtlPeriod,
   clocks = RIGHT,
   disturbances: { fromMs: number; toMs: number }[] = [],
 ): string[] {
-  return checkLives([one], { clocks, graceMs: 500, disturbances }).map(({ message }) => message);
+  return checkTtlPeriods([one], { clocks, graceMs: 500, disturbances }).map(({ message }) => message);
 }
 
 test('what ends after its time and before the bound is right', () => {
@@ -65,8 +65,8 @@ test('a wall clock that is set wrong ends nothing early, but where a node starte
   assert.match(messages(life({ seenExpiredMs: 800 }), ahead)[0] ?? '', /before its time/);
   const options = { clocks: ahead, graceMs: 500, disturbances: [] };
   const early = life({ seenExpiredMs: 800 });
-  assert.is(checkLives([early], { ...options, starts: [500] }).length, 0);
-  assert.is(checkLives([early], { ...options, starts: [-901, 900] }).length, 1);
+  assert.is(checkTtlPeriods([early], { ...options, starts: [500] }).length, 0);
+  assert.is(checkTtlPeriods([early], { ...options, starts: [-901, 900] }).length, 1);
 });
 
 test('a wall clock that is set wrong keeps nothing alive', () => {

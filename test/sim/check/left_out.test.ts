@@ -2,12 +2,12 @@
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { checkHistory } from '../../../src/history/linearizability.ts';
-import { isIdle } from '../../../src/history/model/compiled.ts';
+import { isIrrelevant } from '../../../src/history/model/compiled.ts';
 import { type Operation, operationsOf } from '../../../src/history/model/history.ts';
 import type { JsonValue } from '../../../src/history/model/json_value.ts';
 import { KV } from '../../../src/history/model/models.ts';
 import { dependents } from '../../../src/history/search/dependents.ts';
-import { operationsFrom, valuesBefore } from '../../../src/history/search/window.ts';
+import { operationsFrom, startValues } from '../../../src/history/search/window.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { bruteForce, type Simulated, simulate } from './histories.ts';
@@ -28,7 +28,7 @@ function sound(seed: number, values: number): Operation[] {
     unknown: 1,
     tellsOfComparisons: true,
   };
-  return operationsOf(simulate(plan, seeded(seed))).filter((operation) => !isIdle(KV, operation));
+  return operationsOf(simulate(plan, seeded(seed))).filter((operation) => !isIrrelevant(KV, operation));
 }
 
 test('from any moment on, a linearizable history is linearizable from some value', () => {
@@ -38,7 +38,7 @@ test('from any moment on, a linearizable history is linearizable from some value
       for (const { invokedAt } of operations) {
         const part = operationsFrom(operations, invokedAt, KV);
         const isFine = (init: JsonValue): boolean => bruteForce(part, { ...KV, init });
-        assert.ok(valuesBefore(part, register).some(isFine), JSON.stringify([invokedAt, operations]));
+        assert.ok(startValues(part, register).some(isFine), JSON.stringify([invokedAt, operations]));
       }
     }),
     { numRuns: RUNS },

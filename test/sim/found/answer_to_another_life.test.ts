@@ -6,7 +6,7 @@
 import * as assert from 'uvu/assert';
 import { PeerRpc } from '../../../src/node/peers/peer_rpc.ts';
 import { SeededRandom } from '../../../src/sim/core/seeded_random.ts';
-import { FRAME_ANSWER, PEER_STATUS } from '../../../src/wire/peer_codec.ts';
+import { FRAME_RESPONSE, PEER_STATUS } from '../../../src/wire/peer_codec.ts';
 import type { Transport } from '../../../transports/transport.ts';
 import { test } from '../../suite.ts';
 
@@ -49,18 +49,18 @@ test('an answer to the life before does not answer a request of this life', asyn
   );
   other.onRequest(1, asked[0]!);
   await new Promise((resolve) => setImmediate(resolve));
-  assert.is(answers[0]![0], FRAME_ANSWER);
+  assert.is(answers[0]![0], FRAME_RESPONSE);
 
   const again: Uint8Array[] = [];
   const now = new PeerRpc(keeping(again), nowMs, new SeededRandom('second life'), never);
   const answer = now.call(2, PEER_STATUS, Uint8Array.of(2), 1_000);
-  now.onAnswer(2, answers[0]!);
+  now.onResponse(2, answers[0]!);
   const first = await Promise.race([answer, Promise.resolve('nothing')]);
   assert.is(first, 'nothing');
 
   other.onRequest(1, again[0]!);
   await new Promise((resolve) => setImmediate(resolve));
-  now.onAnswer(2, answers[1]!);
+  now.onResponse(2, answers[1]!);
   assert.equal([...(await answer)], [111]);
 });
 

@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { isDamage, KvError } from '../../../src/errors.ts';
+import { isCorruptionError, KvError } from '../../../src/errors.ts';
 import { StateMachine } from '../../../src/kv/state_machine.ts';
 import { WatchHub } from '../../../src/kv/watch/watch_hub.ts';
 import type { StoredRecord } from '../../../src/record.ts';
@@ -57,7 +57,7 @@ for (const [name, command] of [
       machine.apply({ index: 2, term: 1, timeMs: 2 }, command);
       assert.unreachable('the damage was not met');
     } catch (error) {
-      if (!isDamage(error)) throw error;
+      if (!isCorruptionError(error)) throw error;
     }
     assert.is(machine.revision, before);
     // Progress in the meantime tells of nothing that has not been given.
@@ -67,7 +67,7 @@ for (const [name, command] of [
       [before, 0],
     ]);
     // A snapshot of another node takes the place of all: what is missing is read from it, beginning with the revision that was being applied.
-    hub.lagAll();
+    hub.markAllLagging();
     machine.restore({ ...machine.captureState(), revision: before + 5 });
     assert.equal(
       hub.lagging().map(({ fromRevision }) => fromRevision),

@@ -5,7 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import { damageDisk } from '../../../src/sim/faults/disk_damage.ts';
-import { damagesOn, describeDamages } from '../../../src/sim/invariants/directory_check.ts';
+import { describeDamages, findDamage } from '../../../src/sim/invariants/directory_check.ts';
 import { World } from '../../../src/sim/world.ts';
 import { test } from '../../suite.ts';
 
@@ -26,14 +26,14 @@ test('a file of the log is taken only where its loss shows by itself, though the
     world.crash(1, 'all');
     const { path } = world.node(1);
     await damageDisk(world.disk(1).memory, path, { ...COMMON, kind: 'lostTree' });
-    assert.ok((await damagesOn(world.disk(1).memory, path)).length > 0);
+    assert.ok((await findDamage(world.disk(1).memory, path)).length > 0);
     for (const file of [0, 0.2, 0.4, 0.6, 0.8, 0.99]) {
       const disk = world.disk(1).memory.fork({ instant: true });
-      const before = describeDamages(await damagesOn(disk, path));
+      const before = describeDamages(await findDamage(disk, path));
       const told = await damageDisk(disk, path, { ...COMMON, kind: 'lostFile', area: 'log', file });
       if (told === undefined) continue;
       taken++;
-      assert.is.not(describeDamages(await damagesOn(disk, path)), before, told);
+      assert.is.not(describeDamages(await findDamage(disk, path)), before, told);
     }
   });
   world.close();

@@ -314,7 +314,7 @@ test('a closed log refuses appends, cuts and resets; closing twice is fine', asy
     });
     assert.ok(isClosed(caught));
   }
-  assert.is(log.hasRoom(1), false);
+  assert.is(log.hasSpace(1), false);
 });
 
 test('files with other names in the directory are left alone', async () => {

@@ -1,4 +1,4 @@
-/** `appendAtOnce`: an entry in the log within the call, from memory that its caller uses again. */
+/** `tryAppendSync`: an entry in the log within the call, from memory that its caller uses again. */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/errors.ts';
@@ -29,7 +29,7 @@ test('entries of both ways stand in one log, through segments, cuts and a restar
   for (let i = 1; i <= 400; i++) {
     const size = (i * 37) % 300;
     if (i % 5 === 0) await log.append(undefined, [entry(i, 1, size)], true);
-    else if (!log.appendAtOnce(made(i, 1, size))) {
+    else if (!log.tryAppendSync(made(i, 1, size))) {
       // No room for the moment: nothing has happened, and the ordinary way waits for it.
       refused++;
       assert.is(log.lastIndex(), i - 1);
@@ -55,21 +55,21 @@ test('entries of both ways stand in one log, through segments, cuts and a restar
   assert.equal(contents(again), before);
   // A later leader replaces what was written so.
   await again.append({ term: 2, vote: 1, commit: 0 }, [entry(390, 2)], true);
-  assert.is(again.appendAtOnce(made(391, 2)), true);
+  assert.is(again.tryAppendSync(made(391, 2)), true);
   assert.equal([again.term(390), again.lastIndex()], [2, 391]);
   await again.close();
 });
 
 test('it is refused where written is not enough, while something waits, and after the close', async () => {
   const synced = await openLog(new MemoryDisk(), { ...OPTIONS, durability: 'fsync' });
-  assert.is(synced.appendAtOnce(entry(1, 1)), false);
+  assert.is(synced.tryAppendSync(entry(1, 1)), false);
   assert.is(synced.lastIndex(), 0);
   await synced.close();
   const log = await openLog(new MemoryDisk({ capacityBytes: 20_000 }), OPTIONS);
   const large = log.append(HARD_STATE, entries(1, 30, 1, 1000), true);
-  assert.is(log.appendAtOnce(entry(31, 1)), false, 'the large one waits for room');
+  assert.is(log.tryAppendSync(entry(31, 1)), false, 'the large one waits for room');
   const closing = log.close();
-  assert.is(log.appendAtOnce(entry(31, 1)), false);
+  assert.is(log.tryAppendSync(entry(31, 1)), false);
   await closing;
   await Promise.resolve(large).catch((error: unknown) => assert.instance(error, KvError));
 });
@@ -82,7 +82,7 @@ test('relaxed: a copy is taken, and is in the log after the close', async () => 
   await log.append(HARD_STATE, [], true);
   let taken = 0;
   for (let i = 1; i <= 100; i++) {
-    if (log.appendAtOnce(made(i, 1, 50 + i))) taken++;
+    if (log.tryAppendSync(made(i, 1, 50 + i))) taken++;
     else await log.append(undefined, [entry(i, 1, 50 + i)], true);
     if (i % 10 === 0) await settle();
   }
@@ -95,11 +95,11 @@ test('relaxed: a copy is taken, and is in the log after the close', async () => 
   disk.failWrite(1);
   const failures: KvError[] = [];
   broken.onFailure = (error) => failures.push(error);
-  assert.is(broken.appendAtOnce(made(101, 1)), true, 'the failure comes later');
+  assert.is(broken.tryAppendSync(made(101, 1)), true, 'the failure comes later');
   await broken.sync().catch((error: unknown) => assert.instance(error, KvError));
   assert.is(failures.length, 1);
   assert.throws(
-    () => broken.appendAtOnce(made(102, 1)),
+    () => broken.tryAppendSync(made(102, 1)),
     (error: unknown) => error instanceof KvError && error.code === 'STORAGE_FAILED',
   );
   await broken.close();
@@ -111,7 +111,7 @@ test('an entry that does not follow is refused, and a failed write ends the log'
   await log.append(HARD_STATE, [entry(1, 1)], true);
   for (const wrong of [entry(1, 1), entry(3, 1), entry(2, 0)]) {
     assert.throws(
-      () => log.appendAtOnce(wrong),
+      () => log.tryAppendSync(wrong),
       (error: unknown) => error instanceof KvError && error.code === 'INTERNAL',
     );
   }
@@ -120,7 +120,7 @@ test('an entry that does not follow is refused, and a failed write ends the log'
   disk.failWrite(1);
   for (let i = 0; i < 2; i++) {
     assert.throws(
-      () => log.appendAtOnce(entry(2, 1)),
+      () => log.tryAppendSync(entry(2, 1)),
       (error: unknown) => error instanceof KvError && error.code === 'STORAGE_FAILED',
     );
   }

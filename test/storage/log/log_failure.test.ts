@@ -26,7 +26,7 @@ async function isPoisoned(log: SegmentedLog): Promise<void> {
   for (const work of [() => log.sync(), () => log.cut(1), () => log.reset(1000, 9)]) {
     assert.is((await failureOf(work)).code, 'STORAGE_FAILED');
   }
-  assert.is(log.hasRoom(1), false);
+  assert.is(log.hasSpace(1), false);
   await log.close();
 }
 
@@ -215,7 +215,7 @@ test('a full disk: no room is promised, hard states still go through, and it hea
   const failures = listen(log);
   await log.append(HARD_STATE, [], true);
   let next = 1;
-  while (log.hasRoom(500)) {
+  while (log.hasSpace(500)) {
     assert.is(await log.append(undefined, [entry(next, 1, 500)], true), undefined);
     next++;
     await settle();
@@ -223,14 +223,14 @@ test('a full disk: no room is promised, hard states still go through, and it hea
   }
   assert.ok(next > 10);
   for (let term = 2; term < 12; term++) await log.append({ term, vote: 2, commit: 0 }, [], true);
-  const room = log.roomBytes();
+  const room = log.availableBytes();
   await ports.advance(10_000);
-  assert.is(log.hasRoom(500), false, 'tried again, and still full');
-  assert.ok(log.roomBytes() <= room);
+  assert.is(log.hasSpace(500), false, 'tried again, and still full');
+  assert.ok(log.availableBytes() <= room);
   assert.is(failures.length, 0);
   disk.capacityBytes = 64 * 1024;
   await ports.advance(1000);
-  assert.is(log.hasRoom(500), true, 'healed by the retry');
+  assert.is(log.hasSpace(500), true, 'healed by the retry');
   await log.append({ term: 12, vote: 0, commit: 0 }, [entry(next, 12, 500)], true);
   const before = contents(log);
   await log.close();
@@ -243,12 +243,12 @@ test('hasRoom itself tries again when a second has passed', async () => {
   const disk = new MemoryDisk({ capacityBytes: 5000 });
   const ports = new VirtualPorts();
   const log = await openLog(disk, { ports, segmentSizeBytes: 8192, preallocateBytes: 4096 });
-  assert.is(log.hasRoom(6000), false);
+  assert.is(log.hasSpace(6000), false);
   disk.capacityBytes = 1 << 20;
   ports.nowMs += 1000;
-  log.hasRoom(6000);
+  log.hasSpace(6000);
   await settle();
-  assert.is(log.hasRoom(2000), true);
+  assert.is(log.hasSpace(2000), true);
   await log.close();
 });
 
@@ -310,7 +310,7 @@ test('no space to begin a log, or to reopen it, is NO_SPACE or nothing at all, n
   tiny.capacityBytes = 0;
   const again = await openLog(tiny);
   assert.is(again.lastIndex(), 5);
-  assert.is(again.hasRoom(100_000), false);
+  assert.is(again.hasSpace(100_000), false);
   await again.close();
 });
 

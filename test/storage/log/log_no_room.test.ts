@@ -28,7 +28,7 @@ for (const durability of ['fsync', 'os'] satisfies Durability[]) {
     for (let i = 1; i <= 20; i++) {
       await log.append(i === 1 ? HARD_STATE : undefined, [entry(i, 1, 9000)], true);
     }
-    assert.ok(log.hasRoom(MIB), 'as far as the log knows');
+    assert.ok(log.hasSpace(MIB), 'as far as the log knows');
     disk.takeRoom(5000);
     let done = 0;
     const count = (): void => {
@@ -39,14 +39,14 @@ for (const durability of ['fsync', 'os'] satisfies Durability[]) {
     }
     await ports.advance(10_000);
     assert.is(done, 0, 'nothing is acknowledged');
-    assert.is(log.hasRoom(9000), false);
+    assert.is(log.hasSpace(9000), false);
     assert.is(log.diskFull, true);
     assert.is(log.entries(1, 25, 10 * MIB).length, 24, 'all can be read');
     assert.equal(failures, []);
     disk.giveRoom();
     await ports.advance(2000);
     assert.is(done, 4);
-    assert.is(log.hasRoom(9000), true);
+    assert.is(log.hasSpace(9000), true);
     const before = contents(log);
     await log.close();
     disk.crash('all', () => 0);
@@ -59,11 +59,11 @@ test('an entry that was refused at once for want of room never turns up again', 
   const disk = new MemoryDisk();
   const ports = new VirtualPorts();
   const log = await openLog(disk, { ...LARGE, durability: 'os', ports });
-  for (let i = 1; i <= 20; i++) assert.ok(log.appendAtOnce(entry(i, 1, 9000)));
+  for (let i = 1; i <= 20; i++) assert.ok(log.tryAppendSync(entry(i, 1, 9000)));
   disk.takeRoom(5000);
   // All zeros: a part of it, followed by zeros that are written ahead, would read as the whole.
   const refused = { ...entry(21, 1), data: new Uint8Array(9000) };
-  assert.is(log.appendAtOnce(refused), false);
+  assert.is(log.tryAppendSync(refused), false);
   disk.giveRoom();
   await ports.advance(2000);
   await settle();
@@ -86,11 +86,11 @@ test('a disk that copies on write and has no room even for what was taken ahead 
   });
   await ports.advance(5000);
   assert.is(done, false);
-  assert.is(log.hasRoom(10), false);
+  assert.is(log.hasSpace(10), false);
   disk.giveRoom();
   await ports.advance(1000);
   assert.is(done, true);
-  assert.ok(log.hasRoom(10));
+  assert.ok(log.hasSpace(10));
   assert.equal(failures, []);
   disk.crash('all', () => 0);
   const again = await openLog(disk);

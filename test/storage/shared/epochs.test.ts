@@ -16,7 +16,7 @@ test('what nobody reads is freed at once', () => {
   let freed = 0;
   epochs.retire(() => freed++);
   assert.is(freed, 1);
-  assert.is(epochs.waiting, 0);
+  assert.is(epochs.retiredCount, 0);
 });
 
 test('what a reader may see waits until it leaves; one that came later does not count', () => {
@@ -50,7 +50,7 @@ test('a dead reader is forgotten', () => {
   let freed = 0;
   readers[0]!.enter();
   epochs.retire(() => freed++);
-  epochs.forget(0);
+  epochs.markIdle(0);
   assert.is(freed, 1);
 });
 
@@ -77,17 +77,17 @@ test('the counter goes round', () => {
 test('of many readers only those that are expected are looked at', () => {
   const words = new Int32Array(new SharedArrayBuffer(4 * epochWords(5)));
   const epochs = new Epochs(words, 5, 0);
-  assert.not.ok(epochs.anyInside());
-  epochs.expect(3);
-  epochs.expect(1);
+  assert.not.ok(epochs.hasActiveReaders());
+  epochs.registerReader(3);
+  epochs.registerReader(1);
   const reader = new EpochReader(words, 3);
   reader.enter();
-  assert.ok(epochs.anyInside());
+  assert.ok(epochs.hasActiveReaders());
   const stamp = epochs.stamp();
-  assert.not.ok(epochs.isOver(stamp));
+  assert.not.ok(epochs.canReclaim(stamp));
   reader.leave();
-  assert.not.ok(epochs.anyInside());
-  assert.ok(epochs.isOver(stamp));
+  assert.not.ok(epochs.hasActiveReaders());
+  assert.ok(epochs.canReclaim(stamp));
 });
 
 test('too few words are refused', () => {

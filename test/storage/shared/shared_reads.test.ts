@@ -179,11 +179,11 @@ test('a memtable is not used again while a reader is inside, not even when that 
   }
   await new Promise((resolve) => setImmediate(resolve));
   assert.is(trial.pool.pooled, 0);
-  assert.is(trial.shared.epochs.waiting, 4);
+  assert.is(trial.shared.epochs.retiredCount, 4);
   assert.is(list[0]!.at(Buffer.from('a'), revision)?.value[0], value, 'what it looks at is still there');
   assert.is(read(other, 'a'), undefined);
   trial.shared.detach(0);
-  assert.is(trial.shared.epochs.waiting, 0);
+  assert.is(trial.shared.epochs.retiredCount, 0);
   assert.is(trial.pool.pooled, 1);
   assert.is(trial.shared.memories, 2, 'the active one and the pooled one; the others were dropped');
 });

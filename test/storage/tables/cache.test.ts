@@ -51,7 +51,7 @@ class Entries {
     const frame = this.cache.admit(this.at(i));
     if (frame !== 0) {
       this.memory.u32[frame >>> 2] = i;
-      this.cache.show(this.at(i), frame);
+      this.cache.publish(this.at(i), frame);
     }
     return false;
   }
@@ -174,7 +174,7 @@ test('many slow reads send the next ones to the pool; single ones do not', () =>
   const read = (ms: number, bytes = 4096): void => {
     const start = budget.startMs();
     ports.nowMs += ms;
-    budget.ended(start, bytes);
+    budget.recordRead(start, bytes);
   };
   for (let i = 0; i < 1_000; i++) read(i % 7 === 0 ? 5 : 0.002);
   assert.ok(budget.warm, 'now and then the system puts a thread aside');
@@ -205,7 +205,7 @@ test('while files are cold, reads hold the thread up for a few percent of the ti
     const start = budget.startMs();
     ports.nowMs += 2;
     slowMs += 2;
-    budget.ended(start, 4096);
+    budget.recordRead(start, 4096);
   }
   assert.ok(slowMs / 100_000 < 0.04, `${slowMs / 1000} %`);
   assert.ok(slowMs / 100_000 > 0.01, `${slowMs / 1000} %`);
@@ -233,7 +233,7 @@ test('cached blocks make way for filters and indexes', () => {
   for (let i = 0; i < 5_000; i++) entries.touch(i);
   assert.is(entries.memory.allocate(2 * MIB), 0);
   assert.ok(entries.memory.mustAllocate(2 * MIB) > 0);
-  entries.cache.leaveRoomFor(6 * MIB);
+  entries.cache.reserveForMetadata(6 * MIB);
   assert.is(entries.cache.usedBytes, 4 * MIB);
   assert.throws(() => entries.memory.mustAllocate(20 * MIB), /no memory for/);
 });

@@ -256,7 +256,7 @@ test('merges use one memory, which they do not lengthen; a job that failed keeps
       expected,
     );
   }
-  assert.is(memories.made, 1);
+  assert.is(memories.createdCount, 1);
   assert.is(memories.idleBytes, idleBytes);
   const { error } = await outcomeOf(jobOf(lab, inputs, { memories, cancelled: () => true }));
   assert.instance(error, KvError);

@@ -2,7 +2,7 @@
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { Compaction, Merge } from '../../../src/storage/tables/compaction/compaction_picker.ts';
-import { fitToRoom } from '../../../src/storage/tables/compaction/fitting_compaction.ts';
+import { fitToFreeSpace } from '../../../src/storage/tables/compaction/fitting_compaction.ts';
 import { bytesOfTables } from '../../../src/storage/tables/format/levels.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
@@ -14,7 +14,7 @@ const ROOM_BYTES = 2.5 * OPTIONS.tableSizeBytes;
 /** What may be done with so much room if nothing is counted on that a merge leaves out. */
 function within(store: PaperStore, roomBytes: number): (picked: Compaction) => Compaction | undefined {
   const fits = (merge: Merge): boolean => bytesOfTables(merge.inputs.flat()) <= roomBytes;
-  return (picked) => (picked.kind === 'move' ? picked : fitToRoom(store.levels, picked, OPTIONS, fits));
+  return (picked) => (picked.kind === 'move' ? picked : fitToFreeSpace(store.levels, picked, OPTIONS, fits));
 }
 
 test('property: with room for two tables a store on paper compacts all that it would with any room', () => {

@@ -256,7 +256,7 @@ function hashesOf(builder: BlockBuilder, keys: readonly Uint8Array[]): Buffer {
   const hashes: Uint8Array[] = [];
   const take = (): void => {
     hashes.push(new Uint8Array(builder.hashes));
-    builder.drained();
+    builder.markDrained();
   };
   for (const key of keys) {
     const record = {

@@ -95,9 +95,9 @@ test('overlaps include both ends', () => {
   assert.equal(found(1, 'a', 'zz'), ['b', 'f', 'k']);
   assert.equal(found(1, 'n', 'z'), []);
   assert.equal(found(0, 'k', 'k'), ['a', 'k']);
-  assert.ok(levels.liesAbove(0, span('h', 'i')));
-  assert.not(levels.liesAbove(0, span('i', 'j')));
-  assert.not(levels.liesAbove(1, span('a', 'z')));
+  assert.ok(levels.overlapsDeeperLevel(0, span('h', 'i')));
+  assert.not(levels.overlapsDeeperLevel(0, span('i', 'j')));
+  assert.not(levels.overlapsDeeperLevel(1, span('a', 'z')));
   assert.is(bytesOfTables(levels.all()), 5000);
   const hull = spanOf(levels.level(1));
   assert.equal([hull.smallestKey, hull.largestKey], [bytes('b'), bytes('m')]);
@@ -116,7 +116,7 @@ test('property: overlap queries by search agree with looking at every table', ()
       const wanted = span(name(Math.min(a, b)), name(Math.max(a, b)));
       const expected = tables.filter(({ info }) => overlaps(info, wanted));
       assert.equal(levels.overlapping(1, wanted), expected);
-      assert.is(levels.liesAbove(0, wanted), expected.length > 0);
+      assert.is(levels.overlapsDeeperLevel(0, wanted), expected.length > 0);
       for (const table of expected) assert.ok(compareKeys(table.info.smallestKey, wanted.largestKey) <= 0);
     }),
     { numRuns: 300 },

@@ -48,9 +48,9 @@ async function gatherAll(
   regionBytes: number,
 ): Promise<StoredRecord[]> {
   const records: StoredRecord[] = [];
-  cursor.gatherInto(regionBytes);
+  cursor.allocateOutput(regionBytes);
   for (;;) {
-    const status = await cursor.gather(() => consumer(limit, Number.MAX_VALUE));
+    const status = await cursor.collect(() => consumer(limit, Number.MAX_VALUE));
     cursor.take(records);
     if (status === DONE) return records;
     assert.ok(status === MORE || limit > 1);
@@ -83,7 +83,7 @@ test('every consumer agrees with a plain model, window by window, full region by
       memory.reset();
       const bounds = boundsOf({ firstWindowBytes: 1, windowBytes, ...some });
       const cursor = new MergeCursor(memory, sources, bounds, (input) =>
-        random() < 0.5 ? input.fillNow() : input.fillLater(),
+        random() < 0.5 ? input.fillSync() : input.fillAsync(),
       );
       if (random() < 0.3) await cursor.prefetch();
       const records = await gatherAll(cursor, consumer, limit, regionBytes);
@@ -116,7 +116,7 @@ test('every consumer agrees with a plain model, window by window, full region by
 
 test('a merge of nothing is at its end', async () => {
   const memory = new MergeMemory('debug');
-  const cursor = new MergeCursor(memory, [], boundsOf({}), (input) => input.fillNow());
+  const cursor = new MergeCursor(memory, [], boundsOf({}), (input) => input.fillSync());
   assert.equal(
     await gatherAll(
       cursor,
@@ -151,7 +151,7 @@ test('records that come out of order are damage, not output', async () => {
   ];
   for (const [reverse, run, consumer] of cases) {
     memory.reset();
-    const cursor = new MergeCursor(memory, [run], boundsOf({ reverse }), (input) => input.fillNow());
+    const cursor = new MergeCursor(memory, [run], boundsOf({ reverse }), (input) => input.fillSync());
     const outcome = await gatherAll(cursor, consumer, MANY, 1000).then(
       () => 'nothing',
       (error: Error) => error.message,
@@ -185,27 +185,27 @@ test('tables that follow each other are one run', () => {
 
 test('merge memories are used again, up to a bound of bytes; the largest go first', () => {
   const pool = new MergeMemoryPool(20 * MIB, 'debug');
-  const memories = [pool.take(), pool.take(), pool.take()];
-  for (const memory of memories) pool.give(memory);
+  const memories = [pool.acquire(), pool.acquire(), pool.acquire()];
+  for (const memory of memories) pool.release(memory);
   assert.is(pool.idle, 3);
   assert.is(pool.idleBytes, 6 * MIB);
-  const again = pool.take();
+  const again = pool.acquire();
   assert.ok(memories.includes(again));
   const first = again.allocate(100);
   again.reset();
   assert.is(again.allocate(100), first);
   again.allocate(12 * MIB);
   assert.not(again.isLarge);
-  pool.give(again);
+  pool.release(again);
   assert.is(pool.idle, 3, 'it still has room');
-  const large = pool.take();
+  const large = pool.acquire();
   assert.is(large, again, 'the one that was used last');
   large.allocate(20 * MIB);
   assert.ok(large.isLarge);
-  pool.give(large);
+  pool.release(large);
   assert.is(pool.idle, 2);
   assert.is(pool.idleBytes, 4 * MIB);
-  assert.is(pool.made, 3);
+  assert.is(pool.createdCount, 3);
   pool.clear();
   assert.is(pool.idle, 0);
   assert.is(pool.idleBytes, 0);

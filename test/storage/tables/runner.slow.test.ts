@@ -12,14 +12,14 @@ import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import { Memtable } from '../../../src/storage/memtable/memtable.ts';
 import type { TableInfo } from '../../../src/storage/tables/format/format.ts';
-import { errorOf, plainError } from '../../../src/storage/tables/jobs/job_messages.ts';
+import { deserializeError, serializeError } from '../../../src/storage/tables/jobs/job_messages.ts';
 import {
   type FlushJob,
+  fileNumberAllocator,
   InlineRunner,
   type JobRunner,
   type MergeControl,
   type MergeJob,
-  numberSource,
 } from '../../../src/storage/tables/jobs/job_runner.ts';
 import { WorkerRunner } from '../../../src/storage/tables/jobs/worker_runner.ts';
 import { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
@@ -104,7 +104,7 @@ async function flushAndMerge(runner: JobRunner, directory: string): Promise<void
 test('both runners do the same work', async () => {
   const disk = new MemoryDisk();
   await disk.makeDirectory('/t');
-  const inline = InlineRunner.inSlices(disk, realPorts());
+  const inline = InlineRunner.timeSliced(disk, realPorts());
   await flushAndMerge(inline, '/t');
   await inline.close();
   await onRealDisk(async (directory) => {
@@ -157,7 +157,7 @@ test('a flush is not held up by a merge: the merge waits for it', async () => {
 });
 
 test('a job that writes more tables than its numbers allow is stopped', async () => {
-  const next = numberSource({ first: 7, count: 2 });
+  const next = fileNumberAllocator({ first: 7, count: 2 });
   assert.equal([next(), next()], [7, 8]);
   assert.throws(next, (error: unknown) => error instanceof KvError && error.code === 'INTERNAL');
 });
@@ -165,20 +165,21 @@ test('a job that writes more tables than its numbers allow is stopped', async ()
 test('errors cross to another thread with what they say', () => {
   const inner = new DiskError('NO_SPACE', '/some/file', 'full', new Error('ENOSPC'));
   const error = new KvError('CORRUPT', 'damaged', { details: { file: 'f', offset: 3 }, cause: inner });
-  const crossed = errorOf(structuredClone(plainError(error)));
+  const crossed = deserializeError(structuredClone(serializeError(error)));
   assert.ok(crossed instanceof KvError);
   if (!(crossed instanceof KvError)) return;
   assert.is(crossed.code, 'CORRUPT');
   assert.equal(crossed.details, { file: 'f', offset: 3 });
   const cause = crossed.cause;
   assert.ok(cause instanceof DiskError && cause.code === 'NO_SPACE' && cause.path === '/some/file');
-  const other = errorOf(plainError(new TypeError('oops')));
+  const other = deserializeError(serializeError(new TypeError('oops')));
   assert.ok(other instanceof KvError && other.code === 'INTERNAL' && /oops/.test(other.message));
-  assert.match(errorOf(plainError('a text')).message, 'a text');
+  assert.match(deserializeError(serializeError('a text')).message, 'a text');
   let chain: Error = new Error('end');
   for (let i = 0; i < 100; i++) chain = new KvError('INTERNAL', `link ${i}`, { cause: chain });
   let length = 0;
-  for (let at: unknown = errorOf(plainError(chain)); at instanceof Error; at = at.cause) length++;
+  for (let at: unknown = deserializeError(serializeError(chain)); at instanceof Error; at = at.cause)
+    length++;
   assert.ok(length < 10, 'chains are cut');
 });
 

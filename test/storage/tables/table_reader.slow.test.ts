@@ -14,7 +14,7 @@ import * as assert from 'uvu/assert';
 import { realPorts } from '../../../src/real_ports.ts';
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import { Memtable } from '../../../src/storage/memtable/memtable.ts';
-import { ASK, TableReader } from '../../../src/storage/tables/lookup/table_reader.ts';
+import { DEFER_TO_MAIN, TableReader } from '../../../src/storage/tables/lookup/table_reader.ts';
 import { TablesTree, type TablesTreeSettings } from '../../../src/storage/tables/tables_tree.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
@@ -76,7 +76,7 @@ function sameAsTree(tree: TablesTree, reader: TableReader, newest: number): void
     for (const wanted of [key(i), Buffer.from(`key ${i * 3 + 1}`)]) {
       for (const revision of [newest, Math.floor(newest / 2), Math.floor(newest / 7)]) {
         const record = reader.get(wanted, revision);
-        assert.is.not(record, ASK);
+        assert.is.not(record, DEFER_TO_MAIN);
         assert.equal(record, tree.getNow(wanted, revision), `${wanted} at ${revision}`);
       }
     }
@@ -132,7 +132,7 @@ test('leaves to the tree what is too large, gone, or damaged', () =>
     memtable.put(Buffer.from('large'), new Uint8Array(200_000).fill(3), 1, 1, 1, 0, 0, 0n, 0);
     await tree.flush(memtable, { index: 1, term: 1, state: new Uint8Array(0) });
     const reader = new TableReader(tree.shared.addReader());
-    assert.is(reader.get(Buffer.from('large'), 1), ASK);
+    assert.is(reader.get(Buffer.from('large'), 1), DEFER_TO_MAIN);
     const newest = await flush(300);
     const present = Array.from({ length: 400 }, (_, i) => key(i)).filter(
       (one) => tree.getNow(one, newest) !== undefined,
@@ -140,20 +140,20 @@ test('leaves to the tree what is too large, gone, or damaged', () =>
     const gone = new TableReader(tree.shared.addReader());
     for (const name of readdirSync(directory))
       renameSync(join(directory, name), join(directory, `${name}.gone`));
-    assert.ok(present.every((one) => gone.get(one, newest) === ASK));
+    assert.ok(present.every((one) => gone.get(one, newest) === DEFER_TO_MAIN));
     for (const name of readdirSync(directory)) {
       const bytes = readFileSync(join(directory, name));
       bytes.fill(0xaa, 0, bytes.length >>> 1);
       writeFileSync(join(directory, name.replace('.gone', '')), bytes);
     }
     const damaged = new TableReader(tree.shared.addReader());
-    const asked = present.filter((one) => damaged.get(one, newest) === ASK);
+    const asked = present.filter((one) => damaged.get(one, newest) === DEFER_TO_MAIN);
     assert.ok(asked.length > present.length / 4 && asked.length < present.length, 'only what was damaged');
     for (const name of readdirSync(directory)) {
       if (!name.endsWith('.gone')) writeFileSync(join(directory, name), '');
     }
     assert.ok(
-      present.every((one) => damaged.get(one, newest) === ASK),
+      present.every((one) => damaged.get(one, newest) === DEFER_TO_MAIN),
       'a file that ends early',
     );
     for (const name of readdirSync(directory)) {

@@ -270,7 +270,7 @@ class HeldRunner implements JobRunner {
   held: (() => void)[] = [];
 
   constructor(disk: MemoryDisk) {
-    this.#inner = InlineRunner.inSlices(disk, realPorts());
+    this.#inner = InlineRunner.timeSliced(disk, realPorts());
   }
   flush(...job: Parameters<JobRunner['flush']>): ReturnType<JobRunner['flush']> {
     return this.#inner.flush(...job);

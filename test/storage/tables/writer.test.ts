@@ -182,7 +182,7 @@ test('a builder cuts between different keys only', () => {
     lease: 0n,
     expiresAtMs: 0,
   });
-  builder.wantCut();
+  builder.requestCut();
   assert.is(builder.addRecord(record(1, 9)), ADDED);
   assert.is(builder.addRecord(record(1, 8)), ADDED);
   assert.ok(builder.pendingBytes > 200);
@@ -190,7 +190,7 @@ test('a builder cuts between different keys only', () => {
   assert.is(builder.addRecord(record(2, 8)), CUT);
   assert.is(builder.blockCount, 1);
   assert.equal([...builder.firstKey(0), ...builder.lastKey(0)], [1, 1]);
-  builder.drained();
+  builder.markDrained();
   builder.beginTable();
   assert.is(builder.pendingBytes, 0);
   assert.is(builder.addRecord(record(2, 8)), ADDED);
@@ -215,7 +215,7 @@ test('a builder is full when its region is, and goes on after it was drained', (
     full++;
     assert.is(builder.addRecord(record), FULL);
     assert.ok(builder.pendingBytes > 512 && builder.pendingBytes <= 1024);
-    builder.drained();
+    builder.markDrained();
     assert.is(builder.addRecord(record), ADDED);
   }
   assert.ok(full > 8);

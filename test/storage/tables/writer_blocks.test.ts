@@ -34,8 +34,8 @@ function packOne(
   // The record that closed the block lies in the next one.
   if (builder.blockCount > 0) count--;
   builder.finishBlock();
-  const start = builder.blockWord(0, BLOCK.start);
-  return { payload: new Uint8Array(builder.view(start, builder.blockWord(0, BLOCK.payloadLength))), count };
+  const start = builder.blockU32(0, BLOCK.start);
+  return { payload: new Uint8Array(builder.view(start, builder.blockU32(0, BLOCK.payloadLength))), count };
 }
 
 function seek(

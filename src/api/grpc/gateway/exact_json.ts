@@ -4,12 +4,12 @@
  */
 
 /** An integer with fewer than 16 digits is exact as a double. */
-const LARGE = /\d{16}/;
+const LONG_DIGIT_RUN = /\d{16}/;
 const LARGE_NUMBER = /(?<=[\s[:,]|^)-?\d{16,}(?=[\s,}\]]|$)/g;
 
 /** @throws SyntaxError */
 export function parseExactJson(text: string): unknown {
-  return JSON.parse(LARGE.test(text) ? quoteLargeNumbers(text) : text);
+  return JSON.parse(LONG_DIGIT_RUN.test(text) ? quoteLargeNumbers(text) : text);
 }
 
 function quoteLargeNumbers(text: string): string {

@@ -9,15 +9,15 @@ import { PROMETHEUS_TYPE } from '../../../observability/metrics/text_format.ts';
 import type { MaybePromise } from '../../../record.ts';
 import { type Caller, callerOf } from '../../../service/caller.ts';
 import type { RequestContext } from '../../../service/request_context.ts';
-import type { AnswerRoom, Service } from '../../../service/service.ts';
-import type { HttpAnswer, HttpHandler, HttpParts, HttpRequest } from '../../http/exchange.ts';
+import type { ResponseMemory, Service } from '../../../service/service.ts';
+import { BackpressureGate } from '../../backpressure_gate.ts';
+import type { HttpBodyStream, HttpHandler, HttpRequest, HttpResponse } from '../../http/exchange.ts';
 import { ByteOutput } from '../../http2/byte_output.ts';
 import { LazySignal } from '../../lazy_signal.ts';
-import { NodeLife } from '../../probes/node_life.ts';
+import { NodeLifecycle } from '../../probes/node_lifecycle.ts';
 import { type Page, probePage } from '../../probes/probe_pages.ts';
-import { Turnstile } from '../../turnstile.ts';
-import { etcdError, grpcErrorOf } from '../etcd_errors.ts';
-import { LongAnswer, sendLongJson } from '../long_answer.ts';
+import { etcdError, toGrpcError } from '../etcd_errors.ts';
+import { LargeResponse, sendLargeJson } from '../large_response.ts';
 import type { CallContext, Method, StreamCall, StreamHandler, StreamMethod, UnaryMethod } from '../method.ts';
 import { fromJson, toJson, writeJson } from '../protobuf/json.ts';
 import type { GenericMessage } from '../protobuf/message_type.ts';
@@ -31,7 +31,7 @@ const JSON_TYPE = 'application/json';
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 /** Maximum number of messages in the body of a streaming request. */
 const MAX_REQUESTS = 10_000;
-const LARGE_ANSWER_BYTES = 64 * 1024;
+const LARGE_RESPONSE_BYTES = 64 * 1024;
 /** Estimated size ratio of JSON to binary, due to base64 and field names. */
 const JSON_GROWTH = 1.4;
 const PREFIX = /^\/v3(?:alpha|beta)?\//;
@@ -57,41 +57,41 @@ export interface GatewayOptions {
   /** Returns the body of `/metrics` in the Prometheus text format. If absent, that path is not served. */
   readonly metrics?: (() => string) | undefined;
   /** The node's lifecycle state for health probes. Default: started. */
-  readonly life?: NodeLife | undefined;
+  readonly life?: NodeLifecycle | undefined;
   /** Methods by gRPC path. */
   readonly methods: ReadonlyMap<string, Method>;
   /** Logs an internal error. */
-  failed(error: unknown, requestId?: string): void;
+  onError(error: unknown, requestId?: string): void;
 }
 
 export function gateway(options: GatewayOptions): HttpHandler {
-  const { methods, life = NodeLife.of(options.service) } = options;
-  return (request, answer) => {
+  const { methods, life = NodeLifecycle.of(options.service) } = options;
+  return (request, reply) => {
     try {
-      const page = pageOf(options, life, request);
-      if (page !== undefined) return sendPage(options, answer, page);
+      const page = routePage(options, life, request);
+      if (page !== undefined) return sendPage(options, reply, page);
       const method = PREFIX.test(request.path)
         ? methods.get(GATEWAY_PATHS[request.path.replace(PREFIX, '')] ?? '')
         : undefined;
-      if (method === undefined) return answer.send(404, TEXT_TYPE, 'Not Found\n');
-      if (request.method !== 'POST') return answer.send(405, TEXT_TYPE, 'Method Not Allowed\n');
-      if (method.kind === 'unary') callUnary(options, method, request, answer);
-      else callStream(options, method, request, answer);
+      if (method === undefined) return reply.send(404, TEXT_TYPE, 'Not Found\n');
+      if (request.method !== 'POST') return reply.send(405, TEXT_TYPE, 'Method Not Allowed\n');
+      if (method.kind === 'unary') callUnary(options, method, request, reply);
+      else callStream(options, method, request, reply);
     } catch (error) {
-      fail(options, answer, error);
+      fail(options, reply, error);
     }
   };
 }
 
-function sendPage(options: GatewayOptions, answer: HttpAnswer, page: MaybePromise<Page>): void {
-  const send = ({ status, type, body }: Page): void => answer.send(status, type, body);
-  if (page instanceof Promise) page.then(send).catch((error) => fail(options, answer, error));
+function sendPage(options: GatewayOptions, reply: HttpResponse, page: MaybePromise<Page>): void {
+  const send = ({ status, type, body }: Page): void => reply.send(status, type, body);
+  if (page instanceof Promise) page.then(send).catch((error) => fail(options, reply, error));
   else send(page);
 }
 
-function pageOf(
+function routePage(
   { service, metrics }: GatewayOptions,
-  life: NodeLife,
+  life: NodeLifecycle,
   { method, path, query }: HttpRequest,
 ): MaybePromise<Page> | undefined {
   if (method !== 'GET' && method !== 'HEAD') return undefined;
@@ -117,44 +117,44 @@ function callUnary(
   options: GatewayOptions,
   method: UnaryMethod,
   request: HttpRequest,
-  answer: HttpAnswer,
+  reply: HttpResponse,
 ): void {
-  const message = messagesOf(method, request.body)[0] ?? fromJson(method.request, {});
+  const message = parseMessages(method, request.body)[0] ?? fromJson(method.request, {});
   const sendMessage = (response: object): void => {
-    if (response instanceof LongAnswer) {
-      sendLong(options, method, response, answer);
+    if (response instanceof LargeResponse) {
+      sendLarge(options, method, response, reply);
       return;
     }
     try {
-      answer.send(200, JSON_TYPE, bodyOf(method, response));
+      reply.send(200, JSON_TYPE, serializeBody(method, response));
     } catch (error) {
-      fail(options, answer, error);
+      fail(options, reply, error);
     }
   };
   const context = new JsonContext(request);
-  answer.onAborted(() => context.clientGone());
-  answer.onGoingAway(() => context.closing());
+  reply.onAborted(() => context.clientGone());
+  reply.onGoingAway(() => context.closing());
   const result = method.handle(message, context);
-  if (result instanceof Promise) result.then(sendMessage, (error) => fail(options, answer, error));
+  if (result instanceof Promise) result.then(sendMessage, (error) => fail(options, reply, error));
   else sendMessage(result);
 }
 
-function sendLong(
+function sendLarge(
   options: GatewayOptions,
   method: UnaryMethod,
-  response: LongAnswer,
-  answer: HttpAnswer,
+  response: LargeResponse,
+  reply: HttpResponse,
 ): void {
-  const turnstile = new Turnstile();
+  const turnstile = new BackpressureGate();
   let over = false;
-  answer.onRoom(() => turnstile.open());
-  answer.onAborted(() => {
+  reply.onDrain(() => turnstile.open());
+  reply.onAborted(() => {
     over = true;
     turnstile.open();
   });
-  const parts = answer.begin(200, JSON_TYPE);
-  sendLongJson(parts, method.response, response, turnstile, () => over).catch((error) =>
-    options.failed(error, answer.requestId),
+  const parts = reply.begin(200, JSON_TYPE);
+  sendLargeJson(parts, method.response, response, turnstile, () => over).catch((error) =>
+    options.onError(error, reply.requestId),
   );
 }
 
@@ -162,9 +162,9 @@ function sendLong(
  * Serializes a response. A large one goes straight into a buffer, because an intermediate object would triple
  * its memory.
  */
-function bodyOf(method: UnaryMethod, response: object): string | Buffer {
+function serializeBody(method: UnaryMethod, response: object): string | Buffer {
   const sizeBytes = method.weigh?.(response) ?? 0;
-  if (sizeBytes < LARGE_ANSWER_BYTES) return JSON.stringify(toJson(method.response, response));
+  if (sizeBytes < LARGE_RESPONSE_BYTES) return JSON.stringify(toJson(method.response, response));
   const out = new ByteOutput(sizeBytes * JSON_GROWTH);
   writeJson(out, method.response, response);
   return out.view();
@@ -174,10 +174,10 @@ function callStream(
   options: GatewayOptions,
   method: StreamMethod,
   request: HttpRequest,
-  answer: HttpAnswer,
+  reply: HttpResponse,
 ): void {
-  const messages = messagesOf(method, request.body);
-  const call = new JsonStreamCall(options, method, request, answer);
+  const messages = parseMessages(method, request.body);
+  const call = new JsonStreamCall(options, method, request, reply);
   call.begin(messages);
 }
 
@@ -185,66 +185,66 @@ class JsonStreamCall implements StreamCall<object> {
   readonly context: CallContext;
   readonly #options: GatewayOptions;
   readonly #method: StreamMethod;
-  readonly #answer: HttpAnswer;
-  #parts: HttpParts | undefined;
+  readonly #reply: HttpResponse;
+  #parts: HttpBodyStream | undefined;
   #handler: StreamHandler<GenericMessage> | undefined;
-  #over = false;
+  #closed = false;
 
-  constructor(options: GatewayOptions, method: StreamMethod, request: HttpRequest, answer: HttpAnswer) {
+  constructor(options: GatewayOptions, method: StreamMethod, request: HttpRequest, reply: HttpResponse) {
     this.context = new JsonContext(request);
     this.#options = options;
     this.#method = method;
-    this.#answer = answer;
+    this.#reply = reply;
   }
 
   get hasRoom(): boolean {
-    return !this.#over && (this.#parts?.hasRoom ?? true);
+    return !this.#closed && (this.#parts?.hasRoom ?? true);
   }
 
   begin(messages: readonly GenericMessage[]): void {
-    this.#answer.onAborted(() => this.#letGo());
-    this.#answer.onRoom(() => this.#handler?.roomAgain());
-    this.#answer.onGoingAway(() => this.end(etcdError('Stopped')));
+    this.#reply.onAborted(() => this.#release());
+    this.#reply.onDrain(() => this.#handler?.onDrain());
+    this.#reply.onGoingAway(() => this.end(etcdError('Stopped')));
     const handler = this.#method.open(this);
-    if (this.#over) {
-      handler.over();
+    if (this.#closed) {
+      handler.onClose();
       return;
     }
     this.#handler = handler;
     try {
-      for (const message of messages) if (!this.#over) handler.message(message);
-      if (!this.#over) handler.clientEnded();
+      for (const message of messages) if (!this.#closed) handler.message(message);
+      if (!this.#closed) handler.onHalfClose();
     } catch (error) {
       this.end(error);
     }
   }
 
   send(response: object): void {
-    if (this.#over) return;
-    this.#parts ??= this.#answer.begin(200, JSON_TYPE);
-    this.#parts.part(`${JSON.stringify({ result: toJson(this.#method.response, response) })}\n`);
+    if (this.#closed) return;
+    this.#parts ??= this.#reply.begin(200, JSON_TYPE);
+    this.#parts.chunk(`${JSON.stringify({ result: toJson(this.#method.response, response) })}\n`);
   }
 
   end(cause?: unknown): void {
-    if (this.#over) return;
+    if (this.#closed) return;
     if (cause === undefined) {
-      this.#parts ??= this.#answer.begin(200, JSON_TYPE);
+      this.#parts ??= this.#reply.begin(200, JSON_TYPE);
       this.#parts.end();
     } else if (this.#parts === undefined) {
-      fail(this.#options, this.#answer, cause);
+      fail(this.#options, this.#reply, cause);
     } else {
-      const { code, message } = grpcErrorOf(cause);
+      const { code, message } = toGrpcError(cause);
       const error = { grpc_code: code, http_code: HTTP_STATUS[code] ?? 500, message };
-      this.#parts.part(`${JSON.stringify({ error })}\n`);
+      this.#parts.chunk(`${JSON.stringify({ error })}\n`);
       this.#parts.end();
     }
-    this.#letGo();
+    this.#release();
   }
 
-  #letGo(): void {
-    if (this.#over) return;
-    this.#over = true;
-    this.#handler?.over();
+  #release(): void {
+    if (this.#closed) return;
+    this.#closed = true;
+    this.#handler?.onClose();
     this.#handler = undefined;
   }
 }
@@ -253,7 +253,7 @@ class JsonStreamCall implements StreamCall<object> {
  * Parses a body that holds one JSON message, or one per line.
  * @throws KvError INVALID_ARGUMENT
  */
-function messagesOf(method: Method, body: Buffer): GenericMessage[] {
+function parseMessages(method: Method, body: Buffer): GenericMessage[] {
   const text = body.toString('utf8').trim();
   if (text === '') return [];
   const values = parseJson(text) ?? text.split('\n').map((line) => parseJson(line));
@@ -281,7 +281,7 @@ class JsonContext extends LazySignal implements CallContext {
   readonly timeoutMs = undefined;
   readonly reachedAt: string | undefined;
   readonly caller: Caller;
-  readonly room: AnswerRoom | undefined;
+  readonly room: ResponseMemory | undefined;
   readonly request: RequestContext | undefined;
   readonly #request: HttpRequest;
 
@@ -299,14 +299,14 @@ class JsonContext extends LazySignal implements CallContext {
   }
 }
 
-function fail(options: GatewayOptions, answer: HttpAnswer, cause: unknown): void {
-  const error = grpcErrorOf(cause);
-  if (error.code === CODE.INTERNAL && error !== cause) options.failed(cause, answer.requestId);
-  sendError(answer, error);
+function fail(options: GatewayOptions, reply: HttpResponse, cause: unknown): void {
+  const error = toGrpcError(cause);
+  if (error.code === CODE.INTERNAL && error !== cause) options.onError(cause, reply.requestId);
+  sendError(reply, error);
 }
 
-function sendError(answer: HttpAnswer, error: GrpcError): void {
-  answer.send(HTTP_STATUS[error.code] ?? 500, JSON_TYPE, errorBody(error));
+function sendError(reply: HttpResponse, error: GrpcError): void {
+  reply.send(HTTP_STATUS[error.code] ?? 500, JSON_TYPE, errorBody(error));
 }
 
 function errorBody({ code, message }: GrpcError): string {

@@ -10,19 +10,19 @@ import { readFailure } from '../../probes/read_check.ts';
 export async function healthPage(service: Service, query: URLSearchParams): Promise<Page> {
   const excluded = new Set(query.getAll('exclude').map((alarm) => alarm.toUpperCase()));
   const serializable = query.get('serializable') === 'true';
-  const reason = alarmOf(service, excluded) ?? (await failure(service, serializable));
+  const reason = activeAlarm(service, excluded) ?? (await checkReads(service, serializable));
   const body = reason === undefined ? { health: 'true' } : { health: 'false', reason };
   return { status: reason === undefined ? 200 : 503, type: 'application/json', body: JSON.stringify(body) };
 }
 
-function alarmOf(service: Service, excluded: ReadonlySet<string>): string | undefined {
+function activeAlarm(service: Service, excluded: ReadonlySet<string>): string | undefined {
   const isCorrupt = hasAlarm(service, 'corrupt') || service.status().health === 'CORRUPT';
   if (isCorrupt && !excluded.has('CORRUPT')) return 'ALARM CORRUPT';
   const isFull = hasAlarm(service, 'nospace') || service.status().health === 'NO_SPACE';
   return isFull && !excluded.has('NOSPACE') ? 'ALARM NOSPACE' : undefined;
 }
 
-async function failure(service: Service, serializable: boolean): Promise<string | undefined> {
+async function checkReads(service: Service, serializable: boolean): Promise<string | undefined> {
   if (serializable) return readFailure(service, 'eventual');
   return service.summary().leader === 0 ? 'RAFT NO LEADER' : readFailure(service, 'linearizable');
 }

@@ -1,19 +1,23 @@
 /** Maps the paths of etcd's JSON gateway (after `/v3/`) to gRPC method paths. */
 
-function all(service: string, prefix: string, methods: Readonly<Record<string, string>>): [string, string][] {
+function serviceRoutes(
+  service: string,
+  prefix: string,
+  methods: Readonly<Record<string, string>>,
+): [string, string][] {
   return Object.entries(methods).map(([path, method]) => [`${prefix}${path}`, `/${service}/${method}`]);
 }
 
 export const GATEWAY_PATHS: Readonly<Record<string, string>> = Object.fromEntries([
-  ...all('etcdserverpb.KV', 'kv/', {
+  ...serviceRoutes('etcdserverpb.KV', 'kv/', {
     range: 'Range',
     put: 'Put',
     deleterange: 'DeleteRange',
     txn: 'Txn',
     compaction: 'Compact',
   }),
-  ...all('etcdserverpb.Watch', '', { watch: 'Watch' }),
-  ...all('etcdserverpb.Lease', 'lease/', {
+  ...serviceRoutes('etcdserverpb.Watch', '', { watch: 'Watch' }),
+  ...serviceRoutes('etcdserverpb.Lease', 'lease/', {
     grant: 'LeaseGrant',
     revoke: 'LeaseRevoke',
     keepalive: 'LeaseKeepAlive',
@@ -21,19 +25,19 @@ export const GATEWAY_PATHS: Readonly<Record<string, string>> = Object.fromEntrie
     leases: 'LeaseLeases',
   }),
   // Legacy paths from etcd 3.2.
-  ...all('etcdserverpb.Lease', 'kv/lease/', {
+  ...serviceRoutes('etcdserverpb.Lease', 'kv/lease/', {
     revoke: 'LeaseRevoke',
     timetolive: 'LeaseTimeToLive',
     leases: 'LeaseLeases',
   }),
-  ...all('etcdserverpb.Cluster', 'cluster/member/', {
+  ...serviceRoutes('etcdserverpb.Cluster', 'cluster/member/', {
     add: 'MemberAdd',
     remove: 'MemberRemove',
     update: 'MemberUpdate',
     list: 'MemberList',
     promote: 'MemberPromote',
   }),
-  ...all('etcdserverpb.Maintenance', 'maintenance/', {
+  ...serviceRoutes('etcdserverpb.Maintenance', 'maintenance/', {
     alarm: 'Alarm',
     status: 'Status',
     defragment: 'Defragment',
@@ -42,7 +46,7 @@ export const GATEWAY_PATHS: Readonly<Record<string, string>> = Object.fromEntrie
     'transfer-leadership': 'MoveLeader',
     downgrade: 'Downgrade',
   }),
-  ...all('etcdserverpb.Auth', 'auth/', {
+  ...serviceRoutes('etcdserverpb.Auth', 'auth/', {
     enable: 'AuthEnable',
     disable: 'AuthDisable',
     status: 'AuthStatus',
@@ -61,8 +65,8 @@ export const GATEWAY_PATHS: Readonly<Record<string, string>> = Object.fromEntrie
     'role/grant': 'RoleGrantPermission',
     'role/revoke': 'RoleRevokePermission',
   }),
-  ...all('v3lockpb.Lock', 'lock/', { lock: 'Lock', unlock: 'Unlock' }),
-  ...all('v3electionpb.Election', 'election/', {
+  ...serviceRoutes('v3lockpb.Lock', 'lock/', { lock: 'Lock', unlock: 'Unlock' }),
+  ...serviceRoutes('v3electionpb.Election', 'election/', {
     campaign: 'Campaign',
     proclaim: 'Proclaim',
     leader: 'Leader',

@@ -107,7 +107,7 @@ export function descriptorFiles(services: readonly ServiceTable[]): ReadonlyMap<
   const packages = new Set([...types.keys(), ...services.map(({ name }) => name)].map(packageOf));
   const files = [...packages].map((name) => {
     const own = [...types.values()].filter((type) => packageOf(type.name) === name);
-    return fileOf(
+    return describeFile(
       name,
       own,
       services.filter((service) => packageOf(service.name) === name),
@@ -127,7 +127,7 @@ function fileName(packageName: string): string {
   return `${packageName.replaceAll('.', '/')}.proto`;
 }
 
-function fileOf(
+function describeFile(
   packageName: string,
   types: readonly AnyMessageType[],
   services: readonly ServiceTable[],
@@ -147,15 +147,15 @@ function fileOf(
   }
   used.delete(packageName);
   const dependencies = [...used].map(fileName);
-  const within = (owner: string): EnumType[] =>
+  const enumsIn = (owner: string): EnumType[] =>
     [...enums.values()].filter((one) => one.name.slice(0, one.name.lastIndexOf('.')) === owner);
   const file = File.create({
     name,
     package: packageName,
     dependency: dependencies,
-    message_type: types.map((type) => messageOf(type, within(type.name))),
-    enum_type: within(packageName).map(enumOf),
-    service: services.map(serviceOf),
+    message_type: types.map((type) => describeMessage(type, enumsIn(type.name))),
+    enum_type: enumsIn(packageName).map(describeEnum),
+    service: services.map(describeService),
     syntax: 'proto3',
   });
   const out = new ByteOutput();
@@ -168,10 +168,13 @@ function fileOf(
   return { name, bytes: out.copyFrom(0), dependencies, symbols };
 }
 
-function messageOf(type: AnyMessageType, enums: readonly EnumType[]): ReturnType<typeof Message.create> {
+function describeMessage(
+  type: AnyMessageType,
+  enums: readonly EnumType[],
+): ReturnType<typeof Message.create> {
   const oneofs = [...new Set(type.fields.flatMap((field) => field.oneof ?? []))];
   return {
-    name: lastOf(type.name),
+    name: unqualifiedName(type.name),
     field: type.fields.map((field) => ({
       name: field.name,
       number: field.number,
@@ -180,7 +183,7 @@ function messageOf(type: AnyMessageType, enums: readonly EnumType[]): ReturnType
       type_name: typeNameOf(field),
       oneof_index: field.oneof === undefined ? undefined : oneofs.indexOf(field.oneof),
     })),
-    enum_type: enums.map(enumOf),
+    enum_type: enums.map(describeEnum),
     oneof_decl: oneofs.map((name) => ({ name })),
   };
 }
@@ -190,16 +193,16 @@ function typeNameOf({ message: inner, enumType }: AnyMessageType['fields'][numbe
   return enumType === undefined ? '' : `.${enumType.name}`;
 }
 
-function enumOf({ name, values }: EnumType): ReturnType<typeof Enum.create> {
+function describeEnum({ name, values }: EnumType): ReturnType<typeof Enum.create> {
   return {
-    name: lastOf(name),
+    name: unqualifiedName(name),
     value: Object.entries(values).map(([one, number]) => ({ name: one, number })),
   };
 }
 
-function serviceOf({ name, methods }: ServiceTable): ReturnType<typeof Service.create> {
+function describeService({ name, methods }: ServiceTable): ReturnType<typeof Service.create> {
   return {
-    name: lastOf(name),
+    name: unqualifiedName(name),
     method: methods.map((method) => ({
       name: method.name,
       input_type: `.${method.request.name}`,
@@ -210,6 +213,6 @@ function serviceOf({ name, methods }: ServiceTable): ReturnType<typeof Service.c
   };
 }
 
-function lastOf(name: string): string {
+function unqualifiedName(name: string): string {
   return name.slice(name.lastIndexOf('.') + 1);
 }

@@ -10,13 +10,13 @@
  * Invariants: nesting is bounded. A value of the wrong type is rejected with a KvError that names the field.
  */
 import { KvError } from '../../../errors.ts';
-import { bytesOfBase64 } from '../../base64.ts';
+import { decodeBase64 } from '../../base64.ts';
 import type { ByteOutput } from '../../http2/byte_output.ts';
 import {
   type AnyMessageType,
+  asGeneric,
   type FieldKind,
   type GenericMessage,
-  genericOf,
   isZero,
   MAX_NESTING,
 } from './message_type.ts';
@@ -35,7 +35,7 @@ const LIMITS: Partial<Record<FieldKind, readonly [bigint, bigint]>> = {
 
 /** Converts a message to an object for JSON.stringify. */
 export function toJson(type: AnyMessageType, message: object): Record<string, unknown> {
-  const generic = genericOf(message);
+  const generic = asGeneric(message);
   const json: Record<string, unknown> = {};
   for (const field of type.fields) {
     const value = fieldToJson(field, generic[field.name]);
@@ -46,12 +46,12 @@ export function toJson(type: AnyMessageType, message: object): Record<string, un
 
 /** Writes a message as JSON text without building the whole intermediate object. */
 export function writeJson(out: ByteOutput, type: AnyMessageType, message: object): void {
-  const generic = genericOf(message);
-  let before = '{';
+  const generic = asGeneric(message);
+  let separator = '{';
   for (const field of type.fields) {
     const value = generic[field.name];
     if (field.repeated && field.message !== undefined && Array.isArray(value) && value.length > 0) {
-      out.utf8(`${before}"${field.name}":`);
+      out.utf8(`${separator}"${field.name}":`);
       for (const [index, item] of value.entries()) {
         out.utf8(`${index === 0 ? '[' : ','}${JSON.stringify(valueToJson(field, item))}`);
       }
@@ -59,11 +59,11 @@ export function writeJson(out: ByteOutput, type: AnyMessageType, message: object
     } else {
       const json = fieldToJson(field, value);
       if (json === undefined) continue;
-      out.utf8(`${before}"${field.name}":${JSON.stringify(json)}`);
+      out.utf8(`${separator}"${field.name}":${JSON.stringify(json)}`);
     }
-    before = ',';
+    separator = ',';
   }
-  out.utf8(before === '{' ? '{}' : '}');
+  out.utf8(separator === '{' ? '{}' : '}');
 }
 
 /** Returns undefined if the field is omitted from the JSON. */
@@ -74,8 +74,8 @@ function fieldToJson(field: NamedField, value: unknown): unknown {
       ? value.map((item) => valueToJson(field, item))
       : undefined;
   }
-  const isShown = field.oneof !== undefined || field.message !== undefined || !isZero(value);
-  return isShown ? valueToJson(field, value) : undefined;
+  const isIncluded = field.oneof !== undefined || field.message !== undefined || !isZero(value);
+  return isIncluded ? valueToJson(field, value) : undefined;
 }
 
 function valueToJson(field: NamedField, value: unknown): unknown {
@@ -129,7 +129,7 @@ function valueFromJson(field: NamedField, value: unknown, depth: number): unknow
   switch (field.kind) {
     case 'bytes':
       if (typeof value !== 'string') throw invalid(field.name, 'not base64');
-      return new Uint8Array(bytesOfBase64(field.name, value));
+      return new Uint8Array(decodeBase64(field.name, value));
     case 'string':
       if (typeof value !== 'string') throw invalid(field.name, 'not a string');
       return value;

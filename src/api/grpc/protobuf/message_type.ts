@@ -93,7 +93,7 @@ export class MessageType<T extends object> implements AnyMessageType {
   readonly fields: readonly NamedField[];
   readonly defaults: GenericMessage;
   readonly #byNumber: (NamedField | undefined)[] = [];
-  readonly #lists: readonly string[];
+  readonly #repeatedFields: readonly string[];
 
   constructor(name: string, fields: TableOf<T>) {
     this.name = name;
@@ -108,7 +108,7 @@ export class MessageType<T extends object> implements AnyMessageType {
     }));
     for (const field of this.fields) this.#byNumber[field.number] = field;
     this.defaults = Object.fromEntries(this.fields.map((field) => [field.name, field.absent]));
-    this.#lists = this.fields.filter(({ repeated }) => repeated).map((field) => field.name);
+    this.#repeatedFields = this.fields.filter(({ repeated }) => repeated).map((field) => field.name);
   }
 
   /** Creates a message, with defaults for the omitted fields. */
@@ -137,7 +137,7 @@ export class MessageType<T extends object> implements AnyMessageType {
     if (depth > MAX_NESTING) throw malformedMessage(`nested more than ${MAX_NESTING} deep`);
     const message = this.#empty();
     while (reader.at < reader.end) {
-      const tag = reader.small();
+      const tag = reader.varint32();
       const field = this.#byNumber[tag >>> 3];
       if (tag >>> 3 === 0) throw malformedMessage('field 0');
       if (field === undefined) reader.skip(tag & 7);
@@ -146,13 +146,13 @@ export class MessageType<T extends object> implements AnyMessageType {
         const value = readValue(reader, field, depth);
         if (field.repeated) listOf(message, field.name).push(value);
         else message[field.name] = value;
-      } else readOddly(reader, field, tag & 7, message);
+      } else readPacked(reader, field, tag & 7, message);
     }
     return message;
   }
 
   encodeGeneric(out: ByteOutput, message: object): void {
-    const generic = genericOf(message);
+    const generic = asGeneric(message);
     for (const field of this.fields) {
       const value = generic[field.name];
       if (value === undefined || value === field.absent) continue;
@@ -163,7 +163,7 @@ export class MessageType<T extends object> implements AnyMessageType {
 
   #empty(): GenericMessage {
     const message = { ...this.defaults };
-    for (const name of this.#lists) message[name] = [];
+    for (const name of this.#repeatedFields) message[name] = [];
     return message;
   }
 
@@ -218,7 +218,7 @@ function readScalar(reader: WireReader, kind: FieldKind): unknown {
  * Handles a known field with an unexpected wire type. Accepts packed repeated varints and rejects anything
  * else.
  */
-function readOddly(reader: WireReader, field: NamedField, type: number, message: GenericMessage): void {
+function readPacked(reader: WireReader, field: NamedField, type: number, message: GenericMessage): void {
   if (!field.repeated || type !== WIRE_BYTES || wireTypeOf(field) !== WIRE_VARINT) {
     if (type === WIRE_FIXED64 || type === WIRE_FIXED32 || type === WIRE_VARINT || type === WIRE_BYTES) {
       throw malformedMessage(`field ${field.name} has wire type ${type}`);
@@ -272,7 +272,7 @@ function writeValue(out: ByteOutput, field: NamedField, value: unknown): void {
 }
 
 /** Casts an object so that its fields can be read by name. */
-export function genericOf(value: object): GenericMessage {
+export function asGeneric(value: object): GenericMessage {
   return value as GenericMessage;
 }
 
@@ -292,13 +292,13 @@ function endNested(out: ByteOutput, start: number): void {
     out.buffer[start - 1] = size;
     return;
   }
-  let more = 0;
-  for (let rest = size; rest >= 128; rest = Math.floor(rest / 128)) more++;
-  out.ensure(more);
-  out.buffer.copyWithin(start + more, start, start + size);
+  let extraBytes = 0;
+  for (let rest = size; rest >= 128; rest = Math.floor(rest / 128)) extraBytes++;
+  out.ensure(extraBytes);
+  out.buffer.copyWithin(start + extraBytes, start, start + size);
   out.length = start - 1;
   out.varint(size);
-  out.length = start + more + size;
+  out.length = start + extraBytes + size;
 }
 
 function writeScalar(out: ByteOutput, field: NamedField, value: unknown): void {

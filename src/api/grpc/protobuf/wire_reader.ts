@@ -35,7 +35,7 @@ export class WireReader {
   }
 
   /** Reads a tag or a length: a varint of at most 32 bits. */
-  small(): number {
+  varint32(): number {
     const first = this.#bytes[this.at];
     if (first !== undefined && first < 128 && this.at < this.end) {
       this.at++;
@@ -117,18 +117,18 @@ export class WireReader {
       // Read the length in a separate statement, because doing so advances `this.at`.
       const length = this.#length();
       this.at += length;
-    } else if (type === WIRE_FIXED64) this.#move(8);
-    else if (type === WIRE_FIXED32) this.#move(4);
+    } else if (type === WIRE_FIXED64) this.#skipBytes(8);
+    else if (type === WIRE_FIXED32) this.#skipBytes(4);
     else throw malformedMessage(`wire type ${type}`);
   }
 
   #length(): number {
-    const length = this.small();
+    const length = this.varint32();
     if (length > this.end - this.at) throw malformedMessage('cut off');
     return length;
   }
 
-  #move(size: number): void {
+  #skipBytes(size: number): void {
     if (size > this.end - this.at) throw malformedMessage('cut off');
     this.at += size;
   }

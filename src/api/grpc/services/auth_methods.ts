@@ -9,27 +9,33 @@ import type { ResponseHeader } from '../messages/kv.ts';
 import { type CallContext, type ServiceTable, type UnaryMethod, unary } from '../method.ts';
 import type { MessageType } from '../protobuf/message_type.ts';
 import { CODE, GrpcError } from '../status.ts';
-import { callOptionsOf, type EtcdContext, Headers, shownEndOf, storedEndOf } from './context/etcd_context.ts';
+import {
+  callOptionsOf,
+  type EtcdContext,
+  ResponseHeaders,
+  storedEndOf,
+  toEtcdRangeEnd,
+} from './context/etcd_context.ts';
 
 /** Indexed by etcd's Permission.Type value. */
-const KINDS: readonly PermissionKind[] = ['read', 'write', 'readwrite'];
+const PERMISSION_KINDS: readonly PermissionKind[] = ['read', 'write', 'readwrite'];
 
 export function authService(context: EtcdContext): ServiceTable {
   return {
     name: 'etcdserverpb.Auth',
-    methods: [...switchMethods(context), ...userMethods(context), ...roleMethods(context)],
+    methods: [...generalMethods(context), ...userMethods(context), ...roleMethods(context)],
   };
 }
 
-type Answer = { header: ResponseHeader | undefined };
+type HeaderOnlyResponse = { header: ResponseHeader | undefined };
 
 /** Returns a factory for methods that apply an auth change and respond with only a header. */
-function changing({ service }: EtcdContext) {
-  const headers = new Headers(service);
+function changeMethodFactory({ service }: EtcdContext) {
+  const headers = new ResponseHeaders(service);
   return <Request extends object>(
     name: string,
     request: MessageType<Request>,
-    response: MessageType<Answer>,
+    response: MessageType<HeaderOnlyResponse>,
     changeOf: (request: Request) => AuthRequest,
   ): UnaryMethod =>
     unary(name, request, response, async (message, call: CallContext) => {
@@ -38,10 +44,10 @@ function changing({ service }: EtcdContext) {
     });
 }
 
-function switchMethods(context: EtcdContext): UnaryMethod[] {
+function generalMethods(context: EtcdContext): UnaryMethod[] {
   const { service } = context;
-  const headers = new Headers(service);
-  const change = changing(context);
+  const headers = new ResponseHeaders(service);
+  const change = changeMethodFactory(context);
   return [
     change('AuthEnable', messages.AuthEnableRequest, messages.AuthEnableResponse, () => ({ type: 'enable' })),
     change('AuthDisable', messages.AuthDisableRequest, messages.AuthDisableResponse, () => ({
@@ -67,11 +73,11 @@ function switchMethods(context: EtcdContext): UnaryMethod[] {
 
 function userMethods(context: EtcdContext): UnaryMethod[] {
   const { service } = context;
-  const headers = new Headers(service);
-  const change = changing(context);
+  const headers = new ResponseHeaders(service);
+  const change = changeMethodFactory(context);
   return [
     change('UserAdd', messages.AuthUserAddRequest, messages.AuthUserAddResponse, (request) => {
-      refuseHash(request.hashedPassword);
+      rejectHashedPassword(request.hashedPassword);
       const password = request.options?.no_password === true ? undefined : request.password;
       return { type: 'userAdd', user: request.name, password };
     }),
@@ -97,7 +103,7 @@ function userMethods(context: EtcdContext): UnaryMethod[] {
       messages.AuthUserChangePasswordRequest,
       messages.AuthUserChangePasswordResponse,
       ({ name, password, hashedPassword }) => {
-        refuseHash(hashedPassword);
+        rejectHashedPassword(hashedPassword);
         return { type: 'userChangePassword', user: name, password };
       },
     ),
@@ -118,8 +124,8 @@ function userMethods(context: EtcdContext): UnaryMethod[] {
 
 function roleMethods(context: EtcdContext): UnaryMethod[] {
   const { service } = context;
-  const headers = new Headers(service);
-  const change = changing(context);
+  const headers = new ResponseHeaders(service);
+  const change = changeMethodFactory(context);
   return [
     change('RoleAdd', messages.AuthRoleAddRequest, messages.AuthRoleAddResponse, ({ name }) => ({
       type: 'roleAdd',
@@ -151,7 +157,7 @@ function roleMethods(context: EtcdContext): UnaryMethod[] {
       ({ name, perm }) => {
         if (perm === undefined) throw etcdError('PermissionNotGiven');
         if (perm.key.length === 0) throw etcdError('InvalidAuthMgmt');
-        const kind = KINDS[perm.permType];
+        const kind = PERMISSION_KINDS[perm.permType];
         if (kind === undefined) throw new GrpcError(CODE.INVALID_ARGUMENT, 'etcdserver: unknown permission');
         const grant: Grant = { kind, key: storedKey(perm.key), end: storedEndOf(perm.range_end) };
         return { type: 'roleGrant', role: name, grant };
@@ -172,14 +178,14 @@ function roleMethods(context: EtcdContext): UnaryMethod[] {
 }
 
 function permissionOf({ kind, key, end }: Grant): ReturnType<typeof messages.Permission.create> {
-  return { permType: KINDS.indexOf(kind), key: userKey(key), range_end: shownEndOf(end) };
+  return { permType: PERMISSION_KINDS.indexOf(kind), key: userKey(key), range_end: toEtcdRangeEnd(end) };
 }
 
 /**
  * Rejects pre-hashed passwords, because clients use a different hash scheme than Kvorum.
  * @throws GrpcError
  */
-function refuseHash(hashedPassword: string): void {
+function rejectHashedPassword(hashedPassword: string): void {
   if (hashedPassword !== '') {
     throw new GrpcError(CODE.UNIMPLEMENTED, 'etcdserver: passwords are hashed here, not by clients');
   }

@@ -4,7 +4,7 @@
  * A member's client URL is the address of its client door, which accepts both gRPC and Kvorum's own protocol
  * (docs/decisions/0017).
  */
-import { natsNameOf, peerPlaces } from '../../../foundation/address.ts';
+import { natsNameOf, splitPeerAddress } from '../../../foundation/address.ts';
 import type { Caller } from '../../../service/caller.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import type { MemberInfo } from '../../../wire/messages/messages.ts';
@@ -23,49 +23,49 @@ import {
   MemberUpdateResponse,
 } from '../messages/cluster.ts';
 import { type CallContext, type ServiceTable, unary } from '../method.ts';
-import { callOptionsOf, type EtcdContext, Headers } from './context/etcd_context.ts';
+import { callOptionsOf, type EtcdContext, ResponseHeaders } from './context/etcd_context.ts';
 
 export function clusterService({ service }: EtcdContext): ServiceTable {
-  const headers = new Headers(service);
+  const headers = new ResponseHeaders(service);
   const optionsOf = (call: CallContext): CallOptions => ({
     ...callOptionsOf(service, call),
     reachedAt: call.reachedAt,
   });
-  const listed = async (
+  const toMemberList = async (
     list: Promise<{ readonly members: readonly MemberInfo[] }>,
     { caller }: CallContext,
   ) => {
     const { members } = await list;
-    return { header: headers.header(), members: members.map((member) => memberOf(member, caller)) };
+    return { header: headers.header(), members: members.map((member) => toEtcdMember(member, caller)) };
   };
   return {
     name: 'etcdserverpb.Cluster',
     methods: [
       unary('MemberAdd', MemberAddRequest, MemberAddResponse, async (request, call) => {
-        const peerAddress = addressOf(request.peerURLs);
+        const peerAddress = parsePeerUrls(request.peerURLs);
         // The request has no client address. Use the peer address until the member reports its own on
         // joining.
         const added = await service.memberAdd({ peerAddress, clientAddress: peerAddress }, optionsOf(call));
-        const members = added.members.map((member) => memberOf(member, call.caller));
+        const members = added.members.map((member) => toEtcdMember(member, call.caller));
         const id = BigInt(added.id);
         return { header: headers.header(), member: members.find(({ ID }) => ID === id), members };
       }),
       unary('MemberRemove', MemberRemoveRequest, MemberRemoveResponse, ({ ID }, call) =>
-        listed(service.memberRemove(memberIdOf(ID), optionsOf(call)), call),
+        toMemberList(service.memberRemove(memberIdOf(ID), optionsOf(call)), call),
       ),
       unary('MemberUpdate', MemberUpdateRequest, MemberUpdateResponse, ({ ID, peerURLs }, call) =>
-        listed(service.memberUpdate(memberIdOf(ID), addressOf(peerURLs), optionsOf(call)), call),
+        toMemberList(service.memberUpdate(memberIdOf(ID), parsePeerUrls(peerURLs), optionsOf(call)), call),
       ),
       unary('MemberList', MemberListRequest, MemberListResponse, (_request, call) => {
         headers.requireLeader(call);
-        return listed(service.members(optionsOf(call)), call);
+        return toMemberList(service.members(optionsOf(call)), call);
       }),
       unary('MemberPromote', MemberPromoteRequest, MemberPromoteResponse, async ({ ID }, call) => {
         const [id, options] = [memberIdOf(ID), optionsOf(call)];
         const { members } = await service.members(options);
         if (members.some((member) => member.id === id && member.role !== 'learner'))
           throw etcdError('MemberNotLearner');
-        return listed(service.memberPromote(id, options), call);
+        return toMemberList(service.memberPromote(id, options), call);
       }),
     ],
   };
@@ -78,13 +78,16 @@ export function clusterService({ service }: EtcdContext): ServiceTable {
  * A member that has never started gets no name or client URL. It is recognized by the placeholder client
  * address from `MemberAdd`.
  */
-function memberOf({ id, peerAddress, clientAddress, role }: MemberInfo, caller: Caller | undefined): Member {
+function toEtcdMember(
+  { id, peerAddress, clientAddress, role }: MemberInfo,
+  caller: Caller | undefined,
+): Member {
   const hasStarted = clientAddress !== '' && clientAddress !== peerAddress;
   return {
     ID: BigInt(id),
     name: hasStarted ? `node-${id}` : '',
-    peerURLs: peerPlaces(peerAddress).map((place) =>
-      natsNameOf(place) === undefined ? `http://${place}` : place,
+    peerURLs: splitPeerAddress(peerAddress).map((address) =>
+      natsNameOf(address) === undefined ? `http://${address}` : address,
     ),
     clientURLs: hasStarted ? [`http${caller?.encrypted ? 's' : ''}://${clientAddress}`] : [],
     isLearner: role === 'learner',
@@ -98,10 +101,10 @@ function memberIdOf(id: bigint): number {
 }
 
 /** @throws GrpcError MemberBadURLs */
-function addressOf(urls: readonly string[]): string {
-  const places = urls.map((url) =>
+function parsePeerUrls(urls: readonly string[]): string {
+  const addresses = urls.map((url) =>
     natsNameOf(url) === undefined ? /^https?:\/\/([^/\s]+:\d+)\/?$/.exec(url)?.[1] : url,
   );
-  if (places.length === 0 || places.includes(undefined)) throw etcdError('MemberBadURLs');
-  return places.join();
+  if (addresses.length === 0 || addresses.includes(undefined)) throw etcdError('MemberBadURLs');
+  return addresses.join();
 }

@@ -4,11 +4,17 @@
  */
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { Ports } from '../../../ports.ts';
-import { announce, firstOf, leave, lineOf, type QueueEntry } from '../../../recipes/lock_queue.ts';
-import { observeLine } from '../../../recipes/observe.ts';
+import {
+  dequeue,
+  type QueueEntry,
+  queueOf,
+  readQueueHead,
+  setEntryValue,
+} from '../../../recipes/lock_queue.ts';
+import { observeLeader } from '../../../recipes/observe.ts';
 import type { StoredRecord } from '../../../record.ts';
+import { BackpressureGate } from '../../backpressure_gate.ts';
 import { type Contender, recipeStoreOf } from '../../contender.ts';
-import { Turnstile } from '../../turnstile.ts';
 import { etcdError } from '../etcd_errors.ts';
 import {
   CampaignRequest,
@@ -31,62 +37,65 @@ import {
   unary,
 } from '../method.ts';
 import { CODE, GrpcError } from '../status.ts';
-import { type EtcdContext, Headers, keyValueOf, laterCallOptionsOf } from './context/etcd_context.ts';
+import { type EtcdContext, keyValueOf, ResponseHeaders, resolveCallOptions } from './context/etcd_context.ts';
 import { LeaderCheck } from './context/leader_check.ts';
 import { contenderOf, recipeError } from './recipe_calls.ts';
 
 type Leader = ReturnType<typeof LeaderKey.create>;
-type Observed = ReturnType<typeof LeaderResponse.create>;
+type ObserveResponse = ReturnType<typeof LeaderResponse.create>;
 
 export function electionService(context: EtcdContext, ports: Ports): ServiceTable {
   return {
     name: 'v3electionpb.Election',
-    methods: [...candidates(context, ports), ...observers(context, ports)],
+    methods: [...candidateMethods(context, ports), ...observerMethods(context, ports)],
   };
 }
 
-function candidates({ service }: EtcdContext, ports: Ports): Method[] {
-  const headers = new Headers(service);
-  const begin = (call: CallContext): Contender => {
+function candidateMethods({ service }: EtcdContext, ports: Ports): Method[] {
+  const headers = new ResponseHeaders(service);
+  const newContender = (call: CallContext): Contender => {
     headers.requireLeader(call);
     return contenderOf(service, ports, call);
   };
   return [
     unary('Campaign', CampaignRequest, CampaignResponse, async ({ name, lease: given, value }, call) => {
       try {
-        const { createRevision: rev, key, lease } = await begin(call).win(name, given, value);
+        const { createRevision: rev, key, lease } = await newContender(call).acquire(name, given, value);
         return { header: headers.header(), leader: { name, key: userKey(key), rev, lease } };
       } catch (error) {
         throw recipeError(error, 'election: session is expired');
       }
     }),
     unary('Proclaim', ProclaimRequest, ProclaimResponse, async ({ leader, value }, call) => {
-      const place = placeOf(leader);
-      const { done, revision } = await announce(begin(call).store, place, value);
+      const entry = toQueueEntry(leader);
+      const { done, revision } = await setEntryValue(newContender(call).store, entry, value);
       if (!done) throw new GrpcError(CODE.UNKNOWN, 'election: not leader');
       return { header: headers.header(revision) };
     }),
     unary('Resign', ResignRequest, ResignResponse, async ({ leader }, call) => {
-      const place = placeOf(leader);
-      const { revision } = await leave(begin(call).store, place);
+      const entry = toQueueEntry(leader);
+      const { revision } = await dequeue(newContender(call).store, entry);
       return { header: headers.header(revision) };
     }),
   ];
 }
 
-function observers({ service }: EtcdContext, ports: Ports): Method[] {
-  const headers = new Headers(service);
+function observerMethods({ service }: EtcdContext, ports: Ports): Method[] {
+  const headers = new ResponseHeaders(service);
   return [
     unary('Leader', LeaderRequest, LeaderResponse, async ({ name }, call) => {
-      const { record, revision } = await firstOf(contenderOf(service, ports, call).store, lineOf(name));
+      const { record, revision } = await readQueueHead(
+        contenderOf(service, ports, call).store,
+        queueOf(name),
+      );
       if (record === undefined) throw new GrpcError(CODE.UNKNOWN, 'election: no leader');
       return { header: headers.header(revision), kv: keyValueOf(record) };
     }),
     streaming('Observe', LeaderRequest, LeaderResponse, false, (call) => {
       const leader = new LeaderCheck(headers, call.context, ports, (error) => call.end(error));
-      return new Observation(call, headers, leader, async function* (name, signal) {
-        const { identity, caller } = await laterCallOptionsOf(service, call.context);
-        yield* observeLine(recipeStoreOf(service, ports, { identity, caller }), lineOf(name), signal);
+      return new ObserveStream(call, headers, leader, async function* (name, signal) {
+        const { identity, caller } = await resolveCallOptions(service, call.context);
+        yield* observeLeader(recipeStoreOf(service, ports, { identity, caller }), queueOf(name), signal);
       });
     }),
   ];
@@ -96,7 +105,7 @@ function observers({ service }: EtcdContext, ports: Ports): Method[] {
  * Converts a client's leader key to its queue entry.
  * @throws GrpcError
  */
-function placeOf(leader: Leader | undefined): QueueEntry {
+function toQueueEntry(leader: Leader | undefined): QueueEntry {
   if (leader === undefined) throw new GrpcError(CODE.UNKNOWN, '"leader" field must be provided');
   if (leader.key.length === 0) throw etcdError('EmptyKey');
   // No key has such a create revision, and comparing with 0 would match a missing key.
@@ -105,23 +114,23 @@ function placeOf(leader: Leader | undefined): QueueEntry {
 }
 
 /** Streams leader changes at the client's pace. A slow client may miss intermediate changes. */
-class Observation implements StreamHandler<{ name: Uint8Array }> {
-  readonly #call: StreamCall<Observed>;
-  readonly #headers: Headers;
+class ObserveStream implements StreamHandler<{ name: Uint8Array }> {
+  readonly #call: StreamCall<ObserveResponse>;
+  readonly #headers: ResponseHeaders;
   readonly #observe: (name: Uint8Array, signal: AbortSignal) => AsyncIterable<StoredRecord>;
-  readonly #leader: LeaderCheck;
+  readonly #leaderCheck: LeaderCheck;
   readonly #stop = new AbortController();
-  readonly #turnstile = new Turnstile();
+  readonly #turnstile = new BackpressureGate();
 
   constructor(
-    call: StreamCall<Observed>,
-    headers: Headers,
+    call: StreamCall<ObserveResponse>,
+    headers: ResponseHeaders,
     leader: LeaderCheck,
     observe: (name: Uint8Array, signal: AbortSignal) => AsyncIterable<StoredRecord>,
   ) {
     this.#call = call;
     this.#headers = headers;
-    this.#leader = leader;
+    this.#leaderCheck = leader;
     this.#observe = observe;
   }
 
@@ -132,15 +141,15 @@ class Observation implements StreamHandler<{ name: Uint8Array }> {
     );
   }
 
-  clientEnded(): void {}
+  onHalfClose(): void {}
 
-  over(): void {
-    this.#leader.end();
+  onClose(): void {
+    this.#leaderCheck.end();
     this.#stop.abort();
     this.#turnstile.open();
   }
 
-  roomAgain(): void {
+  onDrain(): void {
     this.#turnstile.open();
   }
 

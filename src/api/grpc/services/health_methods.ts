@@ -5,16 +5,16 @@ import { HealthCheckRequest, HealthCheckResponse, ServingStatus } from '../messa
 import { type ServiceTable, type StreamCall, type StreamHandler, streaming, unary } from '../method.ts';
 import { CODE, GrpcError } from '../status.ts';
 
-const LOOK_MS = 1_000;
+const POLL_INTERVAL_MS = 1_000;
 
-/** @param knows returns true if the named service exists. The empty name refers to the whole server. */
+/** @param hasService returns true if the named service exists. The empty name refers to the whole server. */
 export function healthService(
   service: Service,
   ports: Ports,
-  knows: (name: string) => boolean,
+  hasService: (name: string) => boolean,
 ): ServiceTable {
   const statusOf = (name: string): number => {
-    if (name !== '' && !knows(name)) return ServingStatus.values.SERVICE_UNKNOWN;
+    if (name !== '' && !hasService(name)) return ServingStatus.values.SERVICE_UNKNOWN;
     return isServing(service) ? ServingStatus.values.SERVING : ServingStatus.values.NOT_SERVING;
   };
   return {
@@ -47,7 +47,7 @@ class HealthWatch implements StreamHandler<{ service: string }> {
   readonly #ports: Ports;
   readonly #call: StreamCall<{ status: number }>;
   #timer: TimerHandle | undefined;
-  #last = -1;
+  #lastStatus = -1;
 
   constructor(statusOf: (name: string) => number, ports: Ports, call: StreamCall<{ status: number }>) {
     this.#statusOf = statusOf;
@@ -56,22 +56,22 @@ class HealthWatch implements StreamHandler<{ service: string }> {
   }
 
   message(request: { service: string }): void {
-    this.#look(request.service);
-    this.#timer = this.#ports.timers.every(LOOK_MS, () => this.#look(request.service));
+    this.#sendIfChanged(request.service);
+    this.#timer = this.#ports.timers.every(POLL_INTERVAL_MS, () => this.#sendIfChanged(request.service));
   }
 
-  clientEnded(): void {}
+  onHalfClose(): void {}
 
-  over(): void {
+  onClose(): void {
     this.#timer?.cancel();
   }
 
-  roomAgain(): void {}
+  onDrain(): void {}
 
-  #look(name: string): void {
+  #sendIfChanged(name: string): void {
     const status = this.#statusOf(name);
-    if (status === this.#last) return;
-    this.#last = status;
+    if (status === this.#lastStatus) return;
+    this.#lastStatus = status;
     this.#call.send({ status });
   }
 }

@@ -4,7 +4,7 @@
  */
 import { userKey } from '../../../kv/model/keyspace.ts';
 import type { Ports } from '../../../ports.ts';
-import { THE_CLUSTER } from '../../../security/identity.ts';
+import { INTERNAL_IDENTITY } from '../../../security/identity.ts';
 import type { Service } from '../../../service/service.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
 import { write } from '../../write.ts';
@@ -29,21 +29,21 @@ import {
   streaming,
   unary,
 } from '../method.ts';
-import { callOptionsOf, type EtcdContext, Headers } from './context/etcd_context.ts';
+import { callOptionsOf, type EtcdContext, ResponseHeaders } from './context/etcd_context.ts';
 import { LeaderCheck } from './context/leader_check.ts';
 
 const MAX_TTL_SECONDS = 9_000_000_000;
 /** A shorter lease could expire before its holder receives the grant. */
 const MIN_TTL_SECONDS = 1;
 /** Maximum number of pending keep-alives per stream. */
-const MAX_WAITING = 100_000;
+const MAX_PENDING = 100_000;
 
 export function leaseService(context: EtcdContext, ports: Ports): ServiceTable {
-  return { name: 'etcdserverpb.Lease', methods: [...writes(context, ports), ...looks(context)] };
+  return { name: 'etcdserverpb.Lease', methods: [...writeMethods(context, ports), ...readMethods(context)] };
 }
 
-function writes({ service }: EtcdContext, ports: Ports): Method[] {
-  const headers = new Headers(service);
+function writeMethods({ service }: EtcdContext, ports: Ports): Method[] {
+  const headers = new ResponseHeaders(service);
   return [
     unary('LeaseGrant', LeaseGrantRequest, LeaseGrantResponse, async (request, call) => {
       // Report an invalid token before any other error, as etcd does.
@@ -79,8 +79,8 @@ function writes({ service }: EtcdContext, ports: Ports): Method[] {
   ];
 }
 
-function looks({ service }: EtcdContext): Method[] {
-  const headers = new Headers(service);
+function readMethods({ service }: EtcdContext): Method[] {
+  const headers = new ResponseHeaders(service);
   return [
     unary('LeaseTimeToLive', LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, async ({ ID, keys }, call) => {
       const found = await service.leases.timeToLive(ID, keys, callOptionsOf(service, call));
@@ -105,12 +105,12 @@ function looks({ service }: EtcdContext): Method[] {
  */
 class KeepAliveStream implements StreamHandler<{ ID: bigint }> {
   readonly #service: Service;
-  readonly #headers: Headers;
+  readonly #headers: ResponseHeaders;
   readonly #call: StreamCall<ReturnType<typeof LeaseKeepAliveResponse.create>>;
-  readonly #leader: LeaderCheck;
-  #waiting = 0;
-  #ended = false;
-  #over = false;
+  readonly #leaderCheck: LeaderCheck;
+  #pending = 0;
+  #halfClosed = false;
+  #closed = false;
 
   /** @throws GrpcError NoLeader */
   constructor(
@@ -119,45 +119,45 @@ class KeepAliveStream implements StreamHandler<{ ID: bigint }> {
     call: StreamCall<ReturnType<typeof LeaseKeepAliveResponse.create>>,
   ) {
     this.#service = service;
-    this.#headers = new Headers(service);
+    this.#headers = new ResponseHeaders(service);
     this.#call = call;
-    this.#leader = new LeaderCheck(this.#headers, call.context, ports, (error) => call.end(error));
+    this.#leaderCheck = new LeaderCheck(this.#headers, call.context, ports, (error) => call.end(error));
   }
 
   message({ ID }: { ID: bigint }): void {
-    if (this.#waiting >= MAX_WAITING || !this.#call.hasRoom) throw etcdError('RequestTooManyRequests');
+    if (this.#pending >= MAX_PENDING || !this.#call.hasRoom) throw etcdError('RequestTooManyRequests');
     // 0 is never a valid lease id, so respond as for an expired lease.
     if (ID === 0n) return this.#call.send({ header: this.#headers.header(), ID, TTL: 0 });
-    this.#waiting++;
+    this.#pending++;
     // As in etcd, a keep-alive needs no authentication: otherwise a client would lose its leased keys when
     // its token expires. The stream's deadline does not apply to each request.
-    this.#service.leases.keepAlive(ID, { identity: THE_CLUSTER }).then(
+    this.#service.leases.keepAlive(ID, { identity: INTERNAL_IDENTITY }).then(
       ({ revision, ttlMs }) => {
-        this.#waiting--;
-        if (this.#over) return;
+        this.#pending--;
+        if (this.#closed) return;
         this.#call.send({ header: this.#headers.header(revision), ID, TTL: Math.ceil(ttlMs / 1_000) });
         this.#endIfDone();
       },
       (error) => {
-        this.#waiting--;
+        this.#pending--;
         this.#call.end(error);
       },
     );
   }
 
-  clientEnded(): void {
-    this.#ended = true;
+  onHalfClose(): void {
+    this.#halfClosed = true;
     this.#endIfDone();
   }
 
-  over(): void {
-    this.#over = true;
-    this.#leader.end();
+  onClose(): void {
+    this.#closed = true;
+    this.#leaderCheck.end();
   }
 
-  roomAgain(): void {}
+  onDrain(): void {}
 
   #endIfDone(): void {
-    if (this.#ended && this.#waiting === 0) this.#call.end();
+    if (this.#halfClosed && this.#pending === 0) this.#call.end();
   }
 }

@@ -9,21 +9,21 @@ import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
 import { write } from '../../write.ts';
 import { LockRequest, LockResponse, UnlockRequest, UnlockResponse } from '../messages/lease.ts';
 import { type ServiceTable, unary } from '../method.ts';
-import { callOptionsOf, type EtcdContext, Headers, storedKeyOf } from './context/etcd_context.ts';
+import { callOptionsOf, type EtcdContext, ResponseHeaders, storedKeyOf } from './context/etcd_context.ts';
 import { contenderOf, recipeError } from './recipe_calls.ts';
 
 const NO_BYTES = new Uint8Array(0);
 
 export function lockService({ service }: EtcdContext, ports: Ports): ServiceTable {
-  const headers = new Headers(service);
+  const headers = new ResponseHeaders(service);
   return {
     name: 'v3lockpb.Lock',
     methods: [
       unary('Lock', LockRequest, LockResponse, async ({ name, lease }, call) => {
         headers.requireLeader(call);
         try {
-          const place = await contenderOf(service, ports, call).win(name, lease, NO_BYTES);
-          return { header: headers.header(), key: userKey(place.key) };
+          const entry = await contenderOf(service, ports, call).acquire(name, lease, NO_BYTES);
+          return { header: headers.header(), key: userKey(entry.key) };
         } catch (error) {
           throw recipeError(error, 'mutex: session is expired');
         }

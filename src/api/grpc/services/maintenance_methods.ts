@@ -23,19 +23,19 @@ import {
 } from '../messages/cluster.ts';
 import { type ServiceTable, type UnaryMethod, unary } from '../method.ts';
 import { CODE, GrpcError } from '../status.ts';
-import { callOptionsOf, type EtcdContext, Headers } from './context/etcd_context.ts';
+import { callOptionsOf, type EtcdContext, ResponseHeaders } from './context/etcd_context.ts';
 import { ETCD_VERSION } from './context/etcd_version.ts';
 import { snapshotMethod } from './snapshot_method.ts';
 
 export function maintenanceService(context: EtcdContext): ServiceTable {
   return {
     name: 'etcdserverpb.Maintenance',
-    methods: [...lookingMethods(context), ...alarmMethods(context), snapshotMethod(context)],
+    methods: [...generalMethods(context), ...alarmMethods(context), snapshotMethod(context)],
   };
 }
 
-function lookingMethods({ service }: EtcdContext): UnaryMethod[] {
-  const headers = new Headers(service);
+function generalMethods({ service }: EtcdContext): UnaryMethod[] {
+  const headers = new ResponseHeaders(service);
   return [
     unary('Status', StatusRequest, StatusResponse, () => {
       const status = service.status();
@@ -83,7 +83,7 @@ function lookingMethods({ service }: EtcdContext): UnaryMethod[] {
 }
 
 function alarmMethods({ service }: EtcdContext): UnaryMethod[] {
-  const headers = new Headers(service);
+  const headers = new ResponseHeaders(service);
   return [
     unary('Alarm', AlarmRequest, AlarmResponse, async (request, call) => {
       const options = callOptionsOf(service, call);
@@ -91,13 +91,13 @@ function alarmMethods({ service }: EtcdContext): UnaryMethod[] {
       const { values } = AlarmAction;
       if (action === values.GET) {
         const { revision, alarms } = await service.alarms(options);
-        const shown = alarms.map(alarmOf).filter(({ alarm }) => wanted === 0 || alarm === wanted);
-        return { header: headers.header(revision), alarms: shown };
+        const matching = alarms.map(alarmOf).filter(({ alarm }) => wanted === 0 || alarm === wanted);
+        return { header: headers.header(revision), alarms: matching };
       }
       if (action !== values.ACTIVATE && action !== values.DEACTIVATE) {
         throw new GrpcError(CODE.INVALID_ARGUMENT, 'etcdserver: unknown action on alarms');
       }
-      const type = typeOf(wanted);
+      const type = toAlarmType(wanted);
       const member = Number(BigInt.asUintN(53, request.memberID));
       const change = action === values.ACTIVATE ? 'raise' : 'clear';
       const changed = await service.changeAlarm(change, { type, member, byNode: false }, options);
@@ -117,7 +117,7 @@ function alarmText({ type, member }: Alarm): string {
 }
 
 /** @throws GrpcError */
-function typeOf(alarm: number): Alarm['type'] {
+function toAlarmType(alarm: number): Alarm['type'] {
   if (alarm === AlarmType.values.NOSPACE) return 'nospace';
   if (alarm === AlarmType.values.CORRUPT) return 'corrupt';
   throw new GrpcError(CODE.INVALID_ARGUMENT, 'etcdserver: unknown kind of alarm');

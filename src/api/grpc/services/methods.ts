@@ -3,7 +3,7 @@ import type { Ports } from '../../../ports.ts';
 import type { Method, ServiceTable } from '../method.ts';
 import { authService } from './auth_methods.ts';
 import { clusterService } from './cluster_methods.ts';
-import { withAskers } from './context/caller_identity.ts';
+import { withCallerIdentity } from './context/caller_identity.ts';
 import type { EtcdContext } from './context/etcd_context.ts';
 import { retryingService } from './context/retry_without_leader.ts';
 import { electionService } from './election_methods.ts';
@@ -16,16 +16,16 @@ import { reflectionServices } from './reflection_methods.ts';
 import { watchService } from './watch/watch_methods.ts';
 
 export function etcdServices(context: EtcdContext, ports: Ports): ServiceTable[] {
-  const known = (service: ServiceTable): ServiceTable => withAskers(service, context.service);
+  const identified = (service: ServiceTable): ServiceTable => withCallerIdentity(service, context.service);
   const services: ServiceTable[] = [
-    retryingService(known(kvService(context, ports)), ports),
+    retryingService(identified(kvService(context, ports)), ports),
     watchService(context, ports),
-    retryingService(known(leaseService(context, ports)), ports),
-    retryingService(known(clusterService(context)), ports),
-    retryingService(known(maintenanceService(context)), ports),
-    retryingService(known(authService(context)), ports),
-    known(lockService(context, ports)),
-    known(electionService(context, ports)),
+    retryingService(identified(leaseService(context, ports)), ports),
+    retryingService(identified(clusterService(context)), ports),
+    retryingService(identified(maintenanceService(context)), ports),
+    retryingService(identified(authService(context)), ports),
+    identified(lockService(context, ports)),
+    identified(electionService(context, ports)),
   ];
   services.push(
     healthService(context.service, ports, (name) => services.some((service) => service.name === name)),

@@ -18,7 +18,8 @@ export function contenderOf(service: Service, ports: Ports, call: CallContext): 
  * Maps LEASE_EXPIRED to etcd's message with status UNKNOWN, because etcd has no gRPC code for it. Returns
  * other errors unchanged.
  */
-export function recipeError(error: unknown, words: string): unknown {
-  if (error instanceof KvError && error.code === 'LEASE_EXPIRED') return new GrpcError(CODE.UNKNOWN, words);
+export function recipeError(error: unknown, expiredMessage: string): unknown {
+  if (error instanceof KvError && error.code === 'LEASE_EXPIRED')
+    return new GrpcError(CODE.UNKNOWN, expiredMessage);
   return error;
 }

@@ -11,20 +11,20 @@ const PACKAGES = ['grpc.reflection.v1', 'grpc.reflection.v1alpha'];
 
 /** @param services the services to list in addition to the reflection services */
 export function reflectionServices(services: readonly ServiceTable[]): ServiceTable[] {
-  const shown: ServiceTable[] = [...services];
+  const listed: ServiceTable[] = [...services];
   // Built lazily, because most clients never use reflection.
   let files: ReadonlyMap<string, DescriptorFile> | undefined;
   const reflections = PACKAGES.map((name) =>
     reflectionService(
       name,
-      () => shown.map((service) => service.name),
+      () => listed.map((service) => service.name),
       () => {
-        files ??= descriptorFiles(shown);
+        files ??= descriptorFiles(listed);
         return files;
       },
     ),
   );
-  shown.push(...reflections);
+  listed.push(...reflections);
   return reflections;
 }
 
@@ -35,7 +35,7 @@ function reflectionService(
 ): ServiceTable {
   const { ServerReflectionRequest, ServerReflectionResponse, ErrorResponse } =
     reflectionMessages(packageName);
-  const answer = (
+  const respond = (
     request: ReturnType<typeof ServerReflectionRequest.create>,
   ): Partial<ReturnType<typeof ServerReflectionResponse.create>> => {
     const { file_by_filename: name, file_containing_symbol: symbol, list_services: list } = request;
@@ -62,12 +62,12 @@ function reflectionService(
             ServerReflectionResponse.create({
               valid_host: request.host,
               original_request: request,
-              ...answer(request),
+              ...respond(request),
             }),
           ),
-        clientEnded: () => call.end(),
-        over: () => undefined,
-        roomAgain: () => undefined,
+        onHalfClose: () => call.end(),
+        onClose: () => undefined,
+        onDrain: () => undefined,
       })),
     ],
   };

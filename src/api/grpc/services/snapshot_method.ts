@@ -7,10 +7,10 @@
  * - The snapshot is released when the call ends.
  */
 import type { SnapshotStream } from '../../../service/service.ts';
-import { Turnstile } from '../../turnstile.ts';
+import { BackpressureGate } from '../../backpressure_gate.ts';
 import { SnapshotRequest, SnapshotResponse } from '../messages/cluster.ts';
 import { type StreamCall, type StreamHandler, type StreamMethod, streaming } from '../method.ts';
-import { type EtcdContext, Headers, laterCallOptionsOf } from './context/etcd_context.ts';
+import { type EtcdContext, ResponseHeaders, resolveCallOptions } from './context/etcd_context.ts';
 
 export function snapshotMethod(context: EtcdContext): StreamMethod {
   return streaming(
@@ -25,8 +25,8 @@ export function snapshotMethod(context: EtcdContext): StreamMethod {
 class SnapshotCall implements StreamHandler<object> {
   readonly #context: EtcdContext;
   readonly #call: StreamCall<ReturnType<typeof SnapshotResponse.create>>;
-  #over = false;
-  readonly #turnstile = new Turnstile();
+  #closed = false;
+  readonly #turnstile = new BackpressureGate();
 
   constructor(context: EtcdContext, call: StreamCall<ReturnType<typeof SnapshotResponse.create>>) {
     this.#context = context;
@@ -35,38 +35,38 @@ class SnapshotCall implements StreamHandler<object> {
 
   message(): void {
     const { service } = this.#context;
-    Promise.resolve(laterCallOptionsOf(service, this.#call.context))
+    Promise.resolve(resolveCallOptions(service, this.#call.context))
       .then((options) => service.snapshot(options))
       .then((snapshot) => this.#send(snapshot))
       .then(
         () => {
-          if (!this.#over) this.#call.end();
+          if (!this.#closed) this.#call.end();
         },
         (error: unknown) => {
-          if (!this.#over) this.#call.end(error);
+          if (!this.#closed) this.#call.end(error);
         },
       );
   }
 
-  clientEnded(): void {}
+  onHalfClose(): void {}
 
-  over(): void {
-    this.#over = true;
+  onClose(): void {
+    this.#closed = true;
     this.#turnstile.open();
   }
 
-  roomAgain(): void {
+  onDrain(): void {
     this.#turnstile.open();
   }
 
   async #send(snapshot: SnapshotStream): Promise<void> {
     const { sizeBytes, chunks } = snapshot.withTrailer();
-    const header = new Headers(this.#context.service).header(snapshot.revision);
+    const header = new ResponseHeaders(this.#context.service).header(snapshot.revision);
     let left = sizeBytes;
     for await (const blob of chunks) {
-      await this.#turnstile.until(() => this.#over || this.#call.hasRoom);
+      await this.#turnstile.until(() => this.#closed || this.#call.hasRoom);
       // Leaving the loop closes the snapshot's file.
-      if (this.#over) return;
+      if (this.#closed) return;
       left -= blob.length;
       this.#call.send({ header, remaining_bytes: left, blob });
     }

@@ -16,7 +16,7 @@
  * - A header list over `maxListBytes` is discarded, but still decoded fully to keep the table in sync.
  */
 import { Http2Error, REASON } from '../http2_error.ts';
-import { decodedBytesAtMost, decodeHuffman } from './huffman.ts';
+import { decodeHuffman, maxDecodedBytes } from './huffman.ts';
 import { STATIC_ENTRIES, STATIC_NAMES, STATIC_VALUES } from './static_table.ts';
 
 /** Size overhead of each table entry (section 4.1). */
@@ -72,22 +72,22 @@ export class HeaderDecoder {
     while (this.#at < this.#end) {
       const first = block[this.#at]!;
       if ((first & 0xe0) === 0x20) {
-        if (fields > 0) throw broken('a table size that does not begin its block');
-        this.#resize(this.#number(5));
+        if (fields > 0) throw compressionError('a table size that does not begin its block');
+        this.#resize(this.#readInteger(5));
         continue;
       }
       fields++;
       let name: string;
       let value: string;
       if (first >= 0x80) {
-        const index = this.#number(7);
+        const index = this.#readInteger(7);
         name = this.#nameAt(index);
         value = this.#valueAt(index);
       } else {
         const added = first >= 0x40;
-        const index = this.#number(added ? 6 : 4);
-        name = index === 0 ? this.#string() : this.#nameAt(index);
-        value = this.#string();
+        const index = this.#readInteger(added ? 6 : 4);
+        name = index === 0 ? this.#readString() : this.#nameAt(index);
+        value = this.#readString();
         if (added) this.#add(name, value);
       }
       listBytes += name.length + value.length + ENTRY_OVERHEAD;
@@ -99,7 +99,7 @@ export class HeaderDecoder {
 
   #nameAt(index: number): string {
     if (index > STATIC_ENTRIES) return this.#entries[this.#slot(index)]!;
-    if (index === 0) throw broken('index 0');
+    if (index === 0) throw compressionError('index 0');
     return STATIC_NAMES[index]!;
   }
 
@@ -110,7 +110,7 @@ export class HeaderDecoder {
   /** Maps an HPACK index to the name's position in `#entries`. The newest entry has the lowest index. */
   #slot(index: number): number {
     const slot = this.#entries.length - 2 * (index - STATIC_ENTRIES);
-    if (slot < 2 * this.#first) throw broken(`index ${index} of an entry that is not there`);
+    if (slot < 2 * this.#first) throw compressionError(`index ${index} of an entry that is not there`);
     return slot;
   }
 
@@ -124,7 +124,7 @@ export class HeaderDecoder {
   }
 
   #resize(limit: number): void {
-    if (limit > this.#limits.maxTableBytes) throw broken(`a table of ${limit} bytes`);
+    if (limit > this.#limits.maxTableBytes) throw compressionError(`a table of ${limit} bytes`);
     this.#tableLimit = limit;
     this.#evictTo(limit);
   }
@@ -143,33 +143,33 @@ export class HeaderDecoder {
   }
 
   /** Reads an integer with a prefix of `bits` bits (section 5.1). */
-  #number(bits: number): number {
+  #readInteger(bits: number): number {
     const mask = (1 << bits) - 1;
-    let value = this.#byte() & mask;
+    let value = this.#readByte() & mask;
     if (value < mask) return value;
     for (let scale = 1; ; scale *= 128) {
-      const byte = this.#byte();
+      const byte = this.#readByte();
       value += (byte & 127) * scale;
-      if (value > MAX_NUMBER || scale > MAX_NUMBER) throw broken('a number that is too large');
+      if (value > MAX_NUMBER || scale > MAX_NUMBER) throw compressionError('a number that is too large');
       if (byte < 128) return value;
     }
   }
 
-  #string(): string {
-    if (this.#at >= this.#end) throw broken('a block that is cut off');
+  #readString(): string {
+    if (this.#at >= this.#end) throw compressionError('a block that is cut off');
     const huffman = this.#bytes[this.#at]! >= 128;
-    const length = this.#number(7);
+    const length = this.#readInteger(7);
     const start = this.#at;
-    if (length > this.#end - start) throw broken('a block that is cut off');
+    if (length > this.#end - start) throw compressionError('a block that is cut off');
     this.#at = start + length;
     if (!huffman) return latin1(this.#bytes, start, this.#at);
-    const room = decodedBytesAtMost(length);
-    if (this.#scratch.length < room) this.#scratch = Buffer.alloc(room);
+    const maxLength = maxDecodedBytes(length);
+    if (this.#scratch.length < maxLength) this.#scratch = Buffer.alloc(maxLength);
     return this.#scratch.latin1Slice(0, decodeHuffman(this.#bytes, start, this.#at, this.#scratch));
   }
 
-  #byte(): number {
-    if (this.#at >= this.#end) throw broken('a block that is cut off');
+  #readByte(): number {
+    if (this.#at >= this.#end) throw compressionError('a block that is cut off');
     return this.#bytes[this.#at++]!;
   }
 }
@@ -178,7 +178,7 @@ function latin1(bytes: Uint8Array, start: number, end: number): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start).latin1Slice();
 }
 
-function broken(what: string): Http2Error {
+function compressionError(what: string): Http2Error {
   return new Http2Error(REASON.COMPRESSION_ERROR, `header block: ${what}`);
 }
 

@@ -25,30 +25,30 @@ for (let index = STATIC_ENTRIES; index > 0; index--) {
 
 export class HeaderEncoder {
   /** The entries in the peer's dynamic table, oldest first. */
-  #added: FrequentField[] = [];
-  #mayAdd = true;
-  #emptyFirst = false;
+  #dynamicTable: FrequentField[] = [];
+  #useDynamicTable = true;
+  #sizeUpdatePending = false;
 
   /** Applies the peer's SETTINGS_HEADER_TABLE_SIZE. */
-  tableSize(bytes: number): void {
-    if (bytes === DEFAULT_TABLE_BYTES || !this.#mayAdd) return;
-    this.#mayAdd = false;
-    this.#added = [];
+  setTableSize(bytes: number): void {
+    if (bytes === DEFAULT_TABLE_BYTES || !this.#useDynamicTable) return;
+    this.#useDynamicTable = false;
+    this.#dynamicTable = [];
     // Regardless of the new size, the next block sets the table size to 0 for good (section 4.2).
-    this.#emptyFirst = true;
+    this.#sizeUpdatePending = true;
   }
 
   /** Writes the headers of a gRPC response: `:status 200` and the content type. */
   grpcHeaders(out: ByteOutput): void {
     this.#begin(out);
     out.u8(0x80 | INDEX_STATUS_200);
-    this.#frequent(out, CONTENT_TYPE);
+    this.#writeIndexed(out, CONTENT_TYPE);
   }
 
   /** Writes the trailers of a successful gRPC call. */
   grpcOk(out: ByteOutput): void {
     this.#begin(out);
-    this.#frequent(out, STATUS_OK);
+    this.#writeIndexed(out, STATUS_OK);
   }
 
   /**
@@ -59,40 +59,40 @@ export class HeaderEncoder {
     if (status !== 0) {
       const index = staticFields.get(`:status\n${status}`);
       if (index !== undefined) out.u8(0x80 | index);
-      else literal(out, INDEX_STATUS_200, ':status', String(status));
+      else writeLiteral(out, INDEX_STATUS_200, ':status', String(status));
     }
     for (let i = 0; i + 1 < fields.length; i += 2) {
       const name = fields[i]!;
-      literal(out, staticNames.get(name) ?? 0, name, fields[i + 1]!);
+      writeLiteral(out, staticNames.get(name) ?? 0, name, fields[i + 1]!);
     }
   }
 
   #begin(out: ByteOutput): void {
-    if (!this.#emptyFirst) return;
-    this.#emptyFirst = false;
+    if (!this.#sizeUpdatePending) return;
+    this.#sizeUpdatePending = false;
     out.u8(0x20);
   }
 
-  #frequent(out: ByteOutput, field: FrequentField): void {
-    const position = this.#added.indexOf(field);
+  #writeIndexed(out: ByteOutput, field: FrequentField): void {
+    const position = this.#dynamicTable.indexOf(field);
     if (position >= 0) {
-      out.u8(0x80 | (STATIC_ENTRIES + this.#added.length - position));
+      out.u8(0x80 | (STATIC_ENTRIES + this.#dynamicTable.length - position));
       return;
     }
     const [name, value] = field;
     const index = staticNames.get(name) ?? 0;
-    if (!this.#mayAdd) {
-      literal(out, index, name, value);
+    if (!this.#useDynamicTable) {
+      writeLiteral(out, index, name, value);
       return;
     }
-    this.#added.push(field);
+    this.#dynamicTable.push(field);
     number(out, 0x40, 6, index);
     if (index === 0) string(out, name);
     string(out, value);
   }
 }
 
-function literal(out: ByteOutput, index: number, name: string, value: string): void {
+function writeLiteral(out: ByteOutput, index: number, name: string, value: string): void {
   number(out, 0, 4, index);
   if (index === 0) string(out, name);
   string(out, value);

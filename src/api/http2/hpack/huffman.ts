@@ -105,13 +105,13 @@ function buildMachine(): Machine {
 }
 
 /** Returns an upper bound on the decoded size. Every code has at least five bits. */
-export function decodedBytesAtMost(encodedBytes: number): number {
+export function maxDecodedBytes(encodedBytes: number): number {
   return Math.floor((encodedBytes * 8) / 5);
 }
 
 /**
  * Decodes bytes[start, end) into `target` and returns the decoded length.
- * REQUIRES: `target` holds at least `decodedBytesAtMost` bytes.
+ * REQUIRES: `target` holds at least `maxDecodedBytes` bytes.
  * @throws Http2Error COMPRESSION_ERROR
  */
 export function decodeHuffman(bytes: Uint8Array, start: number, end: number, target: Uint8Array): number {
@@ -121,13 +121,13 @@ export function decodeHuffman(bytes: Uint8Array, start: number, end: number, tar
   for (let at = start; at < end; at++) {
     const byte = bytes[at]!;
     let step = state * 16 + (byte >>> 4);
-    let given = symbol[step]!;
-    if (given !== NO_SYMBOL) target[written++] = given;
+    let emitted = symbol[step]!;
+    if (emitted !== NO_SYMBOL) target[written++] = emitted;
     state = next[step]!;
     if (state === FAILED) throw badHuffman();
     step = state * 16 + (byte & 15);
-    given = symbol[step]!;
-    if (given !== NO_SYMBOL) target[written++] = given;
+    emitted = symbol[step]!;
+    if (emitted !== NO_SYMBOL) target[written++] = emitted;
     state = next[step]!;
     if (state === FAILED) throw badHuffman();
   }

@@ -19,8 +19,8 @@ export const END: Headers = { [STREAM]: 'end' };
 
 /** Returns a header's value, or undefined if it is absent. `name` must be lower case. */
 export function headerOf({ headers }: BusMessage, name: string): string | undefined {
-  const written = headers?.keys().find((key) => key.toLowerCase() === name);
-  return written === undefined ? undefined : headers?.get(written);
+  const actualName = headers?.keys().find((key) => key.toLowerCase() === name);
+  return actualName === undefined ? undefined : headers?.get(actualName);
 }
 
 /**

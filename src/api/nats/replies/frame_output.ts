@@ -10,30 +10,30 @@ import { NATS_CALLER } from '../../../service/caller.ts';
 import type { Service } from '../../../service/service.ts';
 import { ByteWriter } from '../../../wire/bytes/varint.ts';
 import { endFrame, FRAME_HEADER_BYTES, OPCODE } from '../../../wire/client/client_frames.ts';
-import type { BatchForm, DoorStream, StreamOutput } from '../../tcp/stream_output.ts';
-import type { AnswerForm } from './answer_form.ts';
+import type { BatchEncoder, DoorStream, StreamOutput } from '../../tcp/stream_output.ts';
 import type { MessageStream } from './message_stream.ts';
+import type { ResponseFormat } from './response_format.ts';
 
 /** Offset of the opcode in a frame. The request id follows it. */
-const OPCODE_AT = 4;
+const OPCODE_OFFSET = 4;
 
 export class FrameOutput implements StreamOutput {
   readonly context: { readonly service: Service; readonly ports: Ports };
   readonly identity: Identity | undefined;
   readonly caller = NATS_CALLER;
   readonly out = new ByteWriter();
-  readonly #form: AnswerForm;
+  readonly #format: ResponseFormat;
   readonly #messages: MessageStream;
   #error: KvError | undefined;
 
   constructor(
     context: FrameOutput['context'],
     identity: Identity | undefined,
-    form: AnswerForm,
+    form: ResponseFormat,
     messages: MessageStream,
   ) {
     this.context = context;
-    this.#form = form;
+    this.#format = form;
     this.identity = identity;
     this.#messages = messages;
   }
@@ -41,7 +41,7 @@ export class FrameOutput implements StreamOutput {
   /** Creates the stream with `open`, connects it to the NATS messages and starts it. */
   run(open: (output: StreamOutput) => DoorStream): void {
     const stream = open(this);
-    this.#messages.from({
+    this.#messages.setSource({
       acknowledged: (bytes) => stream.grant(bytes),
       stop: (error) => stream.end(error),
       abandon: () => stream.abandon(),
@@ -49,8 +49,8 @@ export class FrameOutput implements StreamOutput {
     stream.start();
   }
 
-  get batchForm(): BatchForm {
-    return this.#form.batches;
+  get batchForm(): BatchEncoder {
+    return this.#format.batches;
   }
 
   get hasRoom(): boolean {
@@ -58,7 +58,7 @@ export class FrameOutput implements StreamOutput {
   }
 
   get roomBytes(): number {
-    return this.#messages.roomBytes;
+    return this.#messages.availableBytes;
   }
 
   get maxFrameBytes(): number {
@@ -73,8 +73,8 @@ export class FrameOutput implements StreamOutput {
     }
     const frame = this.out.finish().subarray(start);
     const payload = frame.subarray(FRAME_HEADER_BYTES);
-    if (frame[OPCODE_AT] === OPCODE.RESULT) this.#messages.answer(payload);
-    else this.#messages.send(payload, this.#form.headers);
+    if (frame[OPCODE_OFFSET] === OPCODE.RESULT) this.#messages.respondOnce(payload);
+    else this.#messages.send(payload, this.#format.headers);
     return sizeBytes;
   }
 
@@ -86,7 +86,7 @@ export class FrameOutput implements StreamOutput {
   streamEnded(): void {
     this.out.reset();
     if (this.#error === undefined) this.#messages.end();
-    else this.#messages.end(this.#error, this.#form);
+    else this.#messages.end(this.#error, this.#format);
   }
 
   /** Nothing to flush: each message is published immediately. */

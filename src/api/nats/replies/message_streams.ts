@@ -8,8 +8,8 @@ import { KvError } from '../../../errors.ts';
 import { type Bus, type BusMessage, type BusSubscription, isNoResponders } from '../../../nats/bus.ts';
 import type { Subjects } from '../../../nats/subjects.ts';
 import type { Ports, TimerHandle } from '../../../ports.ts';
-import type { AnswerOutput } from './answer_output.ts';
 import { HEARTBEAT_MS, MessageStream } from './message_stream.ts';
+import type { ResponseOutput } from './response_output.ts';
 
 const ID_BYTES = 8;
 
@@ -26,9 +26,9 @@ export class MessageStreams {
   readonly #open = new Map<string, MessageStream>();
   readonly #subscription: BusSubscription;
   readonly #timer: TimerHandle;
-  readonly #forget: () => void;
+  readonly #unsubscribe: () => void;
   /** Timer that notifies clients of their broken streams after a reconnect. */
-  #telling: TimerHandle | undefined;
+  #notifyTimer: TimerHandle | undefined;
 
   constructor(options: MessageStreamsOptions) {
     const { bus, subjects, nodeId, ports } = options;
@@ -39,31 +39,31 @@ export class MessageStreams {
     this.#timer = ports.timers.every(HEARTBEAT_MS / 2, () => {
       for (const stream of [...this.#open.values()]) stream.check();
     });
-    this.#forget = bus.onChange((connected) => this.#cutOff(connected));
+    this.#unsubscribe = bus.onChange((connected) => this.#onConnectionChange(connected));
   }
 
   /** @throws KvError OVERLOADED */
-  open(to: string, output: AnswerOutput, over: (error: unknown) => void): MessageStream {
+  open(replySubject: string, output: ResponseOutput, onClose: (error: unknown) => void): MessageStream {
     const { subjects, nodeId, ports, maxStreams } = this.#options;
     if (this.#open.size >= maxStreams)
       throw new KvError('OVERLOADED', `all ${maxStreams} streams over NATS are in use`);
     const id = Buffer.from(ports.random.bytes(ID_BYTES)).toString('hex');
     const stream = new MessageStream({
       output,
-      to,
-      acknowledgeAt: (message) => subjects.acknowledgement(nodeId, id, message),
+      to: replySubject,
+      ackSubject: (message) => subjects.acknowledgement(nodeId, id, message),
       nowMs: () => ports.clock.monotonicMs(),
-      over: (error) => {
+      onClose: (error) => {
         this.#open.delete(id);
-        over(error);
+        onClose(error);
       },
     });
     this.#open.set(id, stream);
     return stream;
   }
 
-  roomAgain(): void {
-    for (const stream of [...this.#open.values()]) stream.roomAgain();
+  onDrain(): void {
+    for (const stream of [...this.#open.values()]) stream.onDrain();
   }
 
   stopAll(error: KvError): void {
@@ -72,18 +72,18 @@ export class MessageStreams {
 
   close(): void {
     this.#timer.cancel();
-    this.#telling?.cancel();
-    this.#forget();
+    this.#notifyTimer?.cancel();
+    this.#unsubscribe();
     this.stopAll(new KvError('UNAVAILABLE', 'the node is closing'));
     this.#subscription.close();
   }
 
-  #cutOff(isBack: boolean): void {
+  #onConnectionChange(isConnected: boolean): void {
     for (const stream of this.#open.values()) stream.mute();
-    this.#telling?.cancel();
-    if (!isBack || this.#open.size === 0) return;
+    this.#notifyTimer?.cancel();
+    if (!isConnected || this.#open.size === 0) return;
     const error = new KvError('UNAVAILABLE', 'the connection to the NATS server was lost');
-    this.#telling = this.#options.ports.timers.after(HEARTBEAT_MS, () => {
+    this.#notifyTimer = this.#options.ports.timers.after(HEARTBEAT_MS, () => {
       for (const stream of [...this.#open.values()]) if (stream.isMuted) stream.stop(error);
     });
   }

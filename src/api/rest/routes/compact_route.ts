@@ -1,5 +1,5 @@
 /** Compaction over HTTP: `POST /v1/compact`. */
-import { Written } from '../routing/components.ts';
+import { WriteResponse } from '../routing/components.ts';
 import { flag, wholeNumber } from '../routing/parameters.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 
@@ -11,7 +11,7 @@ export const COMPACT_ROUTE: Route = jsonRoute({
     revision: wholeNumber.meta({ description: 'The first one that stays readable.', example: 1000 }),
     physical: flag.describe('Answers only when the node has flushed what there was.'),
   },
-  answer: Written,
+  answer: WriteResponse,
   async handle({ door, options, query }) {
     const { revision, physical = false } = query;
     return { revision: await door.service.compact({ revision, physical }, options) };

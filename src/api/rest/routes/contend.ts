@@ -2,19 +2,19 @@
 import * as z from 'zod';
 import { KvError } from '../../../errors.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
-import { lineOf, placeKey } from '../../../recipes/lock_queue.ts';
-import { RetryBackoff } from '../../../recipes/retry_backoff.ts';
+import { queueEntryKey, queueOf } from '../../../recipes/lock_queue.ts';
+import { WaitDeadline } from '../../../recipes/retry_backoff.ts';
 import { leaseText as textOf } from '../../../wire/commands/lease_codec.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/write_id.ts';
-import { Contender, untilLate } from '../../contender.ts';
+import { Contender, withWaitDeadline } from '../../contender.ts';
 import { LazySignal } from '../../lazy_signal.ts';
 import { write } from '../../write.ts';
 import { component, KeyName, leaseText, revision } from '../routing/components.ts';
 import { keyJson } from '../routing/entry_json.ts';
 import { duration, leaseId } from '../routing/parameters.ts';
-import type { Checked, Incoming } from '../routing/route.ts';
+import type { ParsedParams, RoutedRequest } from '../routing/route.ts';
 
-export const TURN = {
+export const ACQUIRE_QUERY = {
   ttl: duration('ttl').optional().describe('Of the lease that the place is held with; missing: a minute.'),
   lease: leaseId.optional().describe('A lease to hold the place with, in place of a new one.'),
   wait: duration('wait', 0)
@@ -22,7 +22,7 @@ export const TURN = {
     .describe('While others hold it; 0: not at all; missing: as long as the client waits.'),
 };
 
-export const Place = component(
+export const Holder = component(
   'Place',
   z.object({
     lease: leaseText.describe('Keep it alive, or the place is lost.'),
@@ -31,31 +31,31 @@ export const Place = component(
   }),
 );
 
-type Request = Omit<Incoming, 'path'>;
+type Request = Omit<RoutedRequest, 'path'>;
 
 /**
  * Joins the queue of `name` and waits to reach the front. Leaves the queue on failure.
  * @throws KvError TIMEOUT, LEASE_EXPIRED, LEASE_NOT_FOUND
  */
-export async function takeTurn(
+export async function acquire(
   call: Request,
   name: Uint8Array,
-  { ttl, lease, wait }: Checked<typeof TURN>,
+  { ttl, lease, wait }: ParsedParams<typeof ACQUIRE_QUERY>,
   value: Uint8Array,
-): Promise<z.input<typeof Place>> {
+): Promise<z.input<typeof Holder>> {
   if (ttl !== undefined && lease !== undefined)
     throw new KvError('INVALID_ARGUMENT', 'a place has either a lease, or a ttl for a new one');
-  const life = new LazySignal();
-  call.answer.onAborted(() => life.clientGone());
-  call.answer.onGoingAway(() => life.closing());
-  const contender = contenderOf(call, life.signal);
-  const patience = new RetryBackoff(call.door.ports, wait, undefined);
+  const cancellation = new LazySignal();
+  call.answer.onAborted(() => cancellation.clientGone());
+  call.answer.onGoingAway(() => cancellation.closing());
+  const contender = contenderOf(call, cancellation.signal);
+  const waitLimit = new WaitDeadline(call.door.ports, wait, undefined);
   try {
-    const store = untilLate(contender.store, patience.signal);
-    const place = await contender.win(name, lease ?? 0n, value, { ttlMs: ttl, store });
-    return { lease: textOf(place.lease), ...keyJson(userKey(place.key)), revision: place.createRevision };
+    const store = withWaitDeadline(contender.store, waitLimit.signal);
+    const entry = await contender.acquire(name, lease ?? 0n, value, { ttlMs: ttl, store });
+    return { lease: textOf(entry.lease), ...keyJson(userKey(entry.key)), revision: entry.createRevision };
   } finally {
-    patience.end();
+    waitLimit.end();
   }
 }
 
@@ -70,12 +70,12 @@ export function contenderOf(
  * Removes a lease's queue entry, whether it is the holder or still waiting.
  * @throws KvError NOT_FOUND
  */
-export async function giveUp(
+export async function leaveQueue(
   { door, options }: Request,
   name: Uint8Array,
   lease: bigint,
 ): Promise<{ revision: number }> {
-  const key = placeKey(lineOf(name), lease);
+  const key = queueEntryKey(queueOf(name), lease);
   const operation = { type: 'delete', key, end: undefined, prevKv: false } as const;
   const { revision, deleted } = await write(
     door.service,

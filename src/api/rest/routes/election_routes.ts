@@ -3,36 +3,36 @@
  * elections. The leader publishes an arbitrary value.
  */
 import { KvError } from '../../../errors.ts';
-import { announce, firstOf, lineOf } from '../../../recipes/lock_queue.ts';
-import { Entry, Written } from '../routing/components.ts';
+import { queueOf, readQueueHead, setEntryValue } from '../../../recipes/lock_queue.ts';
+import { Entry, WriteResponse } from '../routing/components.ts';
 import { entryJson } from '../routing/entry_json.ts';
 import { keyInPath, leaseId } from '../routing/parameters.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
-import { contenderOf, giveUp, Place, TURN, takeTurn } from './contend.ts';
+import { ACQUIRE_QUERY, acquire, contenderOf, Holder, leaveQueue } from './contend.ts';
 
 const PATH = '/v1/elections/{name}';
-const ONE = { name: keyInPath };
-const VALUE = 'What the leader says of itself';
+const PATH_PARAMS = { name: keyInPath };
+const VALUE_DESCRIPTION = 'What the leader says of itself';
 
 export const ELECTION_ROUTES: readonly Route[] = [
   jsonRoute({
     method: 'POST',
     path: PATH,
     summary: 'Campaigns: answers when the client leads.',
-    inPath: ONE,
-    query: TURN,
-    bytes: VALUE,
-    answer: Place,
-    handle: (call) => takeTurn(call, call.path.name, call.query, call.request.body),
+    inPath: PATH_PARAMS,
+    query: ACQUIRE_QUERY,
+    bytes: VALUE_DESCRIPTION,
+    answer: Holder,
+    handle: (call) => acquire(call, call.path.name, call.query, call.request.body),
   }),
   jsonRoute({
     method: 'GET',
     path: PATH,
     summary: 'Shows who leads.',
-    inPath: ONE,
+    inPath: PATH_PARAMS,
     answer: Entry,
     async handle(call) {
-      const { record, revision } = await firstOf(contenderOf(call).store, lineOf(call.path.name));
+      const { record, revision } = await readQueueHead(contenderOf(call).store, queueOf(call.path.name));
       if (record === undefined) throw new KvError('NOT_FOUND', 'nobody leads', { details: { revision } });
       return entryJson(record);
     },
@@ -41,17 +41,17 @@ export const ELECTION_ROUTES: readonly Route[] = [
     method: 'PUT',
     path: PATH,
     summary: 'Has the leader say something else of itself.',
-    inPath: ONE,
+    inPath: PATH_PARAMS,
     query: { lease: leaseId },
-    bytes: VALUE,
-    answer: Written,
+    bytes: VALUE_DESCRIPTION,
+    answer: WriteResponse,
     async handle(call) {
       const { store } = contenderOf(call);
       const { lease } = call.query;
-      const { record } = await firstOf(store, lineOf(call.path.name));
+      const { record } = await readQueueHead(store, queueOf(call.path.name));
       if (record?.lease === lease) {
-        const place = { key: record.key, createRevision: record.createRevision, lease };
-        const { done, revision } = await announce(store, place, call.request.body);
+        const entry = { key: record.key, createRevision: record.createRevision, lease };
+        const { done, revision } = await setEntryValue(store, entry, call.request.body);
         if (done) return { revision };
       }
       throw new KvError('NOT_ELECTED', 'the lease is not that of the leader');
@@ -61,9 +61,9 @@ export const ELECTION_ROUTES: readonly Route[] = [
     method: 'DELETE',
     path: PATH,
     summary: 'Resigns, or gives up a campaign.',
-    inPath: ONE,
+    inPath: PATH_PARAMS,
     query: { lease: leaseId },
-    answer: Written,
-    handle: (call) => giveUp(call, call.path.name, call.query.lease),
+    answer: WriteResponse,
+    handle: (call) => leaveQueue(call, call.path.name, call.query.lease),
   }),
 ];

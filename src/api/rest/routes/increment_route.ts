@@ -1,6 +1,6 @@
 /** Counters over HTTP: `POST /v1/increment`. */
 import * as z from 'zod';
-import { bytesOfBase64 } from '../../base64.ts';
+import { decodeBase64 } from '../../base64.ts';
 import { component, count, encoding } from '../routing/components.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 
@@ -24,8 +24,8 @@ export const INCREMENT_ROUTE: Route = jsonRoute({
   answer: component('Sum', z.object({ value: z.int().describe('After the addition.') })),
   async handle({ door, options, body }) {
     const { key, keyEncoding, by, ttlMs } = body;
-    const bytes = keyEncoding === undefined ? Buffer.from(key) : bytesOfBase64('key', key);
-    const counters = door.counters.of(options.identity);
+    const bytes = keyEncoding === undefined ? Buffer.from(key) : decodeBase64('key', key);
+    const counters = door.counters.forIdentity(options.identity);
     return { value: await counters.add(bytes, by, ttlMs) };
   },
 });

@@ -12,20 +12,20 @@ import { entryJson } from '../routing/entry_json.ts';
 import {
   flag,
   type KeyRange,
-  RANGE,
-  READ,
+  RANGE_QUERY,
+  READ_QUERY,
   rangeOf,
   readOptionsOf,
   wholeNumber,
 } from '../routing/parameters.ts';
-import type { Checked } from '../routing/route.ts';
+import type { ParsedParams } from '../routing/route.ts';
 
 const PAGE_RECORDS = 1_000;
 const PAGE_BYTES = 1024 * 1024;
 
-export const PAGE = {
-  ...RANGE,
-  ...READ,
+export const PAGE_QUERY = {
+  ...RANGE_QUERY,
+  ...READ_QUERY,
   limit: wholeNumber.optional().describe(`Entries of a page, at most ${PAGE_RECORDS}.`),
   reverse: flag,
   keysOnly: flag,
@@ -41,15 +41,15 @@ export const Page = component(
   }),
 );
 
-export async function pageOf(
+export async function readPage(
   service: Service,
-  query: Checked<typeof PAGE>,
+  query: ParsedParams<typeof PAGE_QUERY>,
   options: CallOptions,
 ): Promise<z.input<typeof Page>> {
   const { reverse = false, keysOnly = false, cursor } = query;
   const limit = Math.min(query.limit || PAGE_RECORDS, PAGE_RECORDS);
-  const from = cursor === undefined ? undefined : cursorOf(cursor);
-  const range = rangeFrom(rangeOf(query), from?.key, reverse);
+  const from = cursor === undefined ? undefined : parseCursor(cursor);
+  const range = remainingRange(rangeOf(query), from?.key, reverse);
   const read = from === undefined ? readOptionsOf(query) : pinned(from.revision);
   const page = await service.scan(
     { ...range, ...read, reverse, keysOnly, limit, maxBytes: PAGE_BYTES },
@@ -64,14 +64,14 @@ export async function pageOf(
 const base64Of = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64url');
 
 /** Returns the part of the range that remains after the previous page's last key. */
-function rangeFrom({ start, end }: KeyRange, last: Uint8Array | undefined, reverse: boolean): KeyRange {
+function remainingRange({ start, end }: KeyRange, last: Uint8Array | undefined, reverse: boolean): KeyRange {
   if (last === undefined) return { start, end };
   return reverse ? { start, end: last } : { start: keyAfter(last), end };
 }
 
 const pinned = (revision: number) => ({ level: 'sequential', minRevision: revision, revision }) as const;
 
-function cursorOf(text: string): { readonly revision: number; readonly key: Uint8Array } {
+function parseCursor(text: string): { readonly revision: number; readonly key: Uint8Array } {
   const [, revision, key] = /^(\d{1,15})\.([\w-]+)$/.exec(text) ?? [];
   if (revision === undefined || key === undefined)
     throw new KvError('INVALID_ARGUMENT', 'the cursor is none that this store gave');

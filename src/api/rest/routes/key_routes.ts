@@ -9,40 +9,54 @@ import type { StoredRecord } from '../../../record.ts';
 import { encodePut } from '../../../wire/commands/command_codec.ts';
 import { PLAIN_SELECTION } from '../../../wire/commands/selection_codec.ts';
 import type { HttpHeaders } from '../../http/exchange.ts';
-import { keyReused, resultOf, write } from '../../write.ts';
-import { Entry, Written } from '../routing/components.ts';
-import { CONDITION, conditionOf, KNOWN_TAGS, matches, quoted, tagOf } from '../routing/entity_tag.ts';
+import { expectResult, keyReused, write } from '../../write.ts';
+import { Entry, WriteResponse } from '../routing/components.ts';
+import {
+  conditionOf,
+  etagOf,
+  formatEtag,
+  matchesEtag,
+  READ_CONDITIONS,
+  WRITE_CONDITIONS,
+} from '../routing/entity_tag.ts';
 import { entryJson } from '../routing/entry_json.ts';
-import { duration, KEY_IN_QUERY, keyInPath, leaseId, READ, readOptionsOf } from '../routing/parameters.ts';
+import {
+  duration,
+  KEY_IN_QUERY,
+  keyInPath,
+  leaseId,
+  READ_QUERY,
+  readOptionsOf,
+} from '../routing/parameters.ts';
 import { HttpProblem, REVISION_HEADER } from '../routing/problem.ts';
 import {
   BYTES_TYPE,
-  type Checked,
-  type Incoming,
   JSON_TYPE,
   jsonRoute,
   type Method,
+  type ParsedParams,
   type Route,
+  type RoutedRequest,
   route,
 } from '../routing/route.ts';
 import { notAllowed } from '../routing/route_table.ts';
-import { PAGE, Page, pageOf } from './key_page.ts';
+import { PAGE_QUERY, Page, readPage } from './key_page.ts';
 
-const KEYS = '/v1/kv';
+const KV_PATH = '/v1/kv';
 
 /** Whether a route takes its key from the path or the query. Some keys cannot be expressed in a path. */
-interface KeyPlace {
+interface KeyLocation {
   readonly path: string;
   readonly inPath: { readonly key?: typeof keyInPath };
   readonly inQuery: Partial<typeof KEY_IN_QUERY>;
 }
-type Named = Omit<Incoming, 'path'> & {
-  readonly path: Checked<KeyPlace['inPath']>;
-  readonly query: Checked<KeyPlace['inQuery']>;
+type KeyRequest = Omit<RoutedRequest, 'path'> & {
+  readonly path: ParsedParams<KeyLocation['inPath']>;
+  readonly query: ParsedParams<KeyLocation['inQuery']>;
 };
 
-const IN_PATH: KeyPlace = { path: `${KEYS}/{key}`, inPath: { key: keyInPath }, inQuery: {} };
-const IN_QUERY: KeyPlace = { path: KEYS, inPath: {}, inQuery: KEY_IN_QUERY };
+const IN_PATH: KeyLocation = { path: `${KV_PATH}/{key}`, inPath: { key: keyInPath }, inQuery: {} };
+const IN_QUERY: KeyLocation = { path: KV_PATH, inPath: {}, inQuery: KEY_IN_QUERY };
 
 export const KEY_ROUTES: readonly Route[] = [
   readRoute('GET', IN_PATH),
@@ -50,10 +64,10 @@ export const KEY_ROUTES: readonly Route[] = [
   ...writeRoutes(IN_PATH),
   route({
     method: 'GET',
-    path: KEYS,
+    path: KV_PATH,
     summary: 'Lists keys in order, page by page; or reads the one that is named.',
-    query: { ...KEY_IN_QUERY, ...PAGE },
-    headers: KNOWN_TAGS,
+    query: { ...KEY_IN_QUERY, ...PAGE_QUERY },
+    headers: READ_CONDITIONS,
     answers: [
       {
         status: 200,
@@ -62,9 +76,9 @@ export const KEY_ROUTES: readonly Route[] = [
       },
     ],
     async handle(call) {
-      const key = keyNamedBy(call);
+      const key = requestedKey(call);
       if (key !== undefined) return read(call, key, call);
-      const page = await pageOf(call.door.service, call.query, call.options);
+      const page = await readPage(call.door.service, call.query, call.options);
       call.answer.send(200, JSON_TYPE, JSON.stringify(page));
     },
   }),
@@ -72,28 +86,28 @@ export const KEY_ROUTES: readonly Route[] = [
   ...writeRoutes(IN_QUERY),
 ];
 
-function keyNamedBy({ path, query }: Pick<Named, 'path' | 'query'>): Uint8Array | undefined {
+function requestedKey({ path, query }: Pick<KeyRequest, 'path' | 'query'>): Uint8Array | undefined {
   const key = path.key ?? query.key ?? query.keyBase64;
   if (key?.length === 0) throw new KvError('INVALID_ARGUMENT', 'the key is empty');
   return key;
 }
 
 /** @throws HttpProblem, KvError */
-function keyOf(call: Named): Uint8Array {
-  const key = keyNamedBy(call);
-  if (key === undefined) throw notAllowed(call.request.method, `${KEYS} without a key`, ['GET']);
+function requireKey(call: KeyRequest): Uint8Array {
+  const key = requestedKey(call);
+  if (key === undefined) throw notAllowed(call.request.method, `${KV_PATH} without a key`, ['GET']);
   return key;
 }
 
-function readRoute(method: Method, { path, inPath, inQuery }: KeyPlace): Route {
+function readRoute(method: Method, { path, inPath, inQuery }: KeyLocation): Route {
   return route({
     method,
     path,
     summary:
       method === 'GET' ? 'Reads the value of a key, byte for byte.' : 'The same as GET, without the value.',
     inPath,
-    query: { ...inQuery, ...READ },
-    headers: KNOWN_TAGS,
+    query: { ...inQuery, ...READ_QUERY },
+    headers: READ_CONDITIONS,
     answers: [
       {
         status: 200,
@@ -102,30 +116,36 @@ function readRoute(method: Method, { path, inPath, inQuery }: KeyPlace): Route {
       },
       { status: 304, description: 'The client has this value', content: {} },
     ],
-    handle: (call) => read(call, keyOf(call), call),
+    handle: (call) => read(call, requireKey(call), call),
   });
 }
 
 async function read(
-  { door, request, answer, options }: Omit<Incoming, 'path'>,
+  { door, request, answer, options }: Omit<RoutedRequest, 'path'>,
   key: Uint8Array,
-  { query, headers }: { readonly query: Checked<typeof READ>; readonly headers: Checked<typeof KNOWN_TAGS> },
+  {
+    query,
+    headers,
+  }: {
+    readonly query: ParsedParams<typeof READ_QUERY>;
+    readonly headers: ParsedParams<typeof READ_CONDITIONS>;
+  },
 ): Promise<void> {
   const found = await door.service.get({ key: storedKey(key), ...readOptionsOf(query) }, options);
   const { record } = found;
-  if (record === undefined) throw missing(found.revision);
-  const described = headersOf(record, found.revision);
+  if (record === undefined) throw keyNotFound(found.revision);
+  const recordHeaders = headersOf(record, found.revision);
   const wantsJson = request.header('accept')?.includes(JSON_TYPE) === true;
   const type = wantsJson ? JSON_TYPE : BYTES_TYPE;
   const body = wantsJson ? JSON.stringify(entryJson(record)) : Buffer.from(record.value);
   // HEAD and 304 responses report the content length without sending the body.
-  const size = { ...described, 'content-length': String(Buffer.byteLength(body)) };
-  if (matches(headers['if-none-match'], record)) answer.send(304, type, '', size);
-  else if (request.method === 'HEAD') answer.send(200, type, '', size);
-  else answer.send(200, type, body, described);
+  const headersWithLength = { ...recordHeaders, 'content-length': String(Buffer.byteLength(body)) };
+  if (matchesEtag(headers['if-none-match'], record)) answer.send(304, type, '', headersWithLength);
+  else if (request.method === 'HEAD') answer.send(200, type, '', headersWithLength);
+  else answer.send(200, type, body, recordHeaders);
 }
 
-function writeRoutes({ path, inPath, inQuery }: KeyPlace): Route[] {
+function writeRoutes({ path, inPath, inQuery }: KeyLocation): Route[] {
   return [
     jsonRoute({
       method: 'PUT',
@@ -138,20 +158,20 @@ function writeRoutes({ path, inPath, inQuery }: KeyPlace): Route[] {
         ttl: duration('ttl').optional().describe('The key expires after this time.'),
         lease: leaseId.optional().describe('The key goes with this lease.'),
       },
-      headers: CONDITION,
+      headers: WRITE_CONDITIONS,
       bytes: 'The value',
-      answer: Written,
-      answerHeaders: ({ revision }) => ({ etag: quoted(revision) }),
+      answer: WriteResponse,
+      answerHeaders: ({ revision }) => ({ etag: formatEtag(revision) }),
       async handle(call) {
         const { door, request, options, id, query, headers } = call;
         const { ttl: ttlMs = 0, lease } = query;
-        const key = keyOf(call);
+        const key = requireKey(call);
         const stored = storedKey(key);
         const condition = conditionOf(stored, headers);
         if (condition === undefined && lease === undefined) {
           const { session, sequence, acknowledgedBelow } = id;
           const command = encodePut(key, request.body, ttlMs, session, sequence, acknowledgedBelow);
-          const { revision } = resultOf(await door.service.write(command, options), 'put', id);
+          const { revision } = expectResult(await door.service.write(command, options), 'put', id);
           return { revision };
         }
         const { revision } = await writeIf(call, condition, {
@@ -174,14 +194,14 @@ function writeRoutes({ path, inPath, inQuery }: KeyPlace): Route[] {
       isKeyed: true,
       inPath,
       query: inQuery,
-      headers: CONDITION,
-      answer: Written,
+      headers: WRITE_CONDITIONS,
+      answer: WriteResponse,
       async handle(call) {
-        const key = storedKey(keyOf(call));
+        const key = storedKey(requireKey(call));
         const operation: Operation = { type: 'delete', key, end: undefined, prevKv: false };
         const { revision, results } = await writeIf(call, conditionOf(key, call.headers), operation);
         const [result] = results;
-        if (result?.type === 'delete' && result.deleted === 0) throw missing(revision);
+        if (result?.type === 'delete' && result.deleted === 0) throw keyNotFound(revision);
         return { revision };
       },
     }),
@@ -193,14 +213,14 @@ function writeRoutes({ path, inPath, inQuery }: KeyPlace): Route[] {
  * @throws HttpProblem 412, with the current ETag, if the condition fails
  */
 async function writeIf(
-  { door, options, id }: Pick<Incoming, 'door' | 'options' | 'id'>,
+  { door, options, id }: Pick<RoutedRequest, 'door' | 'options' | 'id'>,
   condition: Compare | undefined,
   operation: Operation & { readonly type: 'put' | 'delete' },
 ): Promise<TxnResult> {
   const body = {
     compares: condition === undefined ? [] : [condition],
     success: [operation],
-    failure: [present(operation.key)],
+    failure: [readCurrent(operation.key)],
   };
   const result = await write(door.service, { type: 'txn', id, ...body }, 'txn', options);
   const [found] = result.results;
@@ -209,11 +229,12 @@ async function writeIf(
     return result;
   }
   const record = found?.type === 'range' ? found.records[0] : undefined;
-  const now = record === undefined ? 'there is no such key' : `the key is at revision ${record.modRevision}`;
-  throw new HttpProblem(412, now, record === undefined ? {} : { etag: tagOf(record) });
+  const detail =
+    record === undefined ? 'there is no such key' : `the key is at revision ${record.modRevision}`;
+  throw new HttpProblem(412, detail, record === undefined ? {} : { etag: etagOf(record) });
 }
 
-const present = (key: Uint8Array): Operation => ({
+const readCurrent = (key: Uint8Array): Operation => ({
   type: 'range',
   key,
   end: undefined,
@@ -223,8 +244,8 @@ const present = (key: Uint8Array): Operation => ({
 });
 
 function headersOf(record: StoredRecord, revision: number): HttpHeaders {
-  return { etag: tagOf(record), [REVISION_HEADER]: String(revision) };
+  return { etag: etagOf(record), [REVISION_HEADER]: String(revision) };
 }
 
-const missing = (revision: number): KvError =>
+const keyNotFound = (revision: number): KvError =>
   new KvError('NOT_FOUND', 'there is no such key', { details: { revision } });

@@ -4,14 +4,14 @@ import { KvError } from '../../../errors.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
 import { leaseText as textOf } from '../../../wire/commands/lease_codec.ts';
 import { write } from '../../write.ts';
-import { component, count, KeyName, leaseText, revision, Written } from '../routing/components.ts';
+import { component, count, KeyName, leaseText, revision, WriteResponse } from '../routing/components.ts';
 import { keyJson } from '../routing/entry_json.ts';
 import { duration, leaseId } from '../routing/parameters.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 
 const LEASES = '/v1/leases';
 const LEASE = `${LEASES}/{lease}`;
-const ONE = { lease: leaseId };
+const PATH_PARAMS = { lease: leaseId };
 
 const Lease = component('Lease', z.object({ lease: leaseText, ttlMs: count.describe('All of its time.') }));
 
@@ -51,11 +51,11 @@ export const LEASE_ROUTES: readonly Route[] = [
     method: 'GET',
     path: LEASE,
     summary: 'Shows what is left of a lease, and its keys.',
-    inPath: ONE,
+    inPath: PATH_PARAMS,
     answer: component('LeaseState', z.object({ ...Lease.shape, remainingMs: count, keys: z.array(KeyName) })),
     async handle({ door, options, path: { lease } }) {
       const { ttlMs, remainingMs, keys } = await door.service.leases.timeToLive(lease, true, options);
-      if (remainingMs < 0) throw missing(lease);
+      if (remainingMs < 0) throw leaseNotFound(lease);
       return { lease: textOf(lease), ttlMs, remainingMs, keys: keys.map((key) => keyJson(userKey(key))) };
     },
   }),
@@ -64,8 +64,8 @@ export const LEASE_ROUTES: readonly Route[] = [
     path: LEASE,
     summary: 'Ends a lease and deletes its keys.',
     isKeyed: true,
-    inPath: ONE,
-    answer: Written,
+    inPath: PATH_PARAMS,
+    answer: WriteResponse,
     async handle({ door, options, id, path: { lease } }) {
       const command = { type: 'leaseRevoke', id, lease } as const;
       const { revision } = await write(door.service, command, 'done', options);
@@ -76,15 +76,15 @@ export const LEASE_ROUTES: readonly Route[] = [
     method: 'POST',
     path: `${LEASE}/keep-alive`,
     summary: 'Gives a lease its whole time again.',
-    inPath: ONE,
+    inPath: PATH_PARAMS,
     answer: Lease,
     async handle({ door, options, path: { lease } }) {
       const { ttlMs } = await door.service.leases.keepAlive(lease, options);
-      if (ttlMs === 0) throw missing(lease);
+      if (ttlMs === 0) throw leaseNotFound(lease);
       return { lease: textOf(lease), ttlMs };
     },
   }),
 ];
 
-const missing = (lease: bigint): KvError =>
+const leaseNotFound = (lease: bigint): KvError =>
   new KvError('LEASE_NOT_FOUND', `there is no lease ${textOf(lease)}`);

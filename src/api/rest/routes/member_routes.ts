@@ -11,13 +11,13 @@ import { jsonRoute, type Route } from '../routing/route.ts';
 
 const MEMBERS = '/v1/members';
 const MEMBER = `${MEMBERS}/{id}`;
-const ONE = { id: wholeNumber };
+const PATH_PARAMS = { id: wholeNumber };
 
-const PEER_PLACES = 'HOST:PORT or nats://NAME, several separated by commas';
+const PEER_ADDRESS_SYNTAX = 'HOST:PORT or nats://NAME, several separated by commas';
 const peerAddress = z
   .string()
-  .refine(isPeerAddress, PEER_PLACES)
-  .describe(`${PEER_PLACES}, for the other members.`);
+  .refine(isPeerAddress, PEER_ADDRESS_SYNTAX)
+  .describe(`${PEER_ADDRESS_SYNTAX}, for the other members.`);
 const clientAddress = z.string().refine(isAddress, 'HOST:PORT').describe('HOST:PORT, for clients.');
 const leader = count.describe('0: not known.');
 
@@ -55,7 +55,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     method: 'POST',
     path: `${MEMBER}/promote`,
     summary: 'Gives a member a vote, once it has caught up.',
-    inPath: ONE,
+    inPath: PATH_PARAMS,
     answer: Members,
     handle: ({ door, options, path }) => door.service.memberPromote(path.id, options),
   }),
@@ -63,7 +63,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     method: 'PUT',
     path: MEMBER,
     summary: 'Tells the others where a member is reached from now on.',
-    inPath: ONE,
+    inPath: PATH_PARAMS,
     body: component(
       'MovedMember',
       z.strictObject({ peerAddress: peerAddress.optional(), clientAddress: clientAddress.optional() }),
@@ -75,7 +75,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     method: 'DELETE',
     path: MEMBER,
     summary: 'Removes a member.',
-    inPath: ONE,
+    inPath: PATH_PARAMS,
     answer: Members,
     handle: ({ door, options, path }) => door.service.memberRemove(path.id, options),
   }),

@@ -4,15 +4,15 @@
 import * as z from 'zod';
 import { KvError } from '../../../errors.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
-import { component, count, encoding, revision, Written } from '../routing/components.ts';
+import { component, count, encoding, revision, WriteResponse } from '../routing/components.ts';
 import { keyJson } from '../routing/entry_json.ts';
-import { RANGE, wholeNumber } from '../routing/parameters.ts';
-import { type Checked, jsonRoute, type Route } from '../routing/route.ts';
+import { RANGE_QUERY, wholeNumber } from '../routing/parameters.ts';
+import { jsonRoute, type ParsedParams, type Route } from '../routing/route.ts';
 
 const PATH = '/v1/quotas';
 const PREFIX = {
-  prefix: RANGE.prefix.describe('Empty: all keys.'),
-  prefixBase64: RANGE.prefixBase64,
+  prefix: RANGE_QUERY.prefix.describe('Empty: all keys.'),
+  prefixBase64: RANGE_QUERY.prefixBase64,
 };
 const limit = wholeNumber.optional();
 
@@ -35,11 +35,11 @@ export const QUOTA_ROUTES: readonly Route[] = [
     answer: component('Quotas', z.object({ revision, quotas: z.array(Quota) })),
     async handle({ door, options }) {
       const { revision, quotas } = await door.service.quotas.list(options);
-      const shown = quotas.map(({ prefix: stored, ...quota }) => {
+      const items = quotas.map(({ prefix: stored, ...quota }) => {
         const { key: prefix, keyEncoding: prefixEncoding } = keyJson(userKey(stored));
         return { prefix, prefixEncoding, ...quota };
       });
-      return { revision, quotas: shown };
+      return { revision, quotas: items };
     },
   }),
   jsonRoute({
@@ -47,7 +47,7 @@ export const QUOTA_ROUTES: readonly Route[] = [
     path: PATH,
     summary: 'Sets the limits of a prefix; those that are missing are none.',
     query: { ...PREFIX, maxBytes: limit, maxKeys: limit, maxRequestsPerSecond: limit },
-    answer: Written,
+    answer: WriteResponse,
     async handle({ door, options, query }) {
       const { maxBytes = 0, maxKeys = 0, maxRequestsPerSecond = 0 } = query;
       const limits = { maxBytes, maxKeys, maxRequestsPerSecond };
@@ -59,7 +59,7 @@ export const QUOTA_ROUTES: readonly Route[] = [
     path: PATH,
     summary: 'Removes the limits of a prefix.',
     query: PREFIX,
-    answer: Written,
+    answer: WriteResponse,
     async handle({ door, options, query }) {
       return { revision: await door.service.quotas.remove(prefixOf(query), options) };
     },
@@ -70,7 +70,7 @@ export const QUOTA_ROUTES: readonly Route[] = [
  * @throws KvError INVALID_ARGUMENT if the prefix is missing; a quota on all keys needs an explicit empty
  * prefix
  */
-function prefixOf({ prefix, prefixBase64 }: Checked<typeof PREFIX>): Uint8Array {
+function prefixOf({ prefix, prefixBase64 }: ParsedParams<typeof PREFIX>): Uint8Array {
   const given = prefix ?? prefixBase64;
   if (given === undefined) throw new KvError('INVALID_ARGUMENT', 'a quota needs a prefix: ?prefix=user/');
   return storedKey(given);

@@ -1,7 +1,7 @@
 /** REST routes for write sessions. The session id is the first part of an `Idempotency-Key`. */
 import * as z from 'zod';
 import { write } from '../../write.ts';
-import { component, count, Written } from '../routing/components.ts';
+import { component, count, WriteResponse } from '../routing/components.ts';
 import { wholeNumber } from '../routing/parameters.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 
@@ -23,7 +23,7 @@ export const SESSION_ROUTES: readonly Route[] = [
     path: `${SESSIONS}/{session}`,
     summary: 'Closes a session; its answers are forgotten.',
     inPath: { session: wholeNumber },
-    answer: Written,
+    answer: WriteResponse,
     async handle({ door, options, path: { session } }) {
       const { revision } = await write(door.service, { type: 'closeSession', session }, 'done', options);
       return { revision };

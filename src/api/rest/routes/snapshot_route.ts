@@ -6,9 +6,9 @@
  * - Reading stops when the client disconnects.
  * - A failed download is aborted, so it is shorter than its content-length.
  */
-import { Turnstile } from '../../turnstile.ts';
+import { BackpressureGate } from '../../backpressure_gate.ts';
 import { REVISION_HEADER } from '../routing/problem.ts';
-import { BYTES_TYPE, type Incoming, type Route, route } from '../routing/route.ts';
+import { BYTES_TYPE, type Route, type RoutedRequest, route } from '../routing/route.ts';
 
 export const SNAPSHOT_ROUTE: Route = route({
   method: 'GET',
@@ -18,31 +18,31 @@ export const SNAPSHOT_ROUTE: Route = route({
   handle: sendSnapshot,
 });
 
-async function sendSnapshot({ door, answer, options }: Omit<Incoming, 'path'>): Promise<void> {
-  const turnstile = new Turnstile();
-  let gone = false;
+async function sendSnapshot({ door, answer, options }: Omit<RoutedRequest, 'path'>): Promise<void> {
+  const turnstile = new BackpressureGate();
+  let aborted = false;
   answer.onAborted(() => {
-    gone = true;
+    aborted = true;
     turnstile.open();
   });
-  answer.onRoom(() => turnstile.open());
+  answer.onDrain(() => turnstile.open());
   const snapshot = await door.service.snapshot(options);
   const { sizeBytes, chunks } = snapshot.withTrailer();
-  const parts = answer.begin(200, BYTES_TYPE, {
+  const body = answer.begin(200, BYTES_TYPE, {
     'content-length': String(sizeBytes),
     'content-disposition': `attachment; filename="kvorum-${snapshot.revision}.snapshot"`,
     [REVISION_HEADER]: String(snapshot.revision),
   });
   try {
     for await (const chunk of chunks) {
-      await turnstile.until(() => gone || parts.hasRoom);
+      await turnstile.until(() => aborted || body.hasRoom);
       // Leaving the loop closes the snapshot's file.
-      if (gone) return;
-      parts.part(chunk);
+      if (aborted) return;
+      body.chunk(chunk);
     }
   } catch (error) {
-    parts.abort();
+    body.abort();
     throw error;
   }
-  parts.end();
+  body.end();
 }

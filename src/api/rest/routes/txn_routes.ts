@@ -7,8 +7,8 @@ import { txnBody } from '../../../client/requests/txn_form.ts';
 import type { OperationResult, TxnBody } from '../../../kv/model/command.ts';
 import { write } from '../../write.ts';
 import { entryJson } from '../routing/entry_json.ts';
-import { type Incoming, jsonRoute, type Route } from '../routing/route.ts';
-import { Batch, type ResultJson, Txn, TxnAnswer } from '../routing/txn_schema.ts';
+import { jsonRoute, type Route, type RoutedRequest } from '../routing/route.ts';
+import { Batch, type ResultJson, Txn, TxnResponseSchema } from '../routing/txn_schema.ts';
 
 export const TXN_ROUTES: readonly Route[] = [
   jsonRoute({
@@ -17,7 +17,7 @@ export const TXN_ROUTES: readonly Route[] = [
     summary: 'Compares, and runs one of two lists of operations, at one revision.',
     isKeyed: true,
     body: Txn,
-    answer: TxnAnswer,
+    answer: TxnResponseSchema,
     handle: (call) => run(call, txnBody(call.body, BYTES, call.door.limits)),
   }),
   jsonRoute({
@@ -26,7 +26,7 @@ export const TXN_ROUTES: readonly Route[] = [
     summary: 'Puts and deletes keys at one revision.',
     isKeyed: true,
     body: Batch,
-    answer: TxnAnswer,
+    answer: TxnResponseSchema,
     handle: (call) => {
       const success = batchOperations(call.body.operations, BYTES, call.door.limits);
       return run(call, { compares: [], success, failure: [] });
@@ -34,7 +34,7 @@ export const TXN_ROUTES: readonly Route[] = [
   }),
 ];
 
-async function run({ door, options, id }: Pick<Incoming, 'door' | 'options' | 'id'>, body: TxnBody) {
+async function run({ door, options, id }: Pick<RoutedRequest, 'door' | 'options' | 'id'>, body: TxnBody) {
   const command = { type: 'txn', id, ...body } as const;
   const { revision, succeeded, results } = await write(door.service, command, 'txn', options);
   return { revision, succeeded, results: results.map(resultJson) };

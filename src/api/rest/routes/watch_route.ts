@@ -10,22 +10,22 @@ import * as z from 'zod';
 import { storedKey } from '../../../kv/model/keyspace.ts';
 import type { WatchHandle } from '../../../service/service.ts';
 import type { WatchBatch, WatchRequest } from '../../../wire/messages/messages.ts';
-import type { HttpAnswer, HttpParts } from '../../http/exchange.ts';
-import { revisionsOf } from '../../watch_batches.ts';
+import type { HttpBodyStream, HttpResponse } from '../../http/exchange.ts';
+import { splitByRevision } from '../../watch_batches.ts';
 import { eventJson } from '../routing/entry_json.ts';
-import { flag, KEY_IN_QUERY, RANGE, rangeOf, wholeNumber } from '../routing/parameters.ts';
+import { flag, KEY_IN_QUERY, RANGE_QUERY, rangeOf, wholeNumber } from '../routing/parameters.ts';
 import { HttpProblem, problemOf } from '../routing/problem.ts';
-import { type Checked, type Incoming, type Route, route } from '../routing/route.ts';
+import { type ParsedParams, type Route, type RoutedRequest, route } from '../routing/route.ts';
 
 const STREAM_TYPE = 'text/event-stream';
 
-export const WATCHED = {
+export const WATCH_QUERY = {
   ...KEY_IN_QUERY,
-  ...RANGE,
+  ...RANGE_QUERY,
   from: wholeNumber.optional().describe('The first revision that is wanted; missing: from now on.'),
   previous: flag.describe('Shows what each change replaced.'),
 };
-const RESUMED = {
+const RESUME_HEADERS = {
   'last-event-id': z
     .string()
     .transform(revisionAfter)
@@ -37,14 +37,14 @@ export const WATCH_ROUTE: Route = route({
   method: 'GET',
   path: '/v1/watch',
   summary: 'Sends changes as they happen: one message for each revision.',
-  query: WATCHED,
-  headers: RESUMED,
+  query: WATCH_QUERY,
+  headers: RESUME_HEADERS,
   answers: [{ status: 200, description: 'Server-sent events', content: { [STREAM_TYPE]: undefined } }],
   handle: sendChanges,
 });
 
 /** @throws KvError INVALID_ARGUMENT */
-export function watchRequestOf(query: Checked<typeof WATCHED>): WatchRequest {
+export function watchRequestOf(query: ParsedParams<typeof WATCH_QUERY>): WatchRequest {
   const key = query.key ?? query.keyBase64;
   const { start, end } = key === undefined ? rangeOf(query) : { start: storedKey(key), end: undefined };
   return { start, end, fromRevision: query.from ?? 0, prevKv: query.previous ?? false };
@@ -56,53 +56,53 @@ async function sendChanges({
   options,
   query,
   headers,
-}: Omit<Incoming, 'path'> & {
-  readonly query: Checked<typeof WATCHED>;
-  readonly headers: Checked<typeof RESUMED>;
+}: Omit<RoutedRequest, 'path'> & {
+  readonly query: ParsedParams<typeof WATCH_QUERY>;
+  readonly headers: ParsedParams<typeof RESUME_HEADERS>;
 }): Promise<void> {
-  const asked = watchRequestOf(query);
-  const fromRevision = headers['last-event-id'] ?? asked.fromRevision;
-  let parts: HttpParts | undefined;
+  const request = watchRequestOf(query);
+  const fromRevision = headers['last-event-id'] ?? request.fromRevision;
+  let stream: HttpBodyStream | undefined;
   let handle: WatchHandle | undefined;
-  let over = false;
+  let closed = false;
   const finish = (): void => {
-    over = true;
+    closed = true;
     handle?.cancel();
   };
   answer.onAborted(finish);
   answer.onGoingAway(() => {
-    if (!over) parts?.end();
+    if (!closed) stream?.end();
     finish();
   });
-  answer.onRoom(() => handle?.resume());
+  answer.onDrain(() => handle?.resume());
   handle = await door.service.watch(
-    { ...asked, fromRevision },
+    { ...request, fromRevision },
     {
       deliver: (batch) => {
-        if (over) return false;
-        parts ??= begin(answer);
-        parts.part(textOf(batch));
-        return parts.hasRoom;
+        if (closed) return false;
+        stream ??= beginEventStream(answer);
+        stream.chunk(formatEvents(batch));
+        return stream.hasRoom;
       },
       end: (error) => {
-        if (over) return;
-        parts ??= begin(answer);
-        parts.part(`event: error\ndata: ${JSON.stringify(problemOf(error).body)}\n\n`);
-        parts.end();
+        if (closed) return;
+        stream ??= beginEventStream(answer);
+        stream.chunk(`event: error\ndata: ${JSON.stringify(problemOf(error).body)}\n\n`);
+        stream.end();
         finish();
       },
     },
     options,
   );
-  if (over) handle.cancel();
+  if (closed) handle.cancel();
   // Confirm to the client that the watch is active, and from which revision.
   else {
-    parts ??= begin(answer);
-    parts.part(`: from revision ${handle.fromRevision}\n\n`);
+    stream ??= beginEventStream(answer);
+    stream.chunk(`: from revision ${handle.fromRevision}\n\n`);
   }
 }
 
-const begin = (answer: HttpAnswer): HttpParts =>
+const beginEventStream = (answer: HttpResponse): HttpBodyStream =>
   answer.begin(200, STREAM_TYPE, { 'cache-control': 'no-store' });
 
 /**
@@ -117,9 +117,9 @@ function revisionAfter(last: string): number | undefined {
   return revision + 1;
 }
 
-function textOf(batch: WatchBatch): string {
+function formatEvents(batch: WatchBatch): string {
   if (batch.events.length === 0) return `: revision ${batch.revision}\n\n`;
-  return revisionsOf(batch)
+  return splitByRevision(batch)
     .map(({ revision, events }) => {
       const data = JSON.stringify({ revision, events: events.map(eventJson) });
       return `id: ${revision}\ndata: ${data}\n\n`;

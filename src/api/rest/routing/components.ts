@@ -14,7 +14,7 @@ export const revision = count.describe('The revision of the store.');
 export const encoding = z.literal('base64').optional().describe('Set where the bytes are no UTF-8.');
 export const leaseText = z.string().describe('Hexadecimal.');
 
-export const Written = component('Written', z.object({ revision }));
+export const WriteResponse = component('Written', z.object({ revision }));
 
 export const KeyName = component('KeyName', z.object({ key: z.string(), keyEncoding: encoding }));
 

@@ -19,7 +19,7 @@ export class DoorCounters {
   readonly #service: Service;
   readonly #limits: Limits;
   readonly #caller: Caller;
-  readonly #ofNobody: Counters;
+  readonly #anonymous: Counters;
   readonly #byIdentity = new WeakMap<Identity, Counters>();
 
   /**
@@ -30,19 +30,19 @@ export class DoorCounters {
     this.#caller = callerOf(door, {});
     this.#service = service;
     this.#limits = limits;
-    this.#ofNobody = this.#counters(undefined);
+    this.#anonymous = this.#createCounters(undefined);
   }
 
-  of(identity: Identity | undefined): Counters {
-    if (identity === undefined) return this.#ofNobody;
-    const known = this.#byIdentity.get(identity);
-    if (known !== undefined) return known;
-    const counters = this.#counters(identity);
+  forIdentity(identity: Identity | undefined): Counters {
+    if (identity === undefined) return this.#anonymous;
+    const existing = this.#byIdentity.get(identity);
+    if (existing !== undefined) return existing;
+    const counters = this.#createCounters(identity);
     this.#byIdentity.set(identity, counters);
     return counters;
   }
 
-  #counters(identity: Identity | undefined): Counters {
+  #createCounters(identity: Identity | undefined): Counters {
     const [service, limits, options] = [this.#service, this.#limits, { identity, caller: this.#caller }];
     const store: CounterStore = {
       async getEntry(key) {

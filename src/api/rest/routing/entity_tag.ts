@@ -8,15 +8,15 @@ import * as z from 'zod';
 import type { Compare } from '../../../kv/model/command.ts';
 import type { StoredRecord } from '../../../record.ts';
 import { HttpProblem } from './problem.ts';
-import type { Checked } from './route.ts';
+import type { ParsedParams } from './route.ts';
 
 const ANY = '*';
 const NO_BYTES = new Uint8Array(0);
 
-const oneTag = z.string().transform(revisionOf);
+const oneTag = z.string().transform(parseEtag);
 
 /** Conditional headers for writes. */
-export const CONDITION = {
+export const WRITE_CONDITIONS = {
   'if-match': oneTag
     .optional()
     .describe('Writes only if the key has this entity tag; `*`: only if it exists.'),
@@ -24,18 +24,18 @@ export const CONDITION = {
 };
 
 /** The conditional header for reads. */
-export const KNOWN_TAGS = {
+export const READ_CONDITIONS = {
   'if-none-match': z
     .string()
     .optional()
     .describe('Entity tags that the client has: answers 304 for one of them.'),
 };
 
-export const tagOf = (record: StoredRecord): string => quoted(record.modRevision);
-export const quoted = (revision: number): string => `"${revision}"`;
+export const etagOf = (record: StoredRecord): string => formatEtag(record.modRevision);
+export const formatEtag = (revision: number): string => `"${revision}"`;
 
 /** @throws HttpProblem */
-function revisionOf(text: string): number | typeof ANY {
+function parseEtag(text: string): number | typeof ANY {
   if (text === ANY) return ANY;
   const revision = Number(/^"(\d+)"$/.exec(text.trim())?.[1]);
   if (Number.isSafeInteger(revision)) return revision;
@@ -47,7 +47,10 @@ function revisionOf(text: string): number | typeof ANY {
  * write.
  * @throws HttpProblem
  */
-export function conditionOf(key: Uint8Array, headers: Checked<typeof CONDITION>): Compare | undefined {
+export function conditionOf(
+  key: Uint8Array,
+  headers: ParsedParams<typeof WRITE_CONDITIONS>,
+): Compare | undefined {
   const { 'if-match': match, 'if-none-match': none } = headers;
   if (match !== undefined && none !== undefined)
     throw new HttpProblem(400, 'a write has either If-Match or If-None-Match');
@@ -59,6 +62,6 @@ export function conditionOf(key: Uint8Array, headers: Checked<typeof CONDITION>)
   return { target: 'modRevision', result, key, end: undefined, value: NO_BYTES, lease: 0n, number };
 }
 
-export function matches(tags: string | undefined, record: StoredRecord): boolean {
-  return tags === ANY || (tags?.split(',').some((tag) => tag.trim() === tagOf(record)) ?? false);
+export function matchesEtag(tags: string | undefined, record: StoredRecord): boolean {
+  return tags === ANY || (tags?.split(',').some((tag) => tag.trim() === etagOf(record)) ?? false);
 }

@@ -40,6 +40,6 @@ export function entryJson(record: StoredRecord, keysOnly = false): z.input<typeo
 
 /** Encodes a watch event. */
 export function eventJson({ type, record, previous }: KvEvent): object {
-  const shown = type === 'put' ? entryJson(record) : keyJson(userKey(record.key));
-  return { type, ...shown, ...(previous === undefined ? {} : { previous: entryJson(previous) }) };
+  const json = type === 'put' ? entryJson(record) : keyJson(userKey(record.key));
+  return { type, ...json, ...(previous === undefined ? {} : { previous: entryJson(previous) }) };
 }

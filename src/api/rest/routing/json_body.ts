@@ -5,32 +5,32 @@ import { describeIssue } from '../../../foundation/schema_issues.ts';
 import { HttpProblem } from './problem.ts';
 
 /** Maximum JSON nesting depth. It exceeds what the deepest valid transaction needs. */
-const MAX_LEVELS = 100;
-const WHOLE = 'the body';
+const MAX_DEPTH = 100;
+const BODY_LABEL = 'the body';
 
 /** @throws HttpProblem, KvError INVALID_ARGUMENT */
 export function jsonBody<T>(bytes: Buffer, schema: z.ZodType<T>): T {
-  const given = parsed(bytes);
-  checkLevels(given);
-  const result = schema.safeParse(given);
+  const json = parseJson(bytes);
+  checkDepth(json);
+  const result = schema.safeParse(json);
   if (result.success) return result.data;
-  throw new KvError('INVALID_ARGUMENT', describeIssue(result.error.issues[0]!, given, WHOLE));
+  throw new KvError('INVALID_ARGUMENT', describeIssue(result.error.issues[0]!, json, BODY_LABEL));
 }
 
-function parsed(bytes: Buffer): unknown {
+function parseJson(bytes: Buffer): unknown {
   try {
     return JSON.parse(bytes.toString());
   } catch (error) {
-    throw new HttpProblem(400, `${WHOLE} is no JSON: ${error instanceof Error ? error.message : ''}`);
+    throw new HttpProblem(400, `${BODY_LABEL} is no JSON: ${error instanceof Error ? error.message : ''}`);
   }
 }
 
 /** Rejects deeply nested bodies, which would overflow the stack in the recursive schemas. */
-function checkLevels(body: unknown): void {
+function checkDepth(body: unknown): void {
   let values = [body];
   for (let level = 0; values.length > 0; level++) {
-    if (level > MAX_LEVELS)
-      throw new KvError('INVALID_ARGUMENT', `${WHOLE} has more than ${MAX_LEVELS} levels`);
+    if (level > MAX_DEPTH)
+      throw new KvError('INVALID_ARGUMENT', `${BODY_LABEL} has more than ${MAX_DEPTH} levels`);
     values = values.flatMap((value) =>
       typeof value === 'object' && value !== null ? Object.values(value) : [],
     );

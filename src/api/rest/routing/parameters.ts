@@ -4,13 +4,13 @@
 
 import * as z from 'zod';
 import { invalidArgument } from '../../../errors.ts';
-import { millisecondsOf } from '../../../foundation/durations.ts';
+import { parseDurationMs } from '../../../foundation/durations.ts';
 import { prefixEnd, storedKey, USER_SPACE_END } from '../../../kv/model/keyspace.ts';
 import { leaseFromText } from '../../../wire/commands/lease_codec.ts';
 import type { ReadLevel, ReadOptions } from '../../../wire/messages/messages.ts';
-import { bytesOfBase64 } from '../../base64.ts';
+import { decodeBase64 } from '../../base64.ts';
 import { HttpProblem } from './problem.ts';
-import type { Checked } from './route.ts';
+import type { ParsedParams } from './route.ts';
 
 export interface KeyRange {
   /** Both bounds are stored keys. */
@@ -22,49 +22,49 @@ const LEVELS = ['linearizable', 'sequential', 'eventual'] as const satisfies rea
 const NO_BYTES = new Uint8Array(0);
 
 const text = z.string();
-const utf8 = text.transform((given): Uint8Array => Buffer.from(given)).optional();
+const utf8 = text.transform((input): Uint8Array => Buffer.from(input)).optional();
 const base64 = text
-  .transform((given): Uint8Array => bytesOfBase64('a parameter that ends in Base64', given))
+  .transform((input): Uint8Array => decodeBase64('a parameter that ends in Base64', input))
   .optional()
   .describe('The same in base64url, for any bytes.');
 
 export const wholeNumber = text
-  .refine((given) => /^\d+$/.test(given) && Number.isSafeInteger(Number(given)), 'a whole number')
+  .refine((input) => /^\d+$/.test(input) && Number.isSafeInteger(Number(input)), 'a whole number')
   .transform(Number)
   .meta({ type: 'integer', minimum: 0 });
 
 /** A boolean parameter. It is true if present with any value other than `0` or `false`. */
 export const flag = text
-  .transform((given) => given !== 'false' && given !== '0')
+  .transform((input) => input !== 'false' && input !== '0')
   .optional()
   .meta({ type: 'boolean' });
 
 /** @param name the parameter name for error messages */
-export function duration(name: string, leastMs = 1) {
+export function duration(name: string, minMs = 1) {
   return text
-    .transform((given) => millisecondsOf(name, given, leastMs))
+    .transform((input) => parseDurationMs(name, input, minMs))
     .meta({ description: 'A time with its unit, or milliseconds.', example: '30s' });
 }
 
 /** A lease id in hexadecimal, as responses and the CLI print it. */
 export const leaseId = text
-  .transform(leaseOf)
+  .transform(parseLeaseId)
   .meta({ description: 'Up to 16 hexadecimal digits, not 0.', example: 'c0ffee' });
 
 /** @throws HttpProblem */
-function leaseOf(given: string): bigint {
-  const lease = leaseFromText(given);
+function parseLeaseId(input: string): bigint {
+  const lease = leaseFromText(input);
   if (lease !== undefined && lease !== 0n) return lease;
   throw new HttpProblem(
     400,
-    `lease is ${JSON.stringify(given)}, allowed: up to 16 hexadecimal digits, not 0`,
+    `lease is ${JSON.stringify(input)}, allowed: up to 16 hexadecimal digits, not 0`,
   );
 }
 
-export const keyInPath = text.transform(decoded).describe('Percent-encoded UTF-8; slashes may stay.');
+export const keyInPath = text.transform(decodePathKey).describe('Percent-encoded UTF-8; slashes may stay.');
 
 /** @throws HttpProblem */
-function decoded(path: string): Uint8Array {
+function decodePathKey(path: string): Uint8Array {
   try {
     return Buffer.from(decodeURIComponent(path));
   } catch {
@@ -75,7 +75,7 @@ function decoded(path: string): Uint8Array {
 export const KEY_IN_QUERY = { key: utf8, keyBase64: base64 };
 
 /** Selects a range by `prefix`, or by `start` and `end`. The default is all keys. */
-export const RANGE = {
+export const RANGE_QUERY = {
   prefix: utf8,
   prefixBase64: base64,
   start: utf8,
@@ -85,7 +85,7 @@ export const RANGE = {
 };
 
 /** @throws KvError INVALID_ARGUMENT */
-export function rangeOf(query: Checked<typeof RANGE>): KeyRange {
+export function rangeOf(query: ParsedParams<typeof RANGE_QUERY>): KeyRange {
   const prefix = query.prefix ?? query.prefixBase64;
   const start = query.start ?? query.startBase64;
   const end = query.end ?? query.endBase64;
@@ -101,7 +101,7 @@ export function rangeOf(query: Checked<typeof RANGE>): KeyRange {
 }
 
 /** A read's consistency level, and the revision or time to read at. */
-export const READ = {
+export const READ_QUERY = {
   level: z.enum(LEVELS).optional(),
   revision: wholeNumber.optional().describe('Reads the store as of this revision.'),
   at: text.optional().describe('Reads the store as of this date, or milliseconds since 1970.'),
@@ -112,7 +112,7 @@ export function readOptionsOf({
   level = 'linearizable',
   revision = 0,
   at,
-}: Checked<typeof READ>): ReadOptions {
+}: ParsedParams<typeof READ_QUERY>): ReadOptions {
   if (at === undefined) return { level, minRevision: 0, revision };
   const atTimeMs = /^\d+$/.test(at) ? Number(at) : Date.parse(at);
   if (!Number.isSafeInteger(atTimeMs) || revision !== 0)

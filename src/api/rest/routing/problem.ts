@@ -1,6 +1,6 @@
 /** Formats errors as `application/problem+json` (RFC 9457), with the Kvorum error code and retry hints. */
 import { type ErrorCode, KvError, messageOf } from '../../../errors.ts';
-import type { HttpAnswer, HttpHeaders } from '../../http/exchange.ts';
+import type { HttpHeaders, HttpResponse } from '../../http/exchange.ts';
 
 const PROBLEM_TYPE = 'application/problem+json';
 /** Header with the store's revision on the responding node. */
@@ -63,9 +63,9 @@ export class HttpProblem extends Error {
   }
 }
 
-export function sendProblem(answer: HttpAnswer, error: unknown): void {
+export function sendProblem(response: HttpResponse, error: unknown): void {
   const { status, headers, body } = problemOf(error);
-  answer.send(status, PROBLEM_TYPE, JSON.stringify(body), headers);
+  response.send(status, PROBLEM_TYPE, JSON.stringify(body), headers);
 }
 
 export interface Problem {

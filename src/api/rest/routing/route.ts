@@ -13,7 +13,7 @@ import type { Ports } from '../../../ports.ts';
 import type { MaybePromise } from '../../../record.ts';
 import type { DoorName } from '../../../service/caller.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
-import type { HttpAnswer, HttpHeaders, HttpRequest } from '../../http/exchange.ts';
+import type { HttpHeaders, HttpRequest, HttpResponse } from '../../http/exchange.ts';
 import type { DoorCounters } from './counters.ts';
 import { jsonBody } from './json_body.ts';
 
@@ -23,12 +23,12 @@ export const BYTES_TYPE = 'application/octet-stream';
 export type Method = 'GET' | 'HEAD' | 'PUT' | 'POST' | 'DELETE';
 /** Parameter schemas by name. Each parses a string from the request. */
 export type Shape = Readonly<Record<string, z.ZodType>>;
-export type Checked<S> = { readonly [Name in keyof S]: z.output<NonNullable<S[Name]>> };
+export type ParsedParams<S> = { readonly [Name in keyof S]: z.output<NonNullable<S[Name]>> };
 type NoShape = Readonly<Record<never, z.ZodType>>;
 type DeepReadonly<T> = T extends object ? { readonly [Name in keyof T]: DeepReadonly<T[Name]> } : T;
 
 /** The dependencies shared by all routes. */
-export interface DoorParts {
+export interface RouteDependencies {
   readonly service: Service;
   readonly limits: Limits;
   readonly ports: Ports;
@@ -38,21 +38,21 @@ export interface DoorParts {
 }
 
 /** A routed request whose parameters are not yet validated. */
-export interface Incoming {
-  readonly door: DoorParts;
+export interface RoutedRequest {
+  readonly door: RouteDependencies;
   /** Raw path parameters by placeholder name. */
   readonly path: ReadonlyMap<string, string>;
   readonly request: HttpRequest;
-  readonly answer: HttpAnswer;
+  readonly answer: HttpResponse;
   readonly options: CallOptions;
   /** The write id from the `Idempotency-Key` header, or NO_WRITE_ID. */
   readonly id: WriteId;
 }
 
-export interface Call<Path, Query, Headers, Body> extends Omit<Incoming, 'path'> {
-  readonly path: Checked<Path>;
-  readonly query: Checked<Query>;
-  readonly headers: Checked<Headers>;
+export interface Call<Path, Query, Headers, Body> extends Omit<RoutedRequest, 'path'> {
+  readonly path: ParsedParams<Path>;
+  readonly query: ParsedParams<Query>;
+  readonly headers: ParsedParams<Headers>;
   /** The validated JSON body. The raw bytes are in `request`. */
   readonly body: Body;
 }
@@ -78,7 +78,7 @@ interface Definition<Path, Query, Headers, Body> extends Description {
   readonly body?: z.ZodType<Body>;
 }
 
-export interface AnswerForm {
+export interface ResponseSpec {
   readonly status: number;
   readonly description: string;
   /** Response schemas by content type. Undefined means raw bytes or text. */
@@ -88,9 +88,9 @@ export interface AnswerForm {
 export interface Route extends Description {
   readonly parameters: { readonly path: Shape; readonly query: Shape; readonly header: Shape };
   readonly body: z.ZodType | undefined;
-  readonly answers: readonly AnswerForm[];
+  readonly answers: readonly ResponseSpec[];
   /** @throws KvError, HttpProblem */
-  run(incoming: Incoming): Promise<void>;
+  run(incoming: RoutedRequest): Promise<void>;
 }
 
 /** Defines a route whose handler writes the response itself. */
@@ -101,7 +101,7 @@ export function route<
   Body = undefined,
 >(
   definition: Definition<Path, Query, Headers, Body> & {
-    readonly answers: readonly AnswerForm[];
+    readonly answers: readonly ResponseSpec[];
     handle(call: Call<Path, Query, Headers, Body>): Promise<void>;
   },
 ): Route {
@@ -120,9 +120,9 @@ export function route<
         answer,
         options,
         id,
-        path: checked(inPath, (name) => path.get(name)),
-        query: checked(query, (name) => request.query.get(name) ?? undefined),
-        headers: checked(headers, (name) => request.header(name)),
+        path: parseParams(inPath, (name) => path.get(name)),
+        query: parseParams(query, (name) => request.query.get(name) ?? undefined),
+        headers: parseParams(headers, (name) => request.header(name)),
         // The cast is safe: without a schema, `Body` defaults to undefined.
         body: (body === undefined ? undefined : jsonBody(request.body, body)) as Body,
       });
@@ -149,8 +149,8 @@ export function jsonRoute<
     ...rest,
     answers: [{ status: 200, description: 'Done', content: { [JSON_TYPE]: schema } }],
     handle: async (call: Call<Path, Query, Headers, Body>) => {
-      const given = await handle(call);
-      call.answer.send(200, JSON_TYPE, JSON.stringify(given), answerHeaders?.(given));
+      const payload = await handle(call);
+      call.answer.send(200, JSON_TYPE, JSON.stringify(payload), answerHeaders?.(payload));
     },
   });
 }
@@ -159,10 +159,10 @@ export function jsonRoute<
  * Parses and validates parameters against their schemas.
  * @throws KvError INVALID_ARGUMENT, or any error that a schema throws
  */
-export function checked<S extends Shape>(
+export function parseParams<S extends Shape>(
   shape: S | undefined,
   textOf: (name: string) => string | undefined,
-): Checked<S> {
+): ParsedParams<S> {
   const values: Record<string, unknown> = {};
   for (const name in shape) {
     const schema = shape[name] as z.ZodType;
@@ -174,12 +174,14 @@ export function checked<S extends Shape>(
     else
       throw new KvError(
         'INVALID_ARGUMENT',
-        text === undefined ? missing(name, schema) : describeIssue(result.error.issues[0]!, text, name),
+        text === undefined
+          ? missingParamMessage(name, schema)
+          : describeIssue(result.error.issues[0]!, text, name),
       );
   }
-  return values as Checked<S>;
+  return values as ParsedParams<S>;
 }
 
-function missing(name: string, schema: z.ZodType): string {
+function missingParamMessage(name: string, schema: z.ZodType): string {
   return `the request needs ?${name}=${schema.meta()?.['example'] ?? '...'}`;
 }

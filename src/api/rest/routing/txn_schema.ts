@@ -8,7 +8,7 @@
 import * as z from 'zod';
 import type { BatchOperation, TxnOperation, TxnRequest } from '../../../client/types/store_types.ts';
 import { leaseFromText } from '../../../wire/commands/lease_codec.ts';
-import { bytesOfBase64 } from '../../base64.ts';
+import { decodeBase64 } from '../../base64.ts';
 import { component, count, Entry, encoding, revision } from './components.ts';
 import { leaseId } from './parameters.ts';
 
@@ -16,11 +16,11 @@ const ENCODING = 'Encoding';
 const RELATIONS = ['=', '!=', '>', '<'] as const;
 
 const text = z.string().optional();
-const yes = z.boolean().optional();
+const flag = z.boolean().optional();
 const number = count.optional();
 const ttlMs = count.describe('Milliseconds; 0: never expires.');
 const KEY = { key: z.string(), keyEncoding: encoding };
-const PREVIOUS = { prevKv: yes.describe('Shows what was there before.') };
+const PREVIOUS = { prevKv: flag.describe('Shows what was there before.') };
 const BOUNDS = {
   ...{
     prefix: text,
@@ -55,11 +55,11 @@ const Compare = component(
       },
       op: z.enum(RELATIONS).optional().describe('Default: ='),
       is: z.enum(RELATIONS).optional().meta({ deprecated: true, description: 'Use op.' }),
-      ...{ value: text, valueEncoding: encoding, exists: yes },
+      ...{ value: text, valueEncoding: encoding, exists: flag },
       ...{ version: number, modRevision: number, createRevision: number },
       lease: z.string().transform(comparedLease).optional().describe('Hexadecimal; 0: none.'),
     })
-    .transform(withBytes)
+    .transform(decodeBase64Fields)
     .describe('Names keys, and one of value, exists, version, modRevision, createRevision and lease.'),
 );
 const TXN = { compare: z.array(Compare).optional(), then: nested, else: nested.optional() };
@@ -70,7 +70,7 @@ const Operation: z.ZodType<TxnOperation> = component(
     .discriminatedUnion(
       'type',
       [
-        z.looseObject({ ...PLAIN_PUT, ...PREVIOUS, ignoreValue: yes, ignoreLease: yes }),
+        z.looseObject({ ...PLAIN_PUT, ...PREVIOUS, ignoreValue: flag, ignoreLease: flag }),
         Delete,
         z.looseObject({ type: z.literal('deleteRange'), ...BOUNDS, ...PREVIOUS }),
         z.looseObject({ type: z.literal('get'), ...KEY, revision: number }),
@@ -78,10 +78,10 @@ const Operation: z.ZodType<TxnOperation> = component(
           ...{ type: z.literal('range'), key: text, keyEncoding: encoding, ...BOUNDS, revision: number },
           ...{
             limit: number,
-            keysOnly: yes,
-            withTotal: yes,
-            counted: yes.meta({ deprecated: true }),
-            countOnly: yes,
+            keysOnly: flag,
+            withTotal: flag,
+            counted: flag.meta({ deprecated: true }),
+            countOnly: flag,
           },
           sortTarget: z.enum(['key', 'version', 'createRevision', 'modRevision', 'value']).optional(),
           sortOrder: z.enum(['ascend', 'descend']).optional(),
@@ -93,12 +93,12 @@ const Operation: z.ZodType<TxnOperation> = component(
       ],
       { error: 'put, delete, deleteRange, get, range, touch, txn' },
     )
-    .transform((given) => withBytes(given) as TxnOperation),
+    .transform((input) => decodeBase64Fields(input) as TxnOperation),
 );
 
 export const Txn = component(
   'Txn',
-  z.looseObject(TXN).transform((given) => given as TxnRequest),
+  z.looseObject(TXN).transform((input) => input as TxnRequest),
 );
 
 export const Batch = component(
@@ -107,7 +107,7 @@ export const Batch = component(
     operations: z.array(
       z
         .discriminatedUnion('type', [z.looseObject(PLAIN_PUT), Delete], { error: 'put, delete' })
-        .transform((given) => withBytes(given) as BatchOperation),
+        .transform((input) => decodeBase64Fields(input) as BatchOperation),
     ),
   }),
 );
@@ -116,20 +116,20 @@ export const Batch = component(
  * Decodes the base64 fields to bytes and removes their encoding markers.
  * @throws KvError INVALID_ARGUMENT
  */
-function withBytes(given: Readonly<Record<string, unknown>>): Readonly<Record<string, unknown>> {
-  const fields = { ...given };
-  for (const name of Object.keys(given)) {
+function decodeBase64Fields(input: Readonly<Record<string, unknown>>): Readonly<Record<string, unknown>> {
+  const fields = { ...input };
+  for (const name of Object.keys(input)) {
     if (!name.endsWith(ENCODING)) continue;
     const encoded = name.slice(0, -ENCODING.length);
-    const value = given[encoded];
+    const value = input[encoded];
     delete fields[name];
-    if (typeof value === 'string') fields[encoded] = bytesOfBase64(encoded, value);
+    if (typeof value === 'string') fields[encoded] = decodeBase64(encoded, value);
   }
   return fields;
 }
 
-function comparedLease(given: string, context: z.RefinementCtx): bigint {
-  const lease = leaseFromText(given);
+function comparedLease(input: string, context: z.RefinementCtx): bigint {
+  const lease = leaseFromText(input);
   if (lease !== undefined) return lease;
   context.addIssue('up to 16 hexadecimal digits');
   return z.NEVER;
@@ -164,7 +164,7 @@ const Result: z.ZodType<ResultJson, ResultJson> = component(
   ]),
 );
 
-export const TxnAnswer = component(
+export const TxnResponseSchema = component(
   'TxnAnswer',
   z.object({
     revision,

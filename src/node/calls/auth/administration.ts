@@ -7,7 +7,7 @@
  *
  * As a result, revoking an action does not stop a call that is already in flight.
  */
-import { type Identity, THE_CLUSTER } from '../../../security/identity.ts';
+import { type Identity, INTERNAL_IDENTITY } from '../../../security/identity.ts';
 import type { AuthGate } from './auth_gate.ts';
 
 /**
@@ -15,7 +15,7 @@ import type { AuthGate } from './auth_gate.ts';
  * @param barrier resolves when this node has applied everything that the cluster had committed
  * @throws any error that `check` throws after the barrier
  */
-export async function administratorOf(
+export async function resolveAdminIdentity(
   gate: AuthGate,
   barrier: () => Promise<void>,
   identity: Identity | undefined,
@@ -26,5 +26,5 @@ export async function administratorOf(
   // Do not elevate the caller: if auth is re-enabled before apply, the command must be rejected.
   if (!gate.auth.enabled) return identity;
   check();
-  return gate.isRoot(identity) ? identity : THE_CLUSTER;
+  return gate.isRoot(identity) ? identity : INTERNAL_IDENTITY;
 }

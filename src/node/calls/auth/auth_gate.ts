@@ -7,14 +7,14 @@
  */
 import { KvError } from '../../../errors.ts';
 import type { AuthTable } from '../../../kv/auth/auth.ts';
-import { refuseCommand, refuseRead } from '../../../kv/auth/auth_check.ts';
+import { checkCommandAccess, checkReadAccess } from '../../../kv/auth/auth_check.ts';
 import type { AuthChange } from '../../../kv/model/auth_types.ts';
 import type { PlainCommand } from '../../../kv/model/command.ts';
 import { USER_SPACE_END } from '../../../kv/model/keyspace.ts';
 import type { Refusal } from '../../../kv/model/refusal.ts';
 import type { Clock } from '../../../ports.ts';
-import { type Identity, NO_USER } from '../../../security/identity.ts';
-import { type AdministrationCall, CALL_RIGHTS } from '../../../service/call_rights.ts';
+import { type Identity, UNKNOWN_USER_GENERATION } from '../../../security/identity.ts';
+import { type AdministrationCall, CALL_PERMISSIONS } from '../../../service/call_permissions.ts';
 import type { AuthRequest } from '../../../wire/messages/auth_messages.ts';
 import { hasAction, refuseEscalation } from './escalation.ts';
 
@@ -34,13 +34,13 @@ export class AuthGate {
    */
   userOf(identity: Identity | undefined): string {
     if (identity === undefined) throw new KvError('USER_EMPTY', 'nobody is named, and rights are enforced');
-    allow(this.#refuseIdentity(identity));
+    throwIfRefused(this.#validateIdentity(identity));
     return identity.user;
   }
 
-  #refuseIdentity({ user, generation, expiresAtMs }: Identity): Refusal | undefined {
+  #validateIdentity({ user, generation, expiresAtMs }: Identity): Refusal | undefined {
     if (user === '') return undefined;
-    if (generation === NO_USER)
+    if (generation === UNKNOWN_USER_GENERATION)
       return {
         code: 'USER_EMPTY',
         message: `the client certificate names ${user}, who is no user, and rights are enforced`,
@@ -54,8 +54,8 @@ export class AuthGate {
 
   /** Whether the caller has root permissions, according to local state. */
   isRoot(identity: Identity | undefined): boolean {
-    if (identity === undefined || this.#refuseIdentity(identity) !== undefined) return false;
-    return identity.user === '' || this.auth.rightsOf(identity.user).root;
+    if (identity === undefined || this.#validateIdentity(identity) !== undefined) return false;
+    return identity.user === '' || this.auth.permissionsOf(identity.user).root;
   }
 
   /**
@@ -66,7 +66,7 @@ export class AuthGate {
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
     if (user === '') return;
-    allow(refuseRead(this.auth.rightsOf(user), { key, end }));
+    throwIfRefused(checkReadAccess(this.auth.permissionsOf(user), { key, end }));
   }
 
   /**
@@ -84,8 +84,8 @@ export class AuthGate {
   checkCall(identity: Identity | undefined, call: AdministrationCall): void {
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
-    const action = CALL_RIGHTS[call];
-    if (user === '' || hasAction(this.auth.rightsOf(user), action)) return;
+    const action = CALL_PERMISSIONS[call];
+    if (user === '' || hasAction(this.auth.permissionsOf(user), action)) return;
     const message = `permission denied: this needs the action ${action}, or the role root`;
     throw new KvError('PERMISSION_DENIED', message);
   }
@@ -98,7 +98,7 @@ export class AuthGate {
     this.checkCall(identity, 'auth.change');
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
-    if (user !== '') allow(refuseEscalation(this.auth, user, change));
+    if (user !== '') throwIfRefused(refuseEscalation(this.auth, user, change));
   }
 
   /**
@@ -107,12 +107,12 @@ export class AuthGate {
    * @throws KvError SESSION_EXPIRED, or the errors of `checkKeys`
    */
   checkCommand(user: string, command: PlainCommand): void {
-    if (user !== '') allow(refuseCommand(this.auth, user, command, noKeys));
+    if (user !== '') throwIfRefused(checkCommandAccess(this.auth, user, command, noKeys));
   }
 }
 
 const noKeys = (): readonly Uint8Array[] => [];
 
-function allow(refusal: Refusal | undefined): void {
+function throwIfRefused(refusal: Refusal | undefined): void {
   if (refusal !== undefined) throw new KvError(refusal.code, refusal.message);
 }

@@ -38,7 +38,7 @@ export class AuthWatches {
       } catch (error) {
         if (!(error instanceof KvError)) throw error;
         watch.handle.cancel();
-        void this.#reasonFor(watch).then((reason) => watch.sink.end(reason));
+        void this.#endReason(watch).then((reason) => watch.sink.end(reason));
       }
     }
   }
@@ -49,7 +49,7 @@ export class AuthWatches {
   }
 
   /** Returns the error for a watch that failed the local permission check. */
-  async #reasonFor(watch: OpenWatch): Promise<Error> {
+  async #endReason(watch: OpenWatch): Promise<Error> {
     try {
       await this.#barrier();
       this.#check(watch);

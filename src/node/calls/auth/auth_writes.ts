@@ -8,8 +8,8 @@ import { KvError } from '../../../errors.ts';
 import type { PlainCommand } from '../../../kv/model/command.ts';
 import type { MaybePromise } from '../../../record.ts';
 import type { Identity } from '../../../security/identity.ts';
-import { COMMAND_CALLS } from '../../../service/call_rights.ts';
-import { administratorOf } from './administration.ts';
+import { COMMAND_CALLS } from '../../../service/call_permissions.ts';
+import { resolveAdminIdentity } from './administration.ts';
 import type { AuthGate } from './auth_gate.ts';
 
 /** Returns the identity under which the command is proposed. Rejects with a KvError if it is denied. */
@@ -22,7 +22,7 @@ export function authorizeWrite(
   if (identity?.user === '') return identity;
   const administration = COMMAND_CALLS[command.type];
   if (administration !== undefined) {
-    return administratorOf(gate, barrier, identity, () => {
+    return resolveAdminIdentity(gate, barrier, identity, () => {
       if (command.type === 'authChange') gate.checkChange(identity, command.change);
       else gate.checkCall(identity, administration);
     });
@@ -34,7 +34,7 @@ export function authorizeWrite(
 }
 
 /** Runs `check`. After a denial, catches up with the cluster and lets a second run decide. */
-export async function whenFresh<T>(barrier: () => Promise<void>, check: () => T): Promise<T> {
+export async function checkWithBarrierRetry<T>(barrier: () => Promise<void>, check: () => T): Promise<T> {
   return checkOrRetry(barrier, check);
 }
 

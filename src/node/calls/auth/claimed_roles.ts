@@ -12,9 +12,9 @@ import type { AuthTable } from '../../../kv/auth/auth.ts';
 import { type AuthChange, ROOT, type UserState } from '../../../kv/model/auth_types.ts';
 import type { CheckedToken } from '../../../security/jwt/jwt_port.ts';
 
-const MAX_REMEMBERED = 10_000;
+const MAX_TRACKED_USERS = 10_000;
 /** Ignored errors. They occur when other nodes make the same changes for the same token. */
-const MADE_BY_OTHERS: ReadonlySet<string> = new Set([
+const CONCURRENT_CHANGE_CODES: ReadonlySet<string> = new Set([
   'USER_EXISTS',
   'USER_NOT_FOUND',
   'ROLE_NOT_FOUND',
@@ -25,7 +25,7 @@ export class ClaimedRoles {
   readonly #auth: AuthTable;
   readonly #change: (change: AuthChange) => Promise<void>;
   /** Issue time of the newest token seen for each user. */
-  readonly #newest = new Map<string, number>();
+  readonly #latestIssuedAtMs = new Map<string, number>();
 
   /** @param change proposes an auth change under the cluster's identity */
   constructor(auth: AuthTable, change: (change: AuthChange) => Promise<void>) {
@@ -37,27 +37,28 @@ export class ClaimedRoles {
    * Syncs a user's roles with a token's claims. Returns true if any change was needed.
    * @throws KvError
    */
-  async follow({ user: name, roles, issuedAtMs }: CheckedToken): Promise<boolean> {
-    if (roles === undefined || name === ROOT || issuedAtMs < (this.#newest.get(name) ?? 0)) return false;
-    this.#remember(name, issuedAtMs);
+  async syncRoles({ user: name, roles, issuedAtMs }: CheckedToken): Promise<boolean> {
+    if (roles === undefined || name === ROOT || issuedAtMs < (this.#latestIssuedAtMs.get(name) ?? 0))
+      return false;
+    this.#recordIssueTime(name, issuedAtMs);
     const wanted = [...new Set(roles)].filter((role) => role !== ROOT && this.#auth.role(role) !== undefined);
     const changes = changesFor(name, this.#auth.user(name), wanted);
     for (const change of changes) {
       try {
         await this.#change(change);
       } catch (error) {
-        if (!(error instanceof KvError && MADE_BY_OTHERS.has(error.code))) throw error;
+        if (!(error instanceof KvError && CONCURRENT_CHANGE_CODES.has(error.code))) throw error;
       }
     }
     return changes.length > 0;
   }
 
-  #remember(name: string, issuedAtMs: number): void {
-    this.#newest.delete(name);
-    this.#newest.set(name, issuedAtMs);
-    if (this.#newest.size <= MAX_REMEMBERED) return;
-    const [oldest] = this.#newest.keys();
-    this.#newest.delete(oldest!);
+  #recordIssueTime(name: string, issuedAtMs: number): void {
+    this.#latestIssuedAtMs.delete(name);
+    this.#latestIssuedAtMs.set(name, issuedAtMs);
+    if (this.#latestIssuedAtMs.size <= MAX_TRACKED_USERS) return;
+    const [oldest] = this.#latestIssuedAtMs.keys();
+    this.#latestIssuedAtMs.delete(oldest!);
   }
 }
 

@@ -8,13 +8,13 @@
  * Racing with a change by root gains nothing: the outcome is the same as if their change had come just before
  * it.
  */
-import type { AuthTable, Rights } from '../../../kv/auth/auth.ts';
+import type { AuthTable, UserPermissions } from '../../../kv/auth/auth.ts';
 import { type AuthChange, ROOT } from '../../../kv/model/auth_types.ts';
 import type { Refusal } from '../../../kv/model/refusal.ts';
 import { ACTIONS, type AdminAction, actionKey, actionOf } from '../../../wire/commands/actions.ts';
 import type { AuthRequest } from '../../../wire/messages/auth_messages.ts';
 
-export function hasAction({ root, write }: Rights, action: AdminAction): boolean {
+export function hasAction({ root, write }: UserPermissions, action: AdminAction): boolean {
   return root || write.coversKey(actionKey(action));
 }
 
@@ -27,57 +27,57 @@ export function refuseEscalation(
   user: string,
   change: AuthChange | AuthRequest,
 ): Refusal | undefined {
-  const own = auth.rightsOf(user);
-  if (own.root) return undefined;
+  const caller = auth.permissionsOf(user);
+  if (caller.root) return undefined;
   switch (change.type) {
     case 'enable':
     case 'disable':
-      return onlyRoot('switches enforcement');
+      return rootRequired('switches enforcement');
     case 'userAdd':
       return undefined;
     case 'userDelete':
     case 'userRevokeRole':
       return refuseRootUser(auth, change.user);
     case 'userChangePassword':
-      return refuseRootUser(auth, change.user) ?? refuseMore(own, auth.rightsOf(change.user));
+      return refuseRootUser(auth, change.user) ?? refuseExtraActions(caller, auth.permissionsOf(change.user));
     case 'userGrantRole':
-      return refuseRootUser(auth, change.user) ?? refuseRole(auth, own, change.role);
+      return refuseRootUser(auth, change.user) ?? refuseRole(auth, caller, change.role);
     case 'roleAdd':
     case 'roleDelete':
     case 'roleRevoke':
       return refuseRootRole(change.role);
     case 'roleGrant': {
       const action = actionOf(change.grant);
-      const lacking = action !== undefined && !hasAction(own, action) ? doesNotHave(action) : undefined;
+      const lacking = action !== undefined && !hasAction(caller, action) ? missingAction(action) : undefined;
       return refuseRootRole(change.role) ?? lacking;
     }
   }
 }
 
 function refuseRootUser(auth: AuthTable, user: string): Refusal | undefined {
-  return auth.rightsOf(user).root ? onlyRoot('changes users who have the role root') : undefined;
+  return auth.permissionsOf(user).root ? rootRequired('changes users who have the role root') : undefined;
 }
 
 function refuseRootRole(role: string): Refusal | undefined {
-  return role === ROOT ? onlyRoot('changes, grants or revokes the role root') : undefined;
+  return role === ROOT ? rootRequired('changes, grants or revokes the role root') : undefined;
 }
 
-function refuseRole(auth: AuthTable, own: Rights, role: string): Refusal | undefined {
+function refuseRole(auth: AuthTable, caller: UserPermissions, role: string): Refusal | undefined {
   const granted = auth.role(role)?.grants.map(actionOf) ?? [];
-  const lacking = granted.find((action) => action !== undefined && !hasAction(own, action));
-  return refuseRootRole(role) ?? (lacking && doesNotHave(lacking));
+  const lacking = granted.find((action) => action !== undefined && !hasAction(caller, action));
+  return refuseRootRole(role) ?? (lacking && missingAction(lacking));
 }
 
-function refuseMore(own: Rights, others: Rights): Refusal | undefined {
-  const lacking = ACTIONS.find((action) => hasAction(others, action) && !hasAction(own, action));
-  return lacking && doesNotHave(lacking);
+function refuseExtraActions(caller: UserPermissions, target: UserPermissions): Refusal | undefined {
+  const lacking = ACTIONS.find((action) => hasAction(target, action) && !hasAction(caller, action));
+  return lacking && missingAction(lacking);
 }
 
-function onlyRoot(does: string): Refusal {
-  return { code: 'PERMISSION_DENIED', message: `permission denied: only who has the role root ${does}` };
+function rootRequired(operation: string): Refusal {
+  return { code: 'PERMISSION_DENIED', message: `permission denied: only who has the role root ${operation}` };
 }
 
-function doesNotHave(action: AdminAction): Refusal {
+function missingAction(action: AdminAction): Refusal {
   const message = `permission denied: who does not have the action ${action} cannot give or take over it`;
   return { code: 'PERMISSION_DENIED', message };
 }

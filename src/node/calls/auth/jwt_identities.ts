@@ -11,14 +11,17 @@ import { KvError } from '../../../errors.ts';
 import type { AuthTable } from '../../../kv/auth/auth.ts';
 import type { Clock } from '../../../ports.ts';
 import type { MaybePromise } from '../../../record.ts';
-import { CheckedOnce } from '../../../security/checked_once.ts';
 import type { Identity } from '../../../security/identity.ts';
 import type { CheckedToken, JwtTokens } from '../../../security/jwt/jwt_port.ts';
+import { VerifiedTokenCache } from '../../../security/verified_token_cache.ts';
 import type { AuthGate } from './auth_gate.ts';
-import { whenFresh } from './auth_writes.ts';
+import { checkWithBarrierRetry } from './auth_writes.ts';
 import type { ClaimedRoles } from './claimed_roles.ts';
 
-/** A generation that matches no user. Differs from `NO_USER`, which produces a certificate-specific error. */
+/**
+ * A generation that matches no user. Differs from `UNKNOWN_USER_GENERATION`, which produces a
+ * certificate-specific error.
+ */
 const NO_GENERATION = Number.MAX_SAFE_INTEGER;
 
 export interface JwtIdentity extends Identity {
@@ -37,11 +40,11 @@ export interface JwtIdentitiesOptions {
 
 export class JwtIdentities {
   readonly #options: JwtIdentitiesOptions;
-  readonly #checked: CheckedOnce<JwtIdentity>;
+  readonly #checked: VerifiedTokenCache<JwtIdentity>;
 
   constructor(options: JwtIdentitiesOptions) {
     this.#options = options;
-    this.#checked = new CheckedOnce((token) => this.#check(token));
+    this.#checked = new VerifiedTokenCache((token) => this.#check(token));
   }
 
   /**
@@ -51,7 +54,7 @@ export class JwtIdentities {
    */
   identify(token: string): MaybePromise<JwtIdentity> {
     const { jwt, gate, clock } = this.#options;
-    const found = this.#checked.find(token, jwt.keysVersion, clock.wallMs());
+    const found = this.#checked.getOrVerify(token, jwt.keysVersion, clock.wallMs());
     if (!(found instanceof Promise)) gate.userOf(found);
     return found;
   }
@@ -63,9 +66,9 @@ export class JwtIdentities {
     if (claims.roles !== undefined) {
       // The user or roles may be committed but not yet applied on this node.
       await barrier();
-      if (await claimedRoles.follow(claims)) await barrier();
+      if (await claimedRoles.syncRoles(claims)) await barrier();
     }
-    await whenFresh(barrier, () => {
+    await checkWithBarrierRetry(barrier, () => {
       if (gate.auth.user(claims.user) === undefined)
         throw new KvError('UNAUTHENTICATED', 'the token names a user who does not exist');
       gate.userOf(identity);

@@ -36,7 +36,7 @@ export interface KeyHashOptions {
   /** Called between pages. Throws to abort the scan. */
   readonly check: () => void;
   /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
-  readonly replaced: () => Promise<void> | undefined;
+  readonly pendingInstall: () => Promise<void> | undefined;
 }
 
 /**
@@ -50,10 +50,10 @@ export async function hashKeys(
   compactRevision: number,
 ): Promise<KeyHash> {
   const { engine, stateMachine, timers, pinnedRevisions, check } = options;
-  const walk = new HashWalk(compactRevision);
+  const walk = new VersionHasher(compactRevision);
   let after: { key: Uint8Array; modRevision: number } | undefined;
   for (;;) {
-    for (let wait = options.replaced(); wait !== undefined; wait = options.replaced()) await wait;
+    for (let wait = options.pendingInstall(); wait !== undefined; wait = options.pendingInstall()) await wait;
     check();
     pinnedRevisions.touch(compactRevision);
     const page = await engine.versions({
@@ -69,7 +69,7 @@ export async function hashKeys(
     walk.add(page.records);
     // A page read after compaction may lack versions that the hash must cover.
     if (stateMachine.compactRevision > compactRevision)
-      throw overtaken(compactRevision, stateMachine.compactRevision);
+      throw compactedError(compactRevision, stateMachine.compactRevision);
     const last = page.records.at(-1);
     if (!page.more || last === undefined) break;
     after = { key: new Uint8Array(last.key), modRevision: last.modRevision };
@@ -78,12 +78,12 @@ export async function hashKeys(
   return { revision, compactRevision, ...walk.finish() };
 }
 
-function overtaken(asked: number, compactRevision: number): KvError {
-  const message = `history below revision ${compactRevision} is compacted: a hash that counts from ${asked} on cannot be given`;
+function compactedError(requested: number, compactRevision: number): KvError {
+  const message = `history below revision ${compactRevision} is compacted: a hash that counts from ${requested} on cannot be given`;
   return new KvError('COMPACTED', message, { details: { compactRevision } });
 }
 
-class HashWalk {
+class VersionHasher {
   readonly #compactRevision: number;
   readonly #hash: Hash = createHash('sha256');
   readonly #header = new Uint8Array(HEADER_BYTES);

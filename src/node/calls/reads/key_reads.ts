@@ -44,7 +44,7 @@ export interface KeyReadsOptions {
   /** Deletes expired keys. Resolves when the attempt ends, even if it failed. */
   readonly expireKeys: () => Promise<void>;
   /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
-  readonly replaced: () => Promise<void> | undefined;
+  readonly pendingInstall: () => Promise<void> | undefined;
   /** Returns how often this process has stalled for longer than an election timeout. */
   readonly stallCount: () => number;
   /** Throws if the node is not accepting calls. */
@@ -55,7 +55,7 @@ export interface KeyReadsOptions {
 /**
  * Tolerated client clock skew. A read at a time up to this far ahead waits for the store's clock to reach it.
  */
-const CLOCK_AHEAD_MS = 1_000;
+const MAX_CLOCK_SKEW_MS = 1_000;
 
 /** Smaller values skip the response memory reservation. The limit on the number of responses bounds them. */
 const LARGE_VALUE_BYTES = 64 * 1024;
@@ -65,16 +65,16 @@ const LINEARIZABLE: ReadOptions = { level: 'linearizable', minRevision: 0, revis
 export class KeyReads {
   readonly #options: KeyReadsOptions;
   /** The stall count at the last quorum confirmation. */
-  #sleepsOver = 0;
+  #confirmedStalls = 0;
 
   constructor(options: KeyReadsOptions) {
     this.#options = options;
   }
 
   get(request: GetRequest, options?: CallOptions): MaybePromise<GetResponse> {
-    const ready = this.#ready(request, options) ?? this.#options.replaced();
+    const ready = this.#awaitReadable(request, options) ?? this.#options.pendingInstall();
     if (ready === undefined) return this.#get(request, options);
-    return ready.then(() => this.#whenWhole(() => this.#get(request, options)));
+    return ready.then(() => this.#afterInstall(() => this.#get(request, options)));
   }
 
   /**
@@ -84,21 +84,21 @@ export class KeyReads {
   latest(key: Uint8Array): MaybePromise<StoredRecord | undefined> {
     const { engine, stateMachine } = this.#options;
     const found = engine.get(key, stateMachine.revision, true);
-    if (found === undefined || found instanceof Promise || !this.#shouldBeGone(LINEARIZABLE, found))
+    if (found === undefined || found instanceof Promise || !this.#needsExpiry(LINEARIZABLE, found))
       return found;
-    return this.#expired(() => engine.get(key, stateMachine.revision, true));
+    return this.#expireThenRead(() => engine.get(key, stateMachine.revision, true));
   }
 
   scan(request: ScanPageRequest, options?: CallOptions): MaybePromise<ScanPageResponse> {
-    const ready = this.#ready(request, options) ?? this.#options.replaced();
+    const ready = this.#awaitReadable(request, options) ?? this.#options.pendingInstall();
     if (ready === undefined) return this.#scan(request, options);
-    return ready.then(() => this.#whenWhole(() => this.#scan(request, options)));
+    return ready.then(() => this.#afterInstall(() => this.#scan(request, options)));
   }
 
   /** Read barrier: resolves when this node has applied every write acknowledged before the call. */
-  async fresh(options?: CallOptions): Promise<void> {
-    await this.#ready(LINEARIZABLE, options);
-    await this.#options.replaced();
+  async readBarrier(options?: CallOptions): Promise<void> {
+    await this.#awaitReadable(LINEARIZABLE, options);
+    await this.#options.pendingInstall();
   }
 
   /**
@@ -117,101 +117,101 @@ export class KeyReads {
   }
 
   /** Serves a delayed read after any snapshot install that started meanwhile has finished. */
-  #whenWhole<T>(serve: () => MaybePromise<T>): MaybePromise<T> {
-    const replaced = this.#options.replaced();
-    if (replaced !== undefined) return replaced.then(() => this.#whenWhole(serve));
+  #afterInstall<T>(serve: () => MaybePromise<T>): MaybePromise<T> {
+    const pendingInstall = this.#options.pendingInstall();
+    if (pendingInstall !== undefined) return pendingInstall.then(() => this.#afterInstall(serve));
     this.#options.checkOpen();
     return serve();
   }
 
   /** Requests a read index and resolves when this node has applied it. */
-  #barrier(): Promise<void> {
+  #readIndex(): Promise<void> {
     const ready = this.#options.reads.wait();
     this.#options.readyLoop.schedule();
     return ready;
   }
 
   /** Returns undefined if the read can run now, otherwise a promise that resolves when it can. */
-  #ready(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
+  #awaitReadable(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
     this.#options.checkOpen();
     const { atTimeMs } = request;
-    if (atTimeMs === undefined) return this.#readyNow(request, options);
+    if (atTimeMs === undefined) return this.#awaitConsistency(request, options);
     const { storeClock, waiters } = this.#options;
     const aheadMs = atTimeMs - storeClock.estimateMs();
-    if (aheadMs <= 0 || aheadMs > CLOCK_AHEAD_MS) return this.#readyNow(request, options);
-    const late = (): KvError => new KvError('TIMEOUT', `the time ${atTimeMs} has not come in time`);
+    if (aheadMs <= 0 || aheadMs > MAX_CLOCK_SKEW_MS) return this.#awaitConsistency(request, options);
+    const timeoutError = (): KvError => new KvError('TIMEOUT', `the time ${atTimeMs} has not come in time`);
     return waiters
-      .until(() => storeClock.estimateMs() >= atTimeMs, this.#options.deadline(options), late)
-      .then(() => this.#readyNow(request, options));
+      .until(() => storeClock.estimateMs() >= atTimeMs, this.#options.deadline(options), timeoutError)
+      .then(() => this.#awaitConsistency(request, options));
   }
 
-  #readyNow(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
+  #awaitConsistency(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
     if (request.level === 'eventual') return undefined;
     if (request.level === 'linearizable') {
-      if (this.isSingleNode()) return this.#options.readyLoop.turnOwed();
-      return this.#barrier();
+      if (this.isSingleNode()) return this.#options.readyLoop.yieldIfNeeded();
+      return this.#readIndex();
     }
     if (this.#options.raft.leader === 0)
       throw new KvError('NO_LEADER', 'this node has heard of no quorum for an election timeout');
     const stallCount = this.#options.stallCount();
     if (
-      stallCount === this.#sleepsOver &&
+      stallCount === this.#confirmedStalls &&
       this.#options.readyLoop.sinceTickMs <= this.#options.electionTimeoutMs
     )
-      return this.#reached(request, options);
+      return this.#awaitMinRevision(request, options);
     // After a stall, the node may be partitioned while stale messages still arrive from its sockets. Confirm
     // with a quorum.
-    return this.#barrier().then(() => {
-      this.#sleepsOver = Math.max(this.#sleepsOver, stallCount);
-      return this.#reached(request, options);
+    return this.#readIndex().then(() => {
+      this.#confirmedStalls = Math.max(this.#confirmedStalls, stallCount);
+      return this.#awaitMinRevision(request, options);
     });
   }
 
   /** Waits until this node has applied `minRevision`. Returns undefined if it already has. */
-  #reached(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
+  #awaitMinRevision(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
     const { stateMachine, waiters } = this.#options;
     if (stateMachine.revision >= request.minRevision) return undefined;
-    const late = (): KvError =>
+    const timeoutError = (): KvError =>
       new KvError('TIMEOUT', `this node has not reached revision ${request.minRevision} in time`);
     return waiters.until(
       () => stateMachine.revision >= request.minRevision,
       this.#options.deadline(options),
-      late,
+      timeoutError,
     );
   }
 
-  #get(request: GetRequest, options: CallOptions | undefined, isSecond = false): MaybePromise<GetResponse> {
+  #get(request: GetRequest, options: CallOptions | undefined, isRetry = false): MaybePromise<GetResponse> {
     if (this.#options.gate.auth.enabled)
       this.#options.gate.checkKeys(options?.identity, request.key, undefined);
     const { engine, stateMachine, storeClock } = this.#options;
     const { revision } = stateMachine;
     const found = engine.get(request.key, revisionToRead(request, stateMachine, storeClock));
     if (found instanceof Promise)
-      return found.then((record) => this.#answer({ revision, record }, request, options, isSecond));
+      return found.then((record) => this.#finishGet({ revision, record }, request, options, isRetry));
     const answer = { revision, record: found };
     // Fast path for the common case: a small value without a TTL.
     if (found === undefined || (found.expiresAtMs === 0 && found.value.length <= LARGE_VALUE_BYTES))
       return answer;
-    return this.#answer(answer, request, options, isSecond);
+    return this.#finishGet(answer, request, options, isRetry);
   }
 
-  #answer(
+  #finishGet(
     answer: GetResponse,
     request: GetRequest,
     options: CallOptions | undefined,
-    isSecond: boolean,
+    isRetry: boolean,
   ): MaybePromise<GetResponse> {
     const { record } = answer;
-    if (record !== undefined && !isSecond && this.#shouldBeGone(request, record))
-      return this.#expired(() => this.#get(request, options, true));
-    return this.#withRoom(answer, request, options);
+    if (record !== undefined && !isRetry && this.#needsExpiry(request, record))
+      return this.#expireThenRead(() => this.#get(request, options, true));
+    return this.#reserveMemory(answer, request, options);
   }
 
   /**
    * Reserves response memory for a large value. If none is free, discards the value and rereads it once
    * memory is available.
    */
-  #withRoom(
+  #reserveMemory(
     answer: GetResponse,
     request: GetRequest,
     options: CallOptions | undefined,
@@ -219,10 +219,10 @@ export class KeyReads {
     const sizeBytes = answer.record?.value.length ?? 0;
     if (sizeBytes <= LARGE_VALUE_BYTES || options?.room === undefined) return answer;
     const hold = options.room.begin();
-    const room = hold.grow(sizeBytes, this.#options.deadline(options));
-    if (room !== undefined) {
-      const again = (): MaybePromise<GetResponse> => this.get(request, { ...options, room: undefined });
-      return room.then(again).finally(() => hold.release());
+    const reserved = hold.grow(sizeBytes, this.#options.deadline(options));
+    if (reserved !== undefined) {
+      const reread = (): MaybePromise<GetResponse> => this.get(request, { ...options, room: undefined });
+      return reserved.then(reread).finally(() => hold.release());
     }
     hold.release();
     return answer;
@@ -232,21 +232,21 @@ export class KeyReads {
    * Whether the record has expired and must be deleted before this read is served. If the deletion fails, the
    * read still returns it.
    */
-  #shouldBeGone(request: ReadOptions, { expiresAtMs }: StoredRecord): boolean {
+  #needsExpiry(request: ReadOptions, { expiresAtMs }: StoredRecord): boolean {
     if (expiresAtMs === 0 || expiresAtMs > this.#options.storeClock.estimateMs()) return false;
     if (request.revision !== 0 || request.atTimeMs !== undefined) return false;
     // Weaker reads must work without a quorum, so they cannot wait for a delete.
     return this.isSingleNode() || (request.level === 'linearizable' && this.#options.raft.role === 'leader');
   }
 
-  #expired<T>(read: () => MaybePromise<T>): Promise<T> {
-    return this.#options.expireKeys().then(() => this.#whenWhole(read));
+  #expireThenRead<T>(read: () => MaybePromise<T>): Promise<T> {
+    return this.#options.expireKeys().then(() => this.#afterInstall(read));
   }
 
   #scan(
     request: ScanPageRequest,
     options: CallOptions | undefined,
-    isSecond = false,
+    isRetry = false,
   ): MaybePromise<ScanPageResponse> {
     if (this.#options.gate.auth.enabled)
       this.#options.gate.checkScan(options?.identity, request.start, request.end);
@@ -257,8 +257,8 @@ export class KeyReads {
     // Pin the revision only if the client may request another page.
     if (page instanceof Promise || page.more) pinnedRevisions.touch(revision);
     const answer = ({ records, more }: ScanPage): MaybePromise<ScanPageResponse> =>
-      !isSecond && records.some((record) => this.#shouldBeGone(request, record))
-        ? this.#expired(() => this.#scan(request, options, true))
+      !isRetry && records.some((record) => this.#needsExpiry(request, record))
+        ? this.#expireThenRead(() => this.#scan(request, options, true))
         : { revision, records, more };
     return page instanceof Promise ? page.then(answer) : answer(page);
   }

@@ -24,7 +24,7 @@ export interface LogPagesOptions {
   readonly waiters: Waiters;
   readonly clock: Clock;
   readonly hold: ArchiveHold;
-  readonly replaced: () => Promise<void> | undefined;
+  readonly pendingInstall: () => Promise<void> | undefined;
   readonly checkOpen: () => void;
 }
 
@@ -36,42 +36,42 @@ export class LogPages {
   }
 
   /**
-   * @param fresh a read barrier, which resolves when this node has applied all acknowledged writes
+   * @param barrier a read barrier, which resolves when this node has applied all acknowledged writes
    * @throws KvError INVALID_ARGUMENT, or UNAVAILABLE or NO_LEADER if the node cannot determine whether the
    * entries exist
    */
   async page(
     request: LogPageRequest,
-    fresh: (options?: CallOptions) => Promise<void>,
+    barrier: (options?: CallOptions) => Promise<void>,
     options?: CallOptions,
   ): Promise<LogPage> {
-    const { applier, hold, storeClock, replaced, checkOpen } = this.#options;
+    const { applier, hold, storeClock, pendingInstall, checkOpen } = this.#options;
     const { from, archived, reader } = request;
     if (from < 1 || archived >= from || !/^[\w.-]+$/.test(reader) || reader.length > MAX_READER_LENGTH)
       throw new KvError('INVALID_ARGUMENT', 'malformed question for log entries');
     checkOpen();
-    hold.note(reader, archived);
-    if (applier.appliedIndex === from - 1) await this.#next(request, options?.timeoutMs);
+    hold.recordProgress(reader, archived);
+    if (applier.appliedIndex === from - 1) await this.#awaitNextEntry(request, options?.timeoutMs);
     // The read barrier below distinguishes a lagging node from a cluster that has no new entries.
     const timeMs = storeClock.estimateMs();
-    if (applier.appliedIndex < from) await fresh(options);
-    await replaced();
+    if (applier.appliedIndex < from) await barrier(options);
+    await pendingInstall();
     checkOpen();
     return this.#read(request, timeMs);
   }
 
-  async #next({ from, waitMs }: LogPageRequest, timeoutMs = MAX_WAIT_MS): Promise<void> {
+  async #awaitNextEntry({ from, waitMs }: LogPageRequest, timeoutMs = MAX_WAIT_MS): Promise<void> {
     const { waiters, applier, clock } = this.#options;
-    const late = new KvError('TIMEOUT', 'nothing was written');
+    const timeoutError = new KvError('TIMEOUT', 'nothing was written');
     const deadlineMs = clock.monotonicMs() + Math.min(waitMs, timeoutMs, MAX_WAIT_MS);
     try {
       await waiters.until(
         () => applier.appliedIndex >= from,
         deadlineMs,
-        () => late,
+        () => timeoutError,
       );
     } catch (error) {
-      if (error !== late) throw error;
+      if (error !== timeoutError) throw error;
     }
   }
 
@@ -80,8 +80,8 @@ export class LogPages {
     const { clusterId, log, raft, applier, stateMachine } = this.#options;
     const { appliedIndex } = applier;
     const firstIndex = log.firstIndex();
-    const hasSome = from >= firstIndex && from <= appliedIndex;
-    const entries = hasSome
+    const hasEntries = from >= firstIndex && from <= appliedIndex;
+    const entries = hasEntries
       ? log.entries(from, appliedIndex + 1, Math.max(1, Math.min(maxBytes, MAX_PAGE_BYTES)))
       : [];
     const last = entries.at(-1)?.index ?? from - 1;

@@ -7,7 +7,7 @@
  */
 
 import { RangeCollector } from '../../../kv/ranges/range_collector.ts';
-import { feedsReverse, needsNoValues } from '../../../kv/ranges/range_selection.ts';
+import { needsNoValues, scansReverse } from '../../../kv/ranges/range_selection.ts';
 import { keyAfter } from '../../../record.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
 import type { RangePageRequest, RangePageResponse } from '../../../wire/messages/messages.ts';
@@ -21,13 +21,13 @@ export async function readRangePage(
   options?: CallOptions,
 ): Promise<RangePageResponse> {
   const { key, end, level, revision, minRevision, atTimeMs } = request;
-  const reverse = feedsReverse(request);
+  const reverse = scansReverse(request);
   const keysOnly = needsNoValues(request);
-  const asked = { level, revision, minRevision, atTimeMs, start: key, end, reverse, keysOnly };
+  const scanRequest = { level, revision, minRevision, atTimeMs, start: key, end, reverse, keysOnly };
   const limit = request.limit === 0 ? PAGE_RECORDS : Math.min(request.limit, PAGE_RECORDS);
-  const answer = reads.scan({ ...asked, limit, maxBytes: PAGE_BYTES }, options);
+  const response = reads.scan({ ...scanRequest, limit, maxBytes: PAGE_BYTES }, options);
   // Avoid awaiting a synchronous result: its records are valid only in this turn.
-  const { records, more, revision: shown } = answer instanceof Promise ? await answer : answer;
+  const { records, more, revision: shown } = response instanceof Promise ? await response : response;
   const collector = new RangeCollector({ ...request, limit: 0, counted: false }, Number.POSITIVE_INFINITY);
   for (const record of records) collector.add(record);
   const last = more ? records.at(-1)?.key : undefined;

@@ -12,19 +12,19 @@
 import { KvError } from '../../../errors.ts';
 import { recordBytes } from '../../../kv/model/records.ts';
 import { RangeCollector } from '../../../kv/ranges/range_collector.ts';
-import { feedsReverse, looksAtAll, needsNoValues } from '../../../kv/ranges/range_selection.ts';
+import { needsFullScan, needsNoValues, scansReverse } from '../../../kv/ranges/range_selection.ts';
 import type { Ports } from '../../../ports.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../../record.ts';
-import type { AnswerHold, CallOptions, Service } from '../../../service/service.ts';
+import type { CallOptions, ResponseReservation, Service } from '../../../service/service.ts';
 import { TimeSlice } from '../../../storage/time_slice.ts';
 import type { RangeRequest, RangeResponse } from '../../../wire/messages/messages.ts';
 
 const PAGE_RECORDS = 1_000;
 /** Page size when no values are needed. */
-const COUNT_RECORDS = 4_000;
+const KEYS_ONLY_PAGE_RECORDS = 4_000;
 const PAGE_BYTES = 256 * 1024;
 /** Maximum attempts for a read whose revision is compacted during the scan. */
-const MAX_STARTS = 3;
+const MAX_ATTEMPTS = 3;
 
 export interface RangeLimits {
   readonly requestTimeoutMs: number;
@@ -33,7 +33,7 @@ export interface RangeLimits {
 }
 
 /** Signals that the read must restart once response memory is available. */
-interface NoRoom {
+interface MemoryWait {
   readonly room: Promise<void>;
 }
 
@@ -67,8 +67,8 @@ export class RangeReads {
         return await this.#read(request, options, deadlineMs);
       } catch (error) {
         // A manual compaction overtook the scan. A read of the latest state can retry at a newer revision.
-        const again = error instanceof KvError && error.code === 'COMPACTED' && start < MAX_STARTS;
-        if (!again || request.revision !== 0 || request.atTimeMs !== undefined) throw error;
+        const retryable = error instanceof KvError && error.code === 'COMPACTED' && start < MAX_ATTEMPTS;
+        if (!retryable || request.revision !== 0 || request.atTimeMs !== undefined) throw error;
       }
     }
   }
@@ -81,9 +81,9 @@ export class RangeReads {
     const hold = options?.room?.begin();
     try {
       for (;;) {
-        const answer = await this.#attempt(request, options, deadlineMs, hold);
-        if (!('room' in answer)) return answer;
-        await answer.room;
+        const response = await this.#attempt(request, options, deadlineMs, hold);
+        if (!('room' in response)) return response;
+        await response.room;
       }
     } finally {
       hold?.release();
@@ -94,8 +94,8 @@ export class RangeReads {
     request: RangeRequest,
     options: CallOptions | undefined,
     deadlineMs: number,
-    hold: AnswerHold | undefined,
-  ): Promise<RangeResponse | NoRoom> {
+    hold: ResponseReservation | undefined,
+  ): Promise<RangeResponse | MemoryWait> {
     const maxBytes = Math.min(
       request.maxBytes === 0 ? Infinity : request.maxBytes,
       this.#limits.maxRangeBytes,
@@ -115,9 +115,9 @@ export class RangeReads {
     options: CallOptions | undefined,
     collector: RangeCollector,
   ): Promise<number> {
-    const answer = this.#reads.get(request, options);
+    const response = this.#reads.get(request, options);
     // Avoid awaiting a synchronous result: its record is valid only in this turn.
-    const { revision, record } = answer instanceof Promise ? await answer : answer;
+    const { revision, record } = response instanceof Promise ? await response : response;
     if (record !== undefined) collector.add(record);
     return revision;
   }
@@ -129,21 +129,21 @@ export class RangeReads {
     options: CallOptions | undefined,
     collector: RangeCollector,
     deadlineMs: number,
-    hold: AnswerHold | undefined,
-  ): Promise<number | NoRoom> {
+    hold: ResponseReservation | undefined,
+  ): Promise<number | MemoryWait> {
     const slice = new TimeSlice(this.#ports);
-    const reverse = feedsReverse(request);
-    const all = looksAtAll(request);
+    const reverse = scansReverse(request);
+    const fullScan = needsFullScan(request);
     // A read of the latest state reports the scanned revision, so that a watch started from it misses
     // nothing.
-    const ofThePast = request.revision !== 0 || request.atTimeMs !== undefined;
+    const isHistorical = request.revision !== 0 || request.atTimeMs !== undefined;
     let [from, to] = compareKeys(request.key, end) < 0 ? [request.key, end] : [request.key, request.key];
     let { level, revision, minRevision, atTimeMs } = request;
-    let answered = 0;
+    let responseRevision = 0;
     for (let taken = 0; ; ) {
       const keysOnly = needsNoValues(request) || collector.countsOnly;
-      const most = keysOnly ? COUNT_RECORDS : PAGE_RECORDS;
-      const limit = all ? most : Math.min(most, request.limit + 1 - taken);
+      const pageSize = keysOnly ? KEYS_ONLY_PAGE_RECORDS : PAGE_RECORDS;
+      const limit = fullScan ? pageSize : Math.min(pageSize, request.limit + 1 - taken);
       const page = this.#reads.scan(
         {
           level,
@@ -160,18 +160,22 @@ export class RangeReads {
         options,
       );
       const { records, more, revision: shown } = page instanceof Promise ? await page : page;
-      const room = hold?.grow(collector.bytes + (collector.countsOnly ? 0 : weightOf(records)), deadlineMs);
+      const room = hold?.grow(
+        collector.bytes + (collector.countsOnly ? 0 : totalRecordBytes(records)),
+        deadlineMs,
+      );
       if (room !== undefined) return { room };
       for (const record of records) collector.add(record);
-      if (answered === 0) answered = ofThePast ? Math.max(shown, this.#store.revision) : shown;
+      if (responseRevision === 0)
+        responseRevision = isHistorical ? Math.max(shown, this.#store.revision) : shown;
       const last = records.at(-1);
-      if (!more || last === undefined || collector.done || collector.overflows) return answered;
+      if (!more || last === undefined || collector.done || collector.overflows) return responseRevision;
       taken += records.length;
       // Read the remaining pages locally, at the first page's revision.
       [level, revision, minRevision, atTimeMs] = ['eventual', shown, 0, undefined];
       if (reverse) to = new Uint8Array(last.key);
       else from = keyAfter(last.key);
-      await slice.rest();
+      await slice.yieldToIo();
       if (this.#ports.clock.monotonicMs() > deadlineMs) {
         throw new KvError('TIMEOUT', 'the range was not read to its end in time');
       }
@@ -179,7 +183,7 @@ export class RangeReads {
   }
 }
 
-function weightOf(records: readonly StoredRecord[]): number {
+function totalRecordBytes(records: readonly StoredRecord[]): number {
   let bytes = 0;
   for (const record of records) bytes += recordBytes(record);
   return bytes;

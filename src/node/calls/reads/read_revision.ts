@@ -18,7 +18,8 @@ export function revisionToRead(
       `revision ${revision} does not exist yet; the store is at ${store.revision}`,
     );
   }
-  if (revision < store.compactRevision) throw compacted(`revision ${revision} has been compacted`, store);
+  if (revision < store.compactRevision)
+    throw compactedError(`revision ${revision} has been compacted`, store);
   return revision;
 }
 
@@ -32,11 +33,11 @@ function revisionOfTime(
     throw new KvError('FUTURE_REVISION', `the time ${atTimeMs} has not come yet`, { details: { atTimeMs } });
   }
   const found = store.revisionAt(atTimeMs);
-  if (found === undefined) throw compacted(`nothing is known any more of the time ${atTimeMs}`, store);
+  if (found === undefined) throw compactedError(`nothing is known any more of the time ${atTimeMs}`, store);
   return found;
 }
 
-function compacted(what: string, { compactRevision }: StateMachine): KvError {
+function compactedError(what: string, { compactRevision }: StateMachine): KvError {
   const details = { compactRevision };
   return new KvError('COMPACTED', `${what}; ${compactRevision} is the oldest`, { details });
 }

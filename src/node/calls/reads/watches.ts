@@ -8,7 +8,7 @@
  */
 
 import type { NodeConfig } from '../../../config.ts';
-import { isDamage, KvError } from '../../../errors.ts';
+import { isCorruptionError, KvError } from '../../../errors.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import { WatchHistoryCollector } from '../../../kv/watch/watch_history.ts';
 import { type LaggingWatcher, WatchHub } from '../../../kv/watch/watch_hub.ts';
@@ -18,16 +18,16 @@ import type { Identity } from '../../../security/identity.ts';
 import type { WatchHandle, WatchSink } from '../../../service/service.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
 import type { WatchRequest } from '../../../wire/messages/messages.ts';
-import type { EndReason } from '../../stop_reason.ts';
+import type { StopReason } from '../../stop_reason.ts';
 import type { OpenWatch } from '../auth/auth_watches.ts';
 
 /** Maximum size of the historical events collected for one delivery. */
 const MAX_HISTORY_BYTES = 1024 * 1024;
 const MAX_PAGE_BYTES = 1024 * 1024;
 const PAGE_RECORDS = 1_000;
-const PROGRESS_MS = 5_000;
+const PROGRESS_INTERVAL_MS = 5_000;
 /** Total queue limit across all watchers, as a multiple of the per-watcher limit. */
-export const TOTAL_QUEUES = 16;
+export const TOTAL_QUEUE_FACTOR = 16;
 
 export interface WatchesOptions {
   readonly engine: Pick<Engine, 'versions'>;
@@ -35,9 +35,9 @@ export interface WatchesOptions {
   readonly config: NodeConfig;
   readonly timers: Timers;
   /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
-  readonly replaced: () => Promise<void> | undefined;
+  readonly pendingInstall: () => Promise<void> | undefined;
   /** Whether this is a single node, so no peer has an intact copy of corrupt data. */
-  readonly alone: () => boolean;
+  readonly isSingleNode: () => boolean;
   readonly onFailure: (error: unknown) => void;
 }
 
@@ -56,7 +56,7 @@ export class Watches {
     const { stateMachine, config, timers } = options;
     this.#hub = new WatchHub({
       store: stateMachine,
-      maxTotalQueueBytes: config.maxWatchQueueBytes * TOTAL_QUEUES,
+      maxTotalQueueBytes: config.maxWatchQueueBytes * TOTAL_QUEUE_FACTOR,
       onInterest: (watching, previousWanted) => {
         stateMachine.writer.onEvents = watching
           ? (revision, events) => this.#hub.publish(revision, events)
@@ -66,7 +66,7 @@ export class Watches {
       },
       onLagging: () => this.#wake(),
     });
-    this.#progressTimer = timers.every(PROGRESS_MS, () => {
+    this.#progressTimer = timers.every(PROGRESS_INTERVAL_MS, () => {
       for (const id of this.#open.keys()) this.#hub.progress(id);
     });
   }
@@ -80,7 +80,7 @@ export class Watches {
   }
 
   /** Number of watchers that are catching up from history. */
-  get behindCount(): number {
+  get laggingCount(): number {
     return this.#hub.waitingCount;
   }
 
@@ -139,10 +139,10 @@ export class Watches {
   /** Called before a snapshot is restored. Watchers then catch up from the snapshot's history. */
   beforeRestore(): void {
     this.#restores++;
-    this.#hub.lagAll();
+    this.#hub.markAllLagging();
   }
 
-  close(reason?: EndReason): void {
+  close(reason?: StopReason): void {
     if (this.#closed) return;
     this.#closed = true;
     this.#progressTimer.cancel();
@@ -154,7 +154,7 @@ export class Watches {
   #wake(): void {
     if (this.#reading || this.#closed) return;
     this.#reading = true;
-    this.#readAll().then(
+    this.#catchUpAll().then(
       () => {
         this.#reading = false;
         // A watcher may have started lagging since the last check.
@@ -167,19 +167,19 @@ export class Watches {
     );
   }
 
-  async #readAll(): Promise<void> {
+  async #catchUpAll(): Promise<void> {
     // Yield first, so that `start` returns its handle before any event is delivered.
-    await this.#otherWork();
+    await this.#yieldToIo();
     for (;;) {
       const lagging = this.#hub.lagging();
       if (lagging.length === 0) return;
       for (const watcher of lagging) {
         if (this.#closed) return;
         try {
-          await this.#readFor(watcher);
+          await this.#catchUp(watcher);
         } catch (error) {
-          if (!(error instanceof KvError && isDamage(error))) throw error;
-          this.#hub.fail(watcher.id, this.#unreadable(error));
+          if (!(error instanceof KvError && isCorruptionError(error))) throw error;
+          this.#hub.fail(watcher.id, this.#corruptHistoryError(error));
         }
       }
     }
@@ -189,8 +189,8 @@ export class Watches {
    * Returns the error for a watcher that hit corrupt history. Only that watch fails, and its client can
    * resume on a peer.
    */
-  #unreadable(cause: KvError): KvError {
-    if (this.#options.alone()) return cause;
+  #corruptHistoryError(cause: KvError): KvError {
+    if (this.#options.isSingleNode()) return cause;
     return new KvError(
       'UNAVAILABLE',
       `history is damaged here (${cause.message}): watch on from another node`,
@@ -200,9 +200,9 @@ export class Watches {
     );
   }
 
-  async #readFor(watcher: LaggingWatcher): Promise<void> {
+  async #catchUp(watcher: LaggingWatcher): Promise<void> {
     // A tree that awaits repair is incomplete, so reading it would silently skip events.
-    await this.#whole();
+    await this.#awaitInstall();
     const restores = this.#restores;
     const { engine, stateMachine, config } = this.#options;
     const { id, start, fromRevision, prevKv } = watcher;
@@ -211,7 +211,7 @@ export class Watches {
     const collector = new WatchHistoryCollector({
       fromRevision,
       toRevision,
-      maxBytes: Math.min(MAX_HISTORY_BYTES, config.maxWatchQueueBytes * TOTAL_QUEUES),
+      maxBytes: Math.min(MAX_HISTORY_BYTES, config.maxWatchQueueBytes * TOTAL_QUEUE_FACTOR),
       prevKv,
     });
     let after: { key: Uint8Array; modRevision: number } | undefined;
@@ -229,10 +229,10 @@ export class Watches {
       const last = page.records.at(-1);
       if (!page.more || last === undefined) break;
       after = { key: new Uint8Array(last.key), modRevision: last.modRevision };
-      await this.#otherWork();
+      await this.#yieldToIo();
       if (this.#closed) return;
     }
-    await this.#whole();
+    await this.#awaitInstall();
     // After a restore, the pages may mix two states or lack history that the snapshot had compacted. Read
     // them again.
     if (this.#closed || restores !== this.#restores) return;
@@ -240,11 +240,12 @@ export class Watches {
     this.#hub.catchUp(id, completeUpTo, events);
   }
 
-  async #whole(): Promise<void> {
-    for (let wait = this.#options.replaced(); wait !== undefined; wait = this.#options.replaced()) await wait;
+  async #awaitInstall(): Promise<void> {
+    for (let wait = this.#options.pendingInstall(); wait !== undefined; wait = this.#options.pendingInstall())
+      await wait;
   }
 
-  #otherWork(): Promise<void> {
+  #yieldToIo(): Promise<void> {
     return new Promise((resolve) => this.#options.timers.afterIo(resolve));
   }
 }

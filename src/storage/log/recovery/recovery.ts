@@ -19,7 +19,7 @@
  */
 import { KvError } from '../../../errors.ts';
 import type { Disk, DiskFile } from '../../disk/disk.ts';
-import type { DurablePlace } from '../segments/durable_mark.ts';
+import type { DurablePosition } from '../segments/durable_mark.ts';
 import {
   decodeHeader,
   HEADER_BYTES,
@@ -112,7 +112,7 @@ function isHeader(header: SegmentHeader | HeaderProblem | undefined): header is 
 export async function readLog(
   all: readonly SegmentFile[],
   path: string,
-  durable: DurablePlace | undefined,
+  durable: DurablePosition | undefined,
 ): Promise<LogImage> {
   for (const { header, path } of all) {
     if (header === 'version') {
@@ -128,14 +128,20 @@ export async function readLog(
   );
   const superseded = all.slice(0, first);
   const files = all.slice(first);
-  const scan = new Scan(files);
+  const scan = new LogScan(files);
   const anomaly = await scan.run();
   const { segments, replay } = scan;
   const end = anomaly?.position ?? segments.at(-1)?.endPosition ?? 0;
   if (durable !== undefined && end < durable.position) {
-    throw lostEnd(all, path, durable, segments.at(-1), anomaly && { ...anomaly, file: files[anomaly.at]! });
+    throw lostTailError(
+      all,
+      path,
+      durable,
+      segments.at(-1),
+      anomaly && { ...anomaly, file: files[anomaly.at]! },
+    );
   }
-  if (anomaly !== undefined && (await scan.proves(anomaly))) {
+  if (anomaly !== undefined && (await scan.wasDurable(anomaly))) {
     throw corrupt(files[anomaly.at]!.path, anomaly.offset, anomaly.problem);
   }
   if (segments.length > 0) checkStart(files[0]!, replay);
@@ -153,10 +159,10 @@ export async function readLog(
 }
 
 /** Builds the error for a log that ends, in segment `last`, before its durable position. */
-function lostEnd(
+function lostTailError(
   all: readonly SegmentFile[],
   path: string,
-  { position, segment, offset }: DurablePlace,
+  { position, segment, offset }: DurablePosition,
   last: Segment | undefined,
   anomaly: (Anomaly & { readonly file: SegmentFile }) | undefined,
 ): KvError {
@@ -168,8 +174,8 @@ function lostEnd(
     );
   }
   // If the anomaly is an unused file after the durable end, the lost data was in the previous file.
-  const isNeverBegun = anomaly?.offset === 0 && anomaly.file.name.name > segment;
-  if (anomaly !== undefined && !isNeverBegun) {
+  const isUnusedFile = anomaly?.offset === 0 && anomaly.file.name.name > segment;
+  if (anomaly !== undefined && !isUnusedFile) {
     return corrupt(anomaly.file.path, anomaly.offset, anomaly.problem);
   }
   const missing = position - (last?.endPosition ?? 0);
@@ -187,7 +193,7 @@ function checkStart(first: SegmentFile, replay: Replay): void {
 }
 
 /** One sequential pass over consecutive segments. */
-export class Scan {
+export class LogScan {
   readonly replay = new Replay();
   readonly segments: Segment[] = [];
   readonly #files: readonly SegmentFile[];
@@ -199,13 +205,13 @@ export class Scan {
   /** Replays records up to the first anomaly and returns it, if any. */
   async run(): Promise<Anomaly | undefined> {
     for (let at = 0; at < this.#files.length; at++) {
-      const anomaly = this.#begin(at) ?? (await this.#records(at));
+      const anomaly = this.#replayHeader(at) ?? (await this.#replayRecords(at));
       if (anomaly !== undefined) return anomaly;
     }
     return undefined;
   }
 
-  #begin(at: number): Anomaly | undefined {
+  #replayHeader(at: number): Anomaly | undefined {
     const { name, file, header } = this.#files[at]!;
     const before = this.segments.at(-1);
     const position = before?.endPosition ?? 0;
@@ -228,7 +234,7 @@ export class Scan {
     return undefined;
   }
 
-  async #records(at: number): Promise<Anomaly | undefined> {
+  async #replayRecords(at: number): Promise<Anomaly | undefined> {
     const segment = this.segments.at(-1)!;
     const next = this.#files[at + 1]?.header;
     const expectedEnd = isHeader(next) ? next.position - segment.position : Number.POSITIVE_INFINITY;
@@ -253,7 +259,7 @@ export class Scan {
   }
 
   /** Returns true if a valid header or record after the anomaly proves that its position was durable. */
-  async proves(anomaly: Anomaly): Promise<boolean> {
+  async wasDurable(anomaly: Anomaly): Promise<boolean> {
     const { at, offset, position } = anomaly;
     const first = this.#files[at]!;
     // If the oldest file has no valid header, only segment 1 can be an interrupted creation.

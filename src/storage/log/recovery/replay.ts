@@ -38,7 +38,7 @@ export class Replay {
     this.startTerm = header.startTerm;
     this.lastIndex = header.lastIndex;
     this.lastTerm = header.lastTerm;
-    this.#adopt(header);
+    this.#applyHeader(header);
   }
 
   /** Applies the next segment's header. Returns a problem description if it contradicts earlier segments. */
@@ -50,11 +50,11 @@ export class Replay {
       this.startIndex = header.startIndex;
       this.startTerm = header.startTerm;
     }
-    this.#adopt(header);
+    this.#applyHeader(header);
     return undefined;
   }
 
-  #adopt(header: SegmentHeader): void {
+  #applyHeader(header: SegmentHeader): void {
     this.lowestSequence = Math.max(this.lowestSequence, header.lowestSequence);
     this.hardState = { term: header.term, vote: header.vote, commit: header.commit };
     this.synced = Math.max(this.synced, header.synced);

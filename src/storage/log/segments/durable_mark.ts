@@ -21,14 +21,14 @@ import { isNoSpace } from './storage_failure.ts';
 const SUFFIX = '.durable';
 const MAGIC = new TextEncoder().encode('KVLMARK\n');
 const VERSION = 1;
-const NAME_AT = 32;
+const NAME_OFFSET = 32;
 const NAME_BYTES = 32;
-const USED_BYTES = NAME_AT + NAME_BYTES;
+const USED_BYTES = NAME_OFFSET + NAME_BYTES;
 const SLOT_BYTES = 512;
 const SLOTS = 2;
 
 /** The log is durable up to `position`, which is `offset` in the file `segment`. */
-export interface DurablePlace {
+export interface DurablePosition {
   readonly position: number;
   readonly segment: string;
   readonly offset: number;
@@ -39,19 +39,19 @@ export function markPath(logPath: string): string {
   return `${logPath}${SUFFIX}`;
 }
 
-function encode({ position, segment, offset }: DurablePlace): Uint8Array {
+function encode({ position, segment, offset }: DurablePosition): Uint8Array {
   const bytes = new Uint8Array(SLOT_BYTES);
   const view = new DataView(bytes.buffer);
   bytes.set(MAGIC);
   view.setUint32(8, VERSION, true);
   writeU64(view, 16, position);
   writeU64(view, 24, offset);
-  bytes.set(new TextEncoder().encode(segment), NAME_AT);
+  bytes.set(new TextEncoder().encode(segment), NAME_OFFSET);
   view.setUint32(12, crc32(bytes.subarray(0, USED_BYTES)), true);
   return bytes;
 }
 
-function decode(slot: Uint8Array): DurablePlace | undefined {
+function decode(slot: Uint8Array): DurablePosition | undefined {
   if (slot.byteLength < USED_BYTES) return undefined;
   const bytes = new Uint8Array(slot.subarray(0, USED_BYTES));
   const view = new DataView(bytes.buffer);
@@ -59,7 +59,7 @@ function decode(slot: Uint8Array): DurablePlace | undefined {
   view.setUint32(12, 0, true);
   if (crc !== crc32(bytes) || MAGIC.some((byte, at) => bytes[at] !== byte)) return undefined;
   if (view.getUint32(8, true) !== VERSION) return undefined;
-  const name = bytes.subarray(NAME_AT);
+  const name = bytes.subarray(NAME_OFFSET);
   const end = name.indexOf(0);
   const segment = new TextDecoder().decode(end < 0 ? name : name.subarray(0, end));
   return { position: readU64(view, 16), offset: readU64(view, 24), segment };
@@ -69,10 +69,10 @@ export class DurableMark {
   readonly #disk: Disk;
   readonly #path: string;
   /** The newest position stored in the file. */
-  #place: DurablePlace | undefined;
+  #place: DurablePosition | undefined;
   /** The slot that is written next. */
   #slot = 0;
-  #next: DurablePlace | undefined;
+  #next: DurablePosition | undefined;
   #writing: Promise<void> | undefined;
 
   private constructor(disk: Disk, path: string) {
@@ -87,7 +87,7 @@ export class DurableMark {
     return mark;
   }
 
-  get place(): DurablePlace | undefined {
+  get place(): DurablePosition | undefined {
     return this.#place;
   }
 
@@ -114,7 +114,7 @@ export class DurableMark {
    * REQUIRES: the log is durable up to that position.
    * @throws DiskError
    */
-  write(place: DurablePlace): Promise<void> {
+  write(place: DurablePosition): Promise<void> {
     this.#next = place;
     this.#writing ??= this.#run().finally(() => {
       this.#writing = undefined;
@@ -145,7 +145,7 @@ export class DurableMark {
     }
   }
 
-  async #store(place: DurablePlace): Promise<void> {
+  async #store(place: DurablePosition): Promise<void> {
     const file = await this.#disk.open(this.#path, 'open');
     try {
       const isNew = file.sizeBytes() < SLOTS * SLOT_BYTES;

@@ -30,13 +30,13 @@ export class EntryPositions {
   }
 
   push(position: number, length: number): void {
-    if (this.#tail === this.#positions.length) this.#makeRoom();
+    if (this.#tail === this.#positions.length) this.#growOrCompact();
     this.#positions[this.#tail] = position;
     this.#lengths[this.#tail] = length;
     this.#tail++;
   }
 
-  #makeRoom(): void {
+  #growOrCompact(): void {
     const count = this.#tail - this.#head;
     const capacity = count * 2 > this.#positions.length ? this.#positions.length * 2 : this.#positions.length;
     const positions = new Float64Array(capacity);

@@ -51,12 +51,12 @@ function shift(crc: number, bytes: number): number {
 export class RangeChecksums {
   readonly #file: DiskFile;
   /** Element i is the CRC of the first i * STRIDE_BYTES bytes. */
-  readonly #beginnings: Uint32Array;
+  readonly #prefixCrcs: Uint32Array;
   readonly #buffer = new Uint8Array(STRIDE_BYTES);
 
-  private constructor(file: DiskFile, beginnings: Uint32Array) {
+  private constructor(file: DiskFile, prefixCrcs: Uint32Array) {
     this.#file = file;
-    this.#beginnings = beginnings;
+    this.#prefixCrcs = prefixCrcs;
   }
 
   /**
@@ -65,18 +65,18 @@ export class RangeChecksums {
    */
   static async read(file: DiskFile): Promise<RangeChecksums> {
     const sizeBytes = file.sizeBytes();
-    const beginnings = new Uint32Array(Math.floor(sizeBytes / STRIDE_BYTES) + 1);
+    const prefixCrcs = new Uint32Array(Math.floor(sizeBytes / STRIDE_BYTES) + 1);
     const window = new Uint8Array(Math.min(READ_BYTES, sizeBytes));
     let crc = 0;
     for (let at = 0; at < sizeBytes; at += READ_BYTES) {
       const count = await file.read(window, at);
       for (let from = 0; from < count; from += STRIDE_BYTES) {
-        beginnings[(at + from) / STRIDE_BYTES] = crc;
+        prefixCrcs[(at + from) / STRIDE_BYTES] = crc;
         crc = crc32(window.subarray(from, Math.min(from + STRIDE_BYTES, count)), crc);
       }
     }
-    if (sizeBytes % STRIDE_BYTES === 0) beginnings[sizeBytes / STRIDE_BYTES] = crc;
-    return new RangeChecksums(file, beginnings);
+    if (sizeBytes % STRIDE_BYTES === 0) prefixCrcs[sizeBytes / STRIDE_BYTES] = crc;
+    return new RangeChecksums(file, prefixCrcs);
   }
 
   /**
@@ -85,12 +85,12 @@ export class RangeChecksums {
    * @throws DiskError
    */
   of(start: number, end: number, seed: number): number {
-    return (this.#beginning(end) ^ shift(this.#beginning(start) ^ seed, end - start)) >>> 0;
+    return (this.#prefixCrc(end) ^ shift(this.#prefixCrc(start) ^ seed, end - start)) >>> 0;
   }
 
-  #beginning(end: number): number {
+  #prefixCrc(end: number): number {
     const stride = Math.floor(end / STRIDE_BYTES);
-    const known = this.#beginnings[stride]!;
+    const known = this.#prefixCrcs[stride]!;
     const rest = end - stride * STRIDE_BYTES;
     if (rest === 0) return known;
     const bytes = this.#buffer.subarray(0, rest);

@@ -16,23 +16,23 @@ const NO_DATA = new Uint8Array(0);
 
 export class RecordEncoder {
   readonly parts: Uint8Array[] = [];
-  readonly #home = new Uint8Array(new ArrayBuffer(SCRATCH_BYTES));
-  readonly #homeView = new DataView(this.#home.buffer);
-  #scratch = this.#home;
-  #view = this.#homeView;
+  readonly #reusedBuffer = new Uint8Array(new ArrayBuffer(SCRATCH_BYTES));
+  readonly #reusedView = new DataView(this.#reusedBuffer.buffer);
+  #scratch = this.#reusedBuffer;
+  #view = this.#reusedView;
   /** The scratch range [start, fill) is filled but not yet added to `parts`. */
   #start = 0;
   #fill = 0;
   #seed = 0;
   #synced = 0;
   /** Cached view of the start of the scratch buffer. Avoids an allocation when records have equal sizes. */
-  #lastView: Uint8Array = this.#home.subarray(0, 0);
+  #lastView: Uint8Array = this.#reusedBuffer.subarray(0, 0);
 
   /** Starts a new write. `seed` is the segment's CRC seed, and `synced` is the durable log position. */
   begin(seed: number, synced: number): void {
     this.parts.length = 0;
-    this.#scratch = this.#home;
-    this.#view = this.#homeView;
+    this.#scratch = this.#reusedBuffer;
+    this.#view = this.#reusedView;
     this.#start = 0;
     this.#fill = 0;
     this.#seed = seed;
@@ -79,8 +79,8 @@ export class RecordEncoder {
   }
 
   #slice(start: number, end: number): Uint8Array {
-    if (start !== 0 || this.#scratch !== this.#home) return this.#scratch.subarray(start, end);
-    if (this.#lastView.byteLength !== end) this.#lastView = this.#home.subarray(0, end);
+    if (start !== 0 || this.#scratch !== this.#reusedBuffer) return this.#scratch.subarray(start, end);
+    if (this.#lastView.byteLength !== end) this.#lastView = this.#reusedBuffer.subarray(0, end);
     return this.#lastView;
   }
 

@@ -18,9 +18,9 @@ import { RangeChecksums } from './range_checksums.ts';
 
 const WINDOW_BYTES = 1024 * 1024;
 /** Records up to this size are checksummed directly instead of through `RangeChecksums`. */
-const SHORT_BYTES = 4096;
+const DIRECT_CRC_MAX_BYTES = 4096;
 
-export type Found =
+export type ReadResult =
   | {
       readonly type: 'record';
       readonly header: RecordHeader;
@@ -31,9 +31,9 @@ export type Found =
   | { readonly type: 'blank' }
   | { readonly type: 'bad'; readonly problem: string };
 
-const BLANK: Found = { type: 'blank' };
+const BLANK: ReadResult = { type: 'blank' };
 
-function bad(problem: string): Found {
+function bad(problem: string): ReadResult {
   return { type: 'bad', problem };
 }
 
@@ -48,7 +48,7 @@ export class RecordReader {
   readonly #sizeBytes: number;
   #window = new Uint8Array(0);
   #view = new DataView(this.#window.buffer);
-  #from = 0;
+  #windowOffset = 0;
   #ranges: RangeChecksums | undefined;
 
   constructor(file: DiskFile, seed: number) {
@@ -63,20 +63,20 @@ export class RecordReader {
     const count = await this.#file.read(window, offset);
     this.#window = window.subarray(0, count);
     this.#view = new DataView(window.buffer, 0, count);
-    this.#from = offset;
+    this.#windowOffset = offset;
   }
 
   #covers(offset: number, bytes: number): boolean {
-    return offset >= this.#from && offset + bytes <= this.#from + this.#window.byteLength;
+    return offset >= this.#windowOffset && offset + bytes <= this.#windowOffset + this.#window.byteLength;
   }
 
   /** Like `at`, but returns undefined if the bytes are not buffered. Saves a promise per record. */
-  peek(offset: number): Found | undefined {
+  peek(offset: number): ReadResult | undefined {
     const found = this.#inspect(offset);
     return typeof found === 'number' ? undefined : found;
   }
 
-  async at(offset: number): Promise<Found> {
+  async at(offset: number): Promise<ReadResult> {
     for (;;) {
       const found = this.#inspect(offset);
       if (typeof found !== 'number') return found;
@@ -86,12 +86,12 @@ export class RecordReader {
   }
 
   /** Parses the record at `offset`, or returns the number of bytes that must be buffered first. */
-  #inspect(offset: number): Found | number {
+  #inspect(offset: number): ReadResult | number {
     const left = this.#sizeBytes - offset;
     if (left <= 0) return BLANK;
     const headBytes = Math.min(RECORD_HEADER_BYTES, left);
     if (!this.#covers(offset, headBytes)) return headBytes;
-    const at = offset - this.#from;
+    const at = offset - this.#windowOffset;
     if (isZero(this.#window.subarray(at, at + headBytes))) return BLANK;
     if (left < RECORD_HEADER_BYTES) return bad('the file ends within a record header');
     const header = readRecordHeader(this.#view, at);
@@ -116,7 +116,7 @@ export class RecordReader {
         await this.#load(at, RECORD_HEADER_BYTES);
         if (!this.#covers(at, RECORD_HEADER_BYTES)) return -1;
       }
-      const header = readRecordHeader(this.#view, at - this.#from);
+      const header = readRecordHeader(this.#view, at - this.#windowOffset);
       if (header === undefined || header.synced <= syncedAbove) continue;
       if (await this.#validAt(at, header)) return at;
     }
@@ -130,7 +130,7 @@ export class RecordReader {
   async #validAt(offset: number, header: RecordHeader): Promise<boolean> {
     const sizeBytes = recordBytes(header.length);
     if (sizeBytes > this.#sizeBytes - offset) return false;
-    if (sizeBytes <= SHORT_BYTES) return (await this.at(offset)).type === 'record';
+    if (sizeBytes <= DIRECT_CRC_MAX_BYTES) return (await this.at(offset)).type === 'record';
     this.#ranges ??= await RangeChecksums.read(this.#file);
     return this.#ranges.of(offset + 4, offset + sizeBytes, zeroCrc(this.#seed)) === header.crc;
   }
@@ -140,8 +140,8 @@ export class RecordReader {
     for (let at = offset; at < this.#sizeBytes; ) {
       if (!this.#covers(at, 1)) await this.#load(at, 1);
       if (!this.#covers(at, 1)) return true;
-      if (!isZero(this.#window.subarray(at - this.#from))) return false;
-      at = this.#from + this.#window.byteLength;
+      if (!isZero(this.#window.subarray(at - this.#windowOffset))) return false;
+      at = this.#windowOffset + this.#window.byteLength;
     }
     return true;
   }

@@ -34,7 +34,7 @@ export class Segment {
   }
 
   /** Bytes that can be appended without new disk space. */
-  get roomBytes(): number {
+  get availableBytes(): number {
     return Math.max(0, this.zeroedEnd - this.end);
   }
 }

@@ -17,8 +17,8 @@ export function storageFailed(error: unknown): KvError {
 export function syncFailed(error: unknown): KvError {
   if (!isNoSpace(error)) return storageFailed(error);
   const { message, code, details } = storageFailed(error);
-  const wayOut = 'what was written may be lost from the disk. Make room, and start the node again';
-  return new KvError(code, `${message}; ${wayOut}`, { cause: error, details });
+  const advice = 'what was written may be lost from the disk. Make room, and start the node again';
+  return new KvError(code, `${message}; ${advice}`, { cause: error, details });
 }
 
 export function isNoSpace(error: unknown): boolean {

@@ -2,15 +2,15 @@
  * Run-length encodes the terms of log entries. Terms rarely change, so millions of entries need only a few
  * runs.
  *
- * Invariant: `#firsts` and `#terms` are strictly increasing. Run i covers the indexes from its first up to,
- * but excluding, the first of run i + 1.
+ * Invariant: `#firstIndexes` and `#terms` are strictly increasing. Run i covers the indexes from its first up
+ * to, but excluding, the first of run i + 1.
  */
 export class TermRuns {
-  #firsts: number[] = [];
+  #firstIndexes: number[] = [];
   #terms: number[] = [];
 
   clear(): void {
-    this.#firsts = [];
+    this.#firstIndexes = [];
     this.#terms = [];
   }
 
@@ -21,14 +21,14 @@ export class TermRuns {
   push(index: number, term: number): void {
     const last = this.#terms.length - 1;
     if (last >= 0 && this.#terms[last] === term) return;
-    this.#firsts.push(index);
+    this.#firstIndexes.push(index);
     this.#terms.push(term);
   }
 
   /** Drops the entries from `index` on. */
   truncate(index: number): void {
-    while (this.#firsts.length > 0 && this.#firsts[this.#firsts.length - 1]! >= index) {
-      this.#firsts.pop();
+    while (this.#firstIndexes.length > 0 && this.#firstIndexes[this.#firstIndexes.length - 1]! >= index) {
+      this.#firstIndexes.pop();
       this.#terms.pop();
     }
   }
@@ -36,9 +36,9 @@ export class TermRuns {
   /** Drops the runs that end before `index`. */
   dropBefore(index: number): void {
     let runs = 0;
-    while (runs + 1 < this.#firsts.length && this.#firsts[runs + 1]! <= index) runs++;
+    while (runs + 1 < this.#firstIndexes.length && this.#firstIndexes[runs + 1]! <= index) runs++;
     if (runs > 0) {
-      this.#firsts.splice(0, runs);
+      this.#firstIndexes.splice(0, runs);
       this.#terms.splice(0, runs);
     }
   }
@@ -46,12 +46,12 @@ export class TermRuns {
   /** REQUIRES: the entry at `index` was pushed and neither truncated nor dropped. */
   at(index: number): number {
     let low = 0;
-    let high = this.#firsts.length - 1;
+    let high = this.#firstIndexes.length - 1;
     // Fast path: almost all lookups hit the newest run.
-    if (high >= 0 && this.#firsts[high]! <= index) return this.#terms[high]!;
+    if (high >= 0 && this.#firstIndexes[high]! <= index) return this.#terms[high]!;
     while (low < high) {
       const middle = (low + high + 1) >>> 1;
-      if (this.#firsts[middle]! <= index) low = middle;
+      if (this.#firstIndexes[middle]! <= index) low = middle;
       else high = middle - 1;
     }
     return this.#terms[low] ?? 0;

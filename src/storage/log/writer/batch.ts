@@ -17,7 +17,7 @@ export type Durability = 'fsync' | 'os' | 'relaxed';
 export const HARD_STATE_BYTES = recordBytes(8);
 
 /** A control record, as opposed to a Raft entry. */
-export interface Mark {
+export interface ControlRecord {
   readonly kind: number;
   readonly index: number;
   readonly term: number;
@@ -36,7 +36,7 @@ export interface Batch {
   /** Whether to write the current hard state before the entries. */
   readonly hardState: boolean;
   readonly entries: readonly Entry[];
-  readonly mark: Mark | undefined;
+  readonly mark: ControlRecord | undefined;
   bytes: number;
   /** Whether the batch must be durable before its waiter resolves. */
   readonly sync: boolean;
@@ -62,9 +62,30 @@ export interface WriterState {
 }
 
 /** Returns the encoded size of a batch. */
-export function sizeOf(hardState: boolean, entries: readonly Entry[], mark: Mark | undefined): number {
+export function sizeOf(
+  hardState: boolean,
+  entries: readonly Entry[],
+  mark: ControlRecord | undefined,
+): number {
   let bytes = hardState ? HARD_STATE_BYTES : 0;
   for (let i = 0; i < entries.length; i++) bytes += recordBytes(entries[i]!.data.byteLength);
   if (mark !== undefined) bytes += recordBytes(mark.data.byteLength);
   return bytes;
+}
+
+/** Records the positions of entries that were written one after another from `firstPosition`. */
+export function recordWritten(
+  { positions, written }: WriterState,
+  entries: readonly Entry[],
+  firstPosition: number,
+): void {
+  let position = firstPosition;
+  for (let i = 0; i < entries.length; i++) {
+    const { index, term, data } = entries[i]!;
+    if (index !== positions.next) positions.truncate(index);
+    positions.push(position, data.byteLength);
+    position += recordBytes(data.byteLength);
+    written.index = index;
+    written.term = term;
+  }
 }

@@ -11,14 +11,14 @@ export class BatchQueue {
   bytes = 0;
   #batches: Batch[] = [];
   /** The last batch's entries, while more may be added to it. */
-  #filling: Entry[] | undefined;
+  #openEntries: Entry[] | undefined;
 
   get length(): number {
     return this.#batches.length;
   }
 
   push(batch: Batch): void {
-    this.#filling = undefined;
+    this.#openEntries = undefined;
     this.#batches.push(batch);
     this.bytes += batch.bytes;
   }
@@ -27,28 +27,28 @@ export class BatchQueue {
   add(entries: readonly Entry[], limitBytes: number): void {
     const bytes = sizeOf(false, entries, undefined);
     const last = this.#batches.at(-1);
-    if (this.#filling === undefined || last === undefined || last.bytes > limitBytes) {
+    if (this.#openEntries === undefined || last === undefined || last.bytes > limitBytes) {
       const own = [...entries];
       this.push({ hardState: false, entries: own, mark: undefined, bytes, sync: false, waiter: undefined });
-      this.#filling = own;
+      this.#openEntries = own;
       return;
     }
-    for (const entry of entries) this.#filling.push(entry);
+    for (const entry of entries) this.#openEntries.push(entry);
     last.bytes += bytes;
     this.bytes += bytes;
   }
 
   /**
-   * Dequeues batches in order until `take` returns false, and returns the rejected batch. That batch stays
-   * queued, as does one for which `take` throws.
+   * Dequeues batches in order until `tryWrite` returns false, and returns the rejected batch. That batch
+   * stays queued, as does one for which `tryWrite` throws.
    */
-  drain(take: (batch: Batch) => boolean): Batch | undefined {
-    this.#filling = undefined;
+  drain(tryWrite: (batch: Batch) => boolean): Batch | undefined {
+    this.#openEntries = undefined;
     let done = 0;
     try {
       for (; done < this.#batches.length; done++) {
         const batch = this.#batches[done]!;
-        if (!take(batch)) return batch;
+        if (!tryWrite(batch)) return batch;
         this.bytes -= batch.bytes;
       }
       return undefined;
@@ -61,7 +61,7 @@ export class BatchQueue {
   takeAll(): Batch[] {
     const all = this.#batches;
     this.#batches = [];
-    this.#filling = undefined;
+    this.#openEntries = undefined;
     this.bytes = 0;
     return all;
   }

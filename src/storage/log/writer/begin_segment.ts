@@ -4,7 +4,7 @@ import { encodeHeader, HEADER_BYTES } from '../segments/format.ts';
 import type { Segment } from '../segments/segment.ts';
 import { storageFailed } from '../segments/storage_failure.ts';
 import type { LogStart, WriterState } from './batch.ts';
-import { writeIfRoom } from './write_if_room.ts';
+import { writeUnlessFull } from './write_unless_full.ts';
 
 /**
  * Writes a segment's header from the log's `start`, its `last` entry and the durable position `synced`.
@@ -34,7 +34,7 @@ export function beginSegment(
     segment.seed,
   );
   const { file } = segment;
-  const outcome = writeIfRoom(file, [header], 0);
+  const outcome = writeUnlessFull(file, [header], 0);
   if (outcome === 'refused') return false;
   // Recovery might accept the partial header as valid, so fail the log.
   if (outcome === 'torn') {

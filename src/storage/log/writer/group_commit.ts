@@ -13,7 +13,7 @@ import type { Clock } from '../../../ports.ts';
 import type { Segment } from '../segments/segment.ts';
 import { syncFailed } from '../segments/storage_failure.ts';
 
-class Group {
+class SyncGroup {
   promise: Promise<void> | undefined;
   #resolve: (() => void) | undefined;
   #reject: ((error: unknown) => void) | undefined;
@@ -41,10 +41,10 @@ export class GroupCommit {
   #current: Segment;
   /** Full segments with bytes that are not synced, oldest first. */
   #rolled: Segment[] = [];
-  #running: Group | undefined;
-  #next: Group | undefined;
+  #running: SyncGroup | undefined;
+  #next: SyncGroup | undefined;
   /** The most recently started sync. Never rejects. */
-  #work: Promise<void> = Promise.resolve();
+  #lastSync: Promise<void> = Promise.resolve();
   #failure: unknown;
   /** Called after every sync with the new `syncedPosition`. */
   onSynced: ((position: number) => void) | undefined;
@@ -80,11 +80,11 @@ export class GroupCommit {
   request(): void {
     if (this.#failure !== undefined) return;
     if (this.#running === undefined) {
-      const group = new Group();
+      const group = new SyncGroup();
       this.#running = group;
-      this.#work = this.#run(group);
+      this.#lastSync = this.#run(group);
     } else {
-      this.#next ??= new Group();
+      this.#next ??= new SyncGroup();
     }
   }
 
@@ -108,9 +108,9 @@ export class GroupCommit {
    * Waits for all sync calls to return, even after a failure, so that files can be closed.
    * REQUIRES: no further syncs are requested.
    */
-  async quiet(): Promise<void> {
-    for (let work: Promise<void> | undefined; work !== this.#work; ) {
-      work = this.#work;
+  async waitForIo(): Promise<void> {
+    for (let work: Promise<void> | undefined; work !== this.#lastSync; ) {
+      work = this.#lastSync;
       await work;
     }
   }
@@ -125,7 +125,7 @@ export class GroupCommit {
     for (const group of groups) group?.reject(error);
   }
 
-  async #run(group: Group): Promise<void> {
+  async #run(group: SyncGroup): Promise<void> {
     const current = this.#current;
     const target = current.endPosition;
     const rolled = this.#rolled;
@@ -145,7 +145,7 @@ export class GroupCommit {
     const next = this.#next;
     this.#next = undefined;
     this.#running = next;
-    if (next !== undefined) this.#work = this.#run(next);
+    if (next !== undefined) this.#lastSync = this.#run(next);
     group.resolve();
   }
 }

@@ -42,7 +42,7 @@ export class IdleSeal {
     if (this.#timer !== undefined || this.#log.failure !== undefined) return;
     this.#timer = this.#timers.after(IDLE_MS, () => {
       this.#timer = undefined;
-      this.#look();
+      this.#checkIdle();
     });
   }
 
@@ -56,7 +56,7 @@ export class IdleSeal {
     this.#sealedPosition = this.#log.endPosition;
   }
 
-  #look(): void {
+  #checkIdle(): void {
     const log = this.#log;
     const position = log.endPosition;
     if (log.failure !== undefined || (position === this.#sealedPosition && !log.owesCommit)) return;

@@ -18,9 +18,10 @@ import type { Segment } from '../segments/segment.ts';
 import { isNoSpace, storageFailed } from '../segments/storage_failure.ts';
 import {
   type Batch,
+  type ControlRecord,
   HARD_STATE_BYTES,
   type LogStart,
-  type Mark,
+  recordWritten,
   sizeOf,
   type WriterOptions,
   type WriterState,
@@ -31,7 +32,7 @@ import { GroupCommit } from './group_commit.ts';
 import { IdleSeal, type SealableLog } from './idle_seal.ts';
 import { ObsoleteSegments } from './obsolete_segments.ts';
 import { SegmentSpace } from './segment_space.ts';
-import { writeIfRoom } from './write_if_room.ts';
+import { writeUnlessFull } from './write_unless_full.ts';
 
 /** In relaxed mode, the queue is written as soon as it reaches this size. */
 const RELAXED_BATCH_BYTES = 1024 * 1024;
@@ -53,7 +54,7 @@ export class LogWriter implements SealableLog {
   readonly #options: WriterOptions;
   readonly #state: WriterState;
   readonly #encoder = new RecordEncoder();
-  /** One-element array that `writeAtOnce` reuses. */
+  /** One-element array that `tryWriteSync` reuses. */
   readonly #single: Entry[] = [];
   readonly #vote = new Uint8Array(8);
   readonly #voteView = new DataView(this.#vote.buffer);
@@ -69,7 +70,7 @@ export class LogWriter implements SealableLog {
   readonly #seal: IdleSeal;
   readonly #mark: DurableMark;
   /** The durable mark is updated once the log is synced up to this position. */
-  #markFrom = Number.POSITIVE_INFINITY;
+  #markAtPosition = Number.POSITIVE_INFINITY;
 
   /** REQUIRES: the segments are durable, and the last one is the current one. */
   constructor(options: WriterOptions, state: WriterState, segments: Segment[], mark: DurableMark) {
@@ -84,7 +85,7 @@ export class LogWriter implements SealableLog {
     };
     this.commit = new GroupCommit(current, current.endPosition, fail, options.ports.clock);
     this.commit.onSynced = (position) => {
-      if (position >= this.#markFrom) void this.markDurable();
+      if (position >= this.#markAtPosition) void this.markDurable();
     };
     this.#seal = new IdleSeal(this, options.ports.timers);
     const syncZeros = options.durability === 'fsync';
@@ -101,17 +102,17 @@ export class LogWriter implements SealableLog {
   }
 
   /** Record bytes that fit in the preallocated space. */
-  get roomBytes(): number {
-    if (this.space.refusing) return 0;
-    const room = Math.max(this.#current.roomBytes, this.space.spareRoomBytes);
-    return Math.max(0, room - this.space.reserveBytes - this.#queue.bytes);
+  get availableBytes(): number {
+    if (this.space.overwritesFail) return 0;
+    const preallocated = Math.max(this.#current.availableBytes, this.space.spareBytes);
+    return Math.max(0, preallocated - this.space.reserveBytes - this.#queue.bytes);
   }
 
-  hasRoom(bytes: number): boolean {
+  hasSpace(bytes: number): boolean {
     if (this.failure !== undefined) return false;
-    if (bytes <= this.roomBytes) return true;
-    if (!this.space.skipsZeros(bytes + this.#queue.bytes)) this.space.want(bytes);
-    if (!this.space.likely(bytes + this.#queue.bytes)) return false;
+    if (bytes <= this.availableBytes) return true;
+    if (!this.space.skipsZeros(bytes + this.#queue.bytes)) this.space.request(bytes);
+    if (!this.space.hasAmpleSpace(bytes + this.#queue.bytes)) return false;
     return this.#queue.bytes === 0 || this.#queue.bytes + bytes <= SOFT_QUEUE_BYTES;
   }
 
@@ -135,15 +136,16 @@ export class LogWriter implements SealableLog {
 
   writeWatermark(): boolean {
     // A watermark must not use the space reserved for hard states.
-    if (!this.#mayWriteMark({ kind: KIND_WATERMARK, index: 0, term: 0, data: NO_DATA }, false)) return false;
-    this.#markFrom = this.endPosition;
+    if (!this.#tryWriteControl({ kind: KIND_WATERMARK, index: 0, term: 0, data: NO_DATA }, false))
+      return false;
+    this.#markAtPosition = this.endPosition;
     this.commit.request();
     return true;
   }
 
   /** Writes the synced position to the durable mark. An error fails the log. */
   async markDurable(): Promise<void> {
-    this.#markFrom = Number.POSITIVE_INFINITY;
+    this.#markAtPosition = Number.POSITIVE_INFINITY;
     const position = this.commit.syncedPosition;
     const segment = this.segments.findLast((each) => each.position < position);
     if (segment === undefined) return;
@@ -173,7 +175,7 @@ export class LogWriter implements SealableLog {
   }
 
   /** Writes one entry now, or returns false if it would have to wait. Throws STORAGE_FAILED. */
-  writeAtOnce(entry: Entry): boolean {
+  tryWriteSync(entry: Entry): boolean {
     if (this.failure !== undefined) throw this.failure;
     if (this.#queue.length > 0 || this.#paused) return false;
     this.#single[0] = entry;
@@ -204,7 +206,7 @@ export class LogWriter implements SealableLog {
   #enqueue(
     hardState: boolean,
     entries: readonly Entry[],
-    mark: Mark | undefined,
+    mark: ControlRecord | undefined,
     sync: boolean,
   ): Promise<void> {
     if (this.failure !== undefined) return Promise.reject(this.failure);
@@ -216,7 +218,7 @@ export class LogWriter implements SealableLog {
   }
 
   /** Writes a control record. Resolves when it and all earlier records are durable. */
-  mark(mark: Mark): Promise<void> {
+  mark(mark: ControlRecord): Promise<void> {
     return this.#enqueue(this.#commitPending, NO_ENTRIES, mark, true);
   }
 
@@ -229,18 +231,18 @@ export class LogWriter implements SealableLog {
   drain(): void {
     if (this.failure !== undefined || this.#paused) return;
     try {
-      const stuck = this.#queue.drain(this.#takeBatch);
-      if (stuck !== undefined) this.space.want(stuck.bytes + HARD_STATE_BYTES);
+      const stuck = this.#queue.drain(this.#writeBatch);
+      if (stuck !== undefined) this.space.request(stuck.bytes + HARD_STATE_BYTES);
     } catch (error) {
       this.fail(error);
       return;
     }
     if (this.#queue.length > 0) return;
-    this.space.satisfied();
+    this.space.clearRequest();
     this.onDrained?.();
   }
 
-  readonly #takeBatch = (batch: Batch): boolean => {
+  readonly #writeBatch = (batch: Batch): boolean => {
     if (!this.#tryWrite(batch.hardState, batch.entries, batch.mark, batch.bytes)) return false;
     this.#settle(batch);
     return true;
@@ -254,43 +256,36 @@ export class LogWriter implements SealableLog {
   }
 
   /** Returns false if there is no space yet. Other disk errors propagate. */
-  #tryWrite(hardState: boolean, entries: readonly Entry[], mark: Mark | undefined, bytes: number): boolean {
+  #tryWrite(
+    hardState: boolean,
+    entries: readonly Entry[],
+    mark: ControlRecord | undefined,
+    bytes: number,
+  ): boolean {
     if (bytes === 0) return true;
     const withCommit = hardState || (this.#commitPending && this.#bytesSinceCommit >= COMMIT_EVERY_BYTES);
     const total = withCommit && !hardState ? bytes + HARD_STATE_BYTES : bytes;
-    if (!this.#makePlace(total, entries.length === 0)) return false;
+    if (!this.#ensureSpace(total, entries.length === 0)) return false;
     const segment = this.#current;
     const encoder = this.#encoder;
     encoder.begin(segment.seed, this.commit.syncedPosition);
     if (withCommit) this.#encodeHardState();
     for (let i = 0; i < entries.length; i++) encoder.entry(entries[i]!);
     if (mark !== undefined) encoder.record(mark.kind, mark.index, mark.term, mark.data);
-    const outcome = writeIfRoom(segment.file, encoder.finish(), segment.end);
+    const outcome = writeUnlessFull(segment.file, encoder.finish(), segment.end);
     if (outcome !== 'written') {
       this.#isTorn = outcome === 'torn';
       this.#commitPending ||= withCommit;
-      this.space.refused(segment.end + total <= segment.zeroedEnd);
+      this.space.onNoSpace(segment.end + total <= segment.zeroedEnd);
       return false;
     }
-    const { positions } = this.#state;
-    let position = segment.endPosition + (withCommit ? HARD_STATE_BYTES : 0);
-    for (let i = 0; i < entries.length; i++) {
-      const { index, data } = entries[i]!;
-      if (index !== positions.next) positions.truncate(index);
-      positions.push(position, data.byteLength);
-      position += recordBytes(data.byteLength);
-    }
-    if (entries.length > 0) {
-      const last = entries[entries.length - 1]!;
-      this.#state.written.index = last.index;
-      this.#state.written.term = last.term;
-    }
+    recordWritten(this.#state, entries, segment.endPosition + (withCommit ? HARD_STATE_BYTES : 0));
     segment.end += total;
     if (segment.end > segment.zeroedEnd) segment.zeroedEnd = segment.end;
     this.space.appended(total);
     this.#bytesSinceCommit = withCommit ? 0 : this.#bytesSinceCommit + bytes;
-    if (segment.roomBytes < this.#options.preallocateBytes) this.space.poke();
-    if (hardState) this.#markFrom = segment.endPosition;
+    if (segment.availableBytes < this.#options.preallocateBytes) this.space.preallocate();
+    if (hardState) this.#markAtPosition = segment.endPosition;
     this.#seal.arm();
     return true;
   }
@@ -303,23 +298,23 @@ export class LogWriter implements SealableLog {
   }
 
   /** Returns true if `bytes` fit in the current segment, rolling to the spare one if needed. */
-  #makePlace(bytes: number, mayUseReserve: boolean): boolean {
+  #ensureSpace(bytes: number, mayUseReserve: boolean): boolean {
     const needed = mayUseReserve ? bytes : bytes + this.space.reserveBytes;
-    if (this.space.refusing) return false;
-    if (needed <= this.#current.roomBytes) return true;
+    if (this.space.overwritesFail) return false;
+    if (needed <= this.#current.availableBytes) return true;
     if (this.space.mayExtend(bytes)) return true;
     const segment = this.space.spare;
-    if (segment === undefined || needed > segment.roomBytes) return false;
+    if (segment === undefined || needed > segment.availableBytes) return false;
     segment.position = this.#current.endPosition;
     const { start, written } = this.#state;
     if (!beginSegment(segment, this.#state, start, written, this.commit.syncedPosition)) {
-      this.space.refused(true);
+      this.space.onNoSpace(true);
       return false;
     }
     this.space.takeSpare();
     this.#current = segment;
     this.segments.push(segment);
-    this.#markFrom = segment.endPosition;
+    this.#markAtPosition = segment.endPosition;
     this.commit.roll(segment);
     this.commit.request();
     return true;
@@ -341,15 +336,15 @@ export class LogWriter implements SealableLog {
   async reset(start: { index: number; term: number }, adopt: (start: LogStart) => void): Promise<void> {
     this.#paused = true;
     let segment: Segment;
-    let whole: LogStart;
+    let newStart: LogStart;
     try {
       await this.space.stop();
       await this.commit.idle();
       segment = this.space.spare ?? (await this.space.create());
       this.space.spare = segment;
       segment.position = this.#current.endPosition;
-      whole = { ...start, lowestSequence: segment.sequence };
-      if (!beginSegment(segment, this.#state, whole, start, segment.position)) {
+      newStart = { ...start, lowestSequence: segment.sequence };
+      if (!beginSegment(segment, this.#state, newStart, start, segment.position)) {
         throw new DiskError('NO_SPACE', segment.file.path, `${segment.file.path}: no room for a header`);
       }
     } catch (error) {
@@ -357,7 +352,7 @@ export class LogWriter implements SealableLog {
       this.#resume();
       throw error;
     }
-    const givenUp = this.#queue.takeAll();
+    const discarded = this.#queue.takeAll();
     try {
       this.space.takeSpare();
       await segment.file.sync();
@@ -366,17 +361,17 @@ export class LogWriter implements SealableLog {
       this.#current = segment;
       this.commit.reset(segment, segment.endPosition);
       this.#seal.reset();
-      adopt(whole);
+      adopt(newStart);
       await this.markDurable();
       if (this.failure !== undefined) throw this.failure;
       await this.#obsolete.remove(old);
     } catch (error) {
       // The new header may be on disk, so the old log is unusable even if the error is NO_SPACE.
       const failure = this.fail(error);
-      for (const batch of givenUp) batch.waiter?.reject(failure);
+      for (const batch of discarded) batch.waiter?.reject(failure);
       throw failure;
     }
-    for (const batch of givenUp) batch.waiter?.resolve();
+    for (const batch of discarded) batch.waiter?.resolve();
     this.#resume();
   }
 
@@ -411,20 +406,22 @@ export class LogWriter implements SealableLog {
    */
   async finish(): Promise<void> {
     for (this.drain(); this.#queue.length > 0 && !this.space.full; this.drain()) await this.space.settled();
-    this.#giveUp(new KvError('NO_SPACE', 'the log was closed before there was room', { maybeApplied: true }));
+    this.#rejectQueued(
+      new KvError('NO_SPACE', 'the log was closed before there was room', { maybeApplied: true }),
+    );
     if (this.failure !== undefined) return;
     await this.commit.durable();
-    this.#mayWriteMark({ kind: KIND_CLOSE, index: 0, term: 0, data: NO_DATA }, true);
+    this.#tryWriteControl({ kind: KIND_CLOSE, index: 0, term: 0, data: NO_DATA }, true);
     await this.commit.durable();
     await this.markDurable();
     if (this.failure !== undefined) throw this.failure;
   }
 
   /** Writes an optional control record. Returns false if it does not fit. */
-  #mayWriteMark(mark: Mark, mayUseReserve: boolean): boolean {
+  #tryWriteControl(mark: ControlRecord, mayUseReserve: boolean): boolean {
     const withHardState = this.#commitPending;
     const bytes = sizeOf(withHardState, NO_ENTRIES, mark);
-    if (bytes + (mayUseReserve ? 0 : this.space.reserveBytes) > this.#current.roomBytes) return false;
+    if (bytes + (mayUseReserve ? 0 : this.space.reserveBytes) > this.#current.availableBytes) return false;
     try {
       return this.#tryWrite(withHardState, NO_ENTRIES, mark, bytes);
     } catch (error) {
@@ -435,7 +432,7 @@ export class LogWriter implements SealableLog {
   async closeFiles(): Promise<void> {
     this.stopTimers();
     await this.space.stop();
-    await this.commit.quiet();
+    await this.commit.waitForIo();
     await this.#mark.idle();
     if (this.space.spare !== undefined) await this.space.spare.file.close();
     await this.#obsolete.close();
@@ -443,7 +440,7 @@ export class LogWriter implements SealableLog {
   }
 
   /** Rejects all queued batches. */
-  #giveUp(error: KvError): void {
+  #rejectQueued(error: KvError): void {
     for (const batch of this.#queue.takeAll()) batch.waiter?.reject(error);
   }
 }

@@ -21,7 +21,7 @@ import { isNoSpace, syncFailed } from '../segments/storage_failure.ts';
 
 const RETRY_MS = 1000;
 /** Poll interval for callers that wait for space while no preallocation runs, as during a reset. */
-const IDLE_LOOK_MS = 10;
+const IDLE_POLL_MS = 10;
 /** Maximum zeros written and synced per step. Bounds the delay that they add to an append's fdatasync. */
 const MAX_STEP_BYTES = 1024 * 1024;
 const ZEROS = new Uint8Array(MAX_STEP_BYTES);
@@ -29,9 +29,9 @@ const RESERVE_BYTES = 64 * 1024;
 /** From this append size on, writing every byte twice costs more than preallocation saves. */
 const LARGE_APPEND_BYTES = 64 * 1024;
 /** With this much free space, the disk is assumed not to fill up before the next check a second later. */
-const AMPLE_BYTES = 256 * 1024 * 1024;
-/** Bytes that may be appended between clock reads. Must be far below `AMPLE_BYTES`. */
-const UNCLOCKED_BYTES = 1024 * 1024;
+const AMPLE_FREE_BYTES = 256 * 1024 * 1024;
+/** Bytes that may be appended between clock reads. Must be far below `AMPLE_FREE_BYTES`. */
+const CLOCK_CHECK_BYTES = 1024 * 1024;
 /** Histogram buckets from 256 bytes to 16 MiB. */
 const APPEND_BOUNDS = exponentialBounds(256, 4, 9);
 
@@ -57,7 +57,7 @@ export class SegmentSpace {
   #stopped = false;
   #full = false;
   /** True while even overwriting zeros fails, as on a full copy-on-write file system. */
-  #refusing = false;
+  #overwritesFail = false;
   #retryAtMs = 0;
   #retry: TimerHandle | undefined;
   #stepWaiters: (() => void)[] = [];
@@ -66,28 +66,28 @@ export class SegmentSpace {
   #measuredAtMs = 0;
   #measuring = false;
   /** Bytes left to append before the age of the free space measurement is checked. */
-  #unclockedBytes = 0;
+  #bytesUntilClockCheck = 0;
   /** Histogram of append sizes in bytes. */
   readonly appendSizes = new Histogram(APPEND_BOUNDS);
   /** Moving average of the append size. */
-  #appendBytes = 0;
+  #averageAppendBytes = 0;
   readonly #largeBytes: number;
   readonly #stepBytes: number;
   readonly #options: SpaceOptions;
-  readonly #onRoom: () => void;
+  readonly #onSpace: () => void;
   readonly #onFailure: (error: unknown) => void;
 
   constructor(
     options: SpaceOptions,
     current: Segment,
-    onRoom: () => void,
+    onSpace: () => void,
     onFailure: (error: unknown) => void,
   ) {
     const { preallocateBytes, segmentSizeBytes } = options;
     this.#options = options;
     this.#current = current;
     this.#nextSequence = current.sequence + 1;
-    this.#onRoom = onRoom;
+    this.#onSpace = onSpace;
     this.#onFailure = onFailure;
     this.#stepBytes = Math.max(1024, Math.min(MAX_STEP_BYTES, Math.floor(preallocateBytes / 4)));
     // Without an fdatasync per append, zeros only reserve space, so treat every append as large.
@@ -95,8 +95,8 @@ export class SegmentSpace {
     this.reserveBytes = Math.floor(Math.min(RESERVE_BYTES, preallocateBytes / 4, segmentSizeBytes / 8));
   }
 
-  get spareRoomBytes(): number {
-    return this.spare?.roomBytes ?? 0;
+  get spareBytes(): number {
+    return this.spare?.availableBytes ?? 0;
   }
 
   /** True when the disk is full. */
@@ -105,23 +105,23 @@ export class SegmentSpace {
   }
 
   /** True while writes fail even in preallocated space. */
-  get refusing(): boolean {
-    return this.#refusing;
+  get overwritesFail(): boolean {
+    return this.#overwritesFail;
   }
 
   /**
    * Records that an append hit NO_SPACE. `overZeros` means that it was within preallocated space. Queued
    * writes are retried once space is available.
    */
-  refused(overZeros: boolean): void {
+  onNoSpace(overZeros: boolean): void {
     this.#spaceLeftBytes = 0;
     this.#measuredAtMs = this.#options.ports.clock.monotonicMs();
     if (!overZeros) return;
-    this.#refusing = true;
-    this.#tryLater();
+    this.#overwritesFail = true;
+    this.#scheduleRetry();
   }
 
-  #tryLater(): void {
+  #scheduleRetry(): void {
     const { clock, timers } = this.#options.ports;
     this.#full = true;
     this.#retryAtMs = clock.monotonicMs() + RETRY_MS;
@@ -130,24 +130,24 @@ export class SegmentSpace {
 
   #tryAgain(): void {
     this.#retry = undefined;
-    if (this.#refusing) {
-      this.#refusing = false;
+    if (this.#overwritesFail) {
+      this.#overwritesFail = false;
       this.#full = false;
-      this.#onRoom();
+      this.#onSpace();
     }
-    this.poke();
+    this.preallocate();
   }
 
   /**
    * Returns true if the last measurement showed ample free space beyond `bytes`. Refreshes a measurement
-   * older than a second, checking its age every `UNCLOCKED_BYTES` of appends.
+   * older than a second, checking its age every `CLOCK_CHECK_BYTES` of appends.
    */
-  likely(bytes: number): boolean {
-    if (this.#unclockedBytes <= 0) {
-      this.#unclockedBytes = UNCLOCKED_BYTES;
+  hasAmpleSpace(bytes: number): boolean {
+    if (this.#bytesUntilClockCheck <= 0) {
+      this.#bytesUntilClockCheck = CLOCK_CHECK_BYTES;
       if (this.#options.ports.clock.monotonicMs() - this.#measuredAtMs >= RETRY_MS) void this.measure();
     }
-    return !this.#full && this.#spaceLeftBytes > bytes + AMPLE_BYTES;
+    return !this.#full && this.#spaceLeftBytes > bytes + AMPLE_FREE_BYTES;
   }
 
   /** Refreshes the free disk space measurement. */
@@ -168,40 +168,40 @@ export class SegmentSpace {
   /** Updates the append size statistics. */
   appended(bytes: number): void {
     this.appendSizes.observe(bytes);
-    this.#appendBytes += (bytes - this.#appendBytes) / 16;
-    this.#unclockedBytes -= bytes;
+    this.#averageAppendBytes += (bytes - this.#averageAppendBytes) / 16;
+    this.#bytesUntilClockCheck -= bytes;
   }
 
   #appendsAreLarge(): boolean {
-    return this.#appendBytes >= this.#largeBytes && this.likely(0);
+    return this.#averageAppendBytes >= this.#largeBytes && this.hasAmpleSpace(0);
   }
 
   /** Returns true if an append of `bytes` would extend the file and so needs no preallocation. */
   skipsZeros(bytes: number): boolean {
-    return this.#appendsAreLarge() && this.likely(bytes);
+    return this.#appendsAreLarge() && this.hasAmpleSpace(bytes);
   }
 
   /** Returns true if `bytes` may be written past the current segment's zeros right now. */
   mayExtend(bytes: number): boolean {
     if (this.#work !== undefined || this.#current.end + bytes > this.#options.segmentSizeBytes) return false;
-    if (!this.#appendsAreLarge() || !this.likely(bytes)) return false;
+    if (!this.#appendsAreLarge() || !this.hasAmpleSpace(bytes)) return false;
     this.#spaceLeftBytes -= bytes;
     return true;
   }
 
   /** Requests space for a pending append of `bytes`. */
-  want(bytes: number): void {
+  request(bytes: number): void {
     this.#wantedBytes = Math.max(this.#wantedBytes, bytes);
-    this.poke();
+    this.preallocate();
   }
 
   /** Clears the space request once no append is waiting. */
-  satisfied(): void {
+  clearRequest(): void {
     this.#wantedBytes = 0;
   }
 
   /** Starts background preallocation if any is needed. Otherwise this call is cheap. */
-  poke(): void {
+  preallocate(): void {
     if (this.#work !== undefined || this.#stopped) return;
     if (this.#full && this.#options.ports.clock.monotonicMs() < this.#retryAtMs) return;
     if (this.#nextStep() === undefined) return;
@@ -212,9 +212,9 @@ export class SegmentSpace {
    * Resolves after the next preallocation step, or after a short delay if none is running. The caller then
    * checks for space again.
    */
-  madeSome(): Promise<void> {
+  waitForProgress(): Promise<void> {
     if (this.#work === undefined) {
-      return new Promise((resolve) => this.#options.ports.timers.after(IDLE_LOOK_MS, resolve));
+      return new Promise((resolve) => this.#options.ports.timers.after(IDLE_POLL_MS, resolve));
     }
     return new Promise((resolve) => this.#stepWaiters.push(resolve));
   }
@@ -253,8 +253,8 @@ export class SegmentSpace {
     this.#stopped = false;
     // Retry immediately: `stop` cancelled the retry timer, and removed segments may have freed space.
     this.#full = false;
-    this.#refusing = false;
-    this.poke();
+    this.#overwritesFail = false;
+    this.preallocate();
   }
 
   /**
@@ -265,14 +265,14 @@ export class SegmentSpace {
     const { disk, path, ports, preallocateBytes, segmentSizeBytes } = this.#options;
     const segment = await createSegmentFile(disk, path, this.#nextSequence, ports);
     try {
-      await synced(disk.syncDirectory(path));
+      await awaitSync(disk.syncDirectory(path));
       await this.#extend(segment, Math.min(preallocateBytes, segmentSizeBytes, this.#stepBytes));
     } catch (error) {
       if (isNoSpace(error)) {
         await segment.file.close();
         await disk.remove(`${path}/${segment.name}`);
         // The sequence number will be reused, so this file must not reappear after a crash.
-        await synced(disk.syncDirectory(path));
+        await awaitSync(disk.syncDirectory(path));
       }
       throw error;
     }
@@ -290,7 +290,7 @@ export class SegmentSpace {
         await step();
         this.#full = false;
         // `#work` is still set here, so appends made by the callback cannot start a second run.
-        this.#onRoom();
+        this.#onSpace();
         this.#stepEnded();
       }
       this.#work = undefined;
@@ -302,7 +302,7 @@ export class SegmentSpace {
         this.#onFailure(error);
         return;
       }
-      this.#tryLater();
+      this.#scheduleRetry();
     }
   }
 
@@ -311,10 +311,13 @@ export class SegmentSpace {
     const current = this.#current;
     const wanted = this.#wantedBytes > 0 ? this.#wantedBytes + this.reserveBytes : 0;
     const fitsCurrent = current.end + wanted <= segmentSizeBytes;
-    const room = current.roomBytes;
+    const available = current.availableBytes;
     if (current.zeroedEnd < segmentSizeBytes && fitsCurrent) {
-      if (room < wanted || (room + this.#stepBytes <= preallocateBytes && !this.#appendsAreLarge())) {
-        const step = this.#stepOf(wanted - room);
+      if (
+        available < wanted ||
+        (available + this.#stepBytes <= preallocateBytes && !this.#appendsAreLarge())
+      ) {
+        const step = this.#stepSize(wanted - available);
         return () => this.#extend(current, Math.min(step, segmentSizeBytes - current.zeroedEnd));
       }
       if (segmentSizeBytes - current.end >= preallocateBytes) return undefined;
@@ -325,12 +328,12 @@ export class SegmentSpace {
     const ahead = this.#appendsAreLarge() ? 0 : Math.min(preallocateBytes, segmentSizeBytes);
     const size = Math.max(ahead, HEADER_BYTES + wanted);
     if (spare.zeroedEnd >= size) return undefined;
-    const step = this.#stepOf(HEADER_BYTES + wanted - spare.zeroedEnd);
+    const step = this.#stepSize(HEADER_BYTES + wanted - spare.zeroedEnd);
     return () => this.#extend(spare, Math.min(step, size - spare.zeroedEnd));
   }
 
   /** Returns the size of the next step: large if an append waits for space, otherwise small. */
-  #stepOf(missingBytes: number): number {
+  #stepSize(missingBytes: number): number {
     return Math.max(this.#stepBytes, Math.min(missingBytes, MAX_STEP_BYTES));
   }
 
@@ -340,14 +343,14 @@ export class SegmentSpace {
 
   #extend(segment: Segment, bytes: number): Promise<void> {
     const step = this.#writeZeros(segment, bytes);
-    const ended = step.then(nothing, nothing);
+    const ended = step.then(ignore, ignore);
     this.#extending = { segment, ended };
     return step;
   }
 
   async #writeZeros(segment: Segment, bytes: number): Promise<void> {
     await segment.file.write([ZEROS.subarray(0, bytes)], segment.zeroedEnd);
-    if (this.#options.syncZeros) await synced(segment.file.sync());
+    if (this.#options.syncZeros) await awaitSync(segment.file.sync());
     segment.zeroedEnd += bytes;
   }
 
@@ -357,7 +360,7 @@ export class SegmentSpace {
   }
 }
 
-async function synced(sync: Promise<void>): Promise<void> {
+async function awaitSync(sync: Promise<void>): Promise<void> {
   try {
     await sync;
   } catch (error) {
@@ -366,7 +369,7 @@ async function synced(sync: Promise<void>): Promise<void> {
 }
 
 /** Ignores the outcome of a promise whose error is handled elsewhere. */
-function nothing(): void {}
+function ignore(): void {}
 
 /** Creates an empty segment file with a unique, randomly salted name. */
 export async function createSegmentFile(

@@ -72,9 +72,9 @@ const MAX_EXPANDED_TABLES = 25;
 /** The target output size is at least the table size divided by this. */
 const MAX_PIECES = 16;
 /** Minimum number of adjacent small tables that are merged into one. */
-const FRAGMENTS = 8;
+const MIN_FRAGMENTS = 8;
 /** Minimum fraction of garbage in the input that justifies a compaction. */
-const GARBAGE_SHARE = 0.25;
+const MIN_GARBAGE_RATIO = 0.25;
 
 /** Returns each level's target size. It is Infinity for level 0 and from the last used level down. */
 export function levelTargets(levels: Levels, options: CompactionOptions): number[] {
@@ -149,18 +149,18 @@ export function planMerge(
 ): Merge {
   const runs = inputs.filter((run) => run.length > 0);
   const tables = runs.flat();
-  const hull = spanOf(tables);
-  const older = level === 0 ? olderInLevel0(levels, tables, hull) : [];
+  const inputSpan = spanOf(tables);
+  const older = level === 0 ? olderInLevel0(levels, tables, inputSpan) : [];
   const below: KeySpan[] = older.map(({ info }) => keysOf(info));
   for (let deeper = level + 1; deeper <= DEEPEST_LEVEL; deeper++)
-    for (const { info } of levels.overlapping(deeper, hull)) below.push(keysOf(info));
+    for (const { info } of levels.overlapping(deeper, inputSpan)) below.push(keysOf(info));
   return {
     kind: 'merge',
     reason,
     inputs: runs,
     level,
     below,
-    tableSizeBytes: cutBytes(levels, tables, level, options),
+    tableSizeBytes: outputTableBytes(levels, tables, level, options),
   };
 }
 
@@ -179,7 +179,7 @@ function keysOf({ smallestKey, largestKey }: KeySpan): KeySpan {
 }
 
 /** Returns an output size that keeps overlap within `MAX_GRANDPARENT_TABLES`, assuming uniform keys. */
-function cutBytes(
+function outputTableBytes(
   levels: Levels,
   tables: readonly PlacedTable[],
   level: number,
@@ -219,21 +219,22 @@ class Picker {
       const found = level === 0 ? this.#fromLevel0() : this.#fromLevel(level);
       if (found !== undefined) return found;
     }
-    return this.garbage() ?? this.#fragments();
+    return this.garbage() ?? this.#pickFragments();
   }
 
   #fromLevel0(): Compaction | undefined {
-    const groups = groupsOfLevel0(this.#levels).filter((group) => this.#isSound(group.all));
+    const groups = groupsOfLevel0(this.#levels).filter((group) => this.#isUndamaged(group.all));
     const moving = groups
       .filter((group) => group.all.length === 1 && this.#mayMove(group.all[0]!, 1))
       .flatMap((group) => group.all);
     if (moving.length > 0) return { kind: 'move', tables: moving, from: 0, level: 1 };
-    let best: Group | undefined;
-    for (const group of groups) if (best === undefined || weight(group) > weight(best)) best = group;
+    let best: OverlapGroup | undefined;
+    for (const group of groups)
+      if (best === undefined || groupPriority(group) > groupPriority(best)) best = group;
     return best === undefined ? undefined : this.#mergeGroup(best, 'runs');
   }
 
-  #mergeGroup(group: Group, reason: Merge['reason']): Merge {
+  #mergeGroup(group: OverlapGroup, reason: Merge['reason']): Merge {
     const runs = new Map<number, PlacedTable[]>();
     for (const table of group.upper) {
       const run = runs.get(table.flushSequence);
@@ -244,7 +245,7 @@ class Picker {
   }
 
   #fromLevel(level: number): Compaction | undefined {
-    const tables = this.#levels.level(level).filter((table) => this.#isSound([table]));
+    const tables = this.#levels.level(level).filter((table) => this.#isUndamaged([table]));
     const target = levelTargets(this.#levels, this.#options)[level]!;
     const moving: PlacedTable[] = [];
     let excess = bytesOfTables(this.#levels.level(level)) - target;
@@ -256,19 +257,19 @@ class Picker {
       excess -= table.info.fileBytes;
     }
     if (moving.length > 0) return { kind: 'move', tables: moving, from: level, level: level + 1 };
-    const best = this.#cheapest(level, tables);
+    const best = this.#leastOverlapping(level, tables);
     if (best === undefined) return undefined;
     return this.#merge(this.#expand(level, best), level + 1, 'size');
   }
 
   /** Returns the table with the lowest overlap ratio, and the next-level tables that it overlaps. */
-  #cheapest(level: number, tables: readonly PlacedTable[]): Pair | undefined {
-    let best: Pair | undefined;
+  #leastOverlapping(level: number, tables: readonly PlacedTable[]): LevelInputs | undefined {
+    let best: LevelInputs | undefined;
     let bestRatio = Number.POSITIVE_INFINITY;
     for (const table of tables) {
       const lower = this.#levels.overlapping(level + 1, table.info);
       const ratio = bytesOfTables(lower) / table.info.fileBytes;
-      if (ratio >= bestRatio || !this.#isSound(lower)) continue;
+      if (ratio >= bestRatio || !this.#isUndamaged(lower)) continue;
       best = { upper: [table], lower };
       bestRatio = ratio;
     }
@@ -276,32 +277,32 @@ class Picker {
   }
 
   /** Adds upper-level tables that require no additional lower-level input, as LevelDB does. */
-  #expand(level: number, { upper, lower }: Pair): PlacedTable[][] {
+  #expand(level: number, { upper, lower }: LevelInputs): PlacedTable[][] {
     if (lower.length === 0) return [[...upper], []];
-    const hull = spanOf([...upper, ...lower]);
+    const inputSpan = spanOf([...upper, ...lower]);
     const limitBytes = MAX_EXPANDED_TABLES * this.#options.tableSizeBytes;
-    const names = new Set(lower);
-    const wider = this.#levels.overlapping(level, hull).filter((table) => {
+    const lowerSet = new Set(lower);
+    const wider = this.#levels.overlapping(level, inputSpan).filter((table) => {
       const below = this.#levels.overlapping(level + 1, table.info);
-      return below.every((one) => names.has(one));
+      return below.every((one) => lowerSet.has(one));
     });
-    const fits = bytesOfTables([...wider, ...lower]) <= limitBytes && this.#isSound(wider);
+    const fits = bytesOfTables([...wider, ...lower]) <= limitBytes && this.#isUndamaged(wider);
     return [fits ? wider : [...upper], [...lower]];
   }
 
   garbage(): Merge | undefined {
     if (this.#compactRevision === 0) return undefined;
     let best: Merge | undefined;
-    let bestShare = GARBAGE_SHARE;
+    let bestShare = MIN_GARBAGE_RATIO;
     this.#levels.levels.forEach((tables, level) => {
       const groups = level === 0 ? groupsOfLevel0(this.#levels) : [];
       for (const table of tables) {
         if (!mayHoldGarbage(table, this.#compactRevision)) continue;
-        const isBottom = !this.#levels.liesAbove(level, table.info);
+        const isBottom = !this.#levels.overlapsDeeperLevel(level, table.info);
         if (garbageShare(table, this.#compactRevision, isBottom) === 0) continue;
         const merge = this.#garbageMerge(table, level, isBottom, groups);
         if (merge === undefined) continue;
-        const share = this.#gain(merge, level) / bytesOfTables(merge.inputs.flat());
+        const share = this.#reclaimableBytes(merge, level) / bytesOfTables(merge.inputs.flat());
         if (share < bestShare) continue;
         best = merge;
         bestShare = share;
@@ -314,7 +315,7 @@ class Picker {
     table: PlacedTable,
     level: number,
     isBottom: boolean,
-    groups: readonly Group[],
+    groups: readonly OverlapGroup[],
   ): Merge | undefined {
     let merge: Merge | undefined;
     if (level === 0) {
@@ -323,37 +324,37 @@ class Picker {
     } else if (isBottom) merge = this.#merge([[table]], level, 'garbage');
     else
       merge = this.#merge([[table], this.#levels.overlapping(level + 1, table.info)], level + 1, 'garbage');
-    return merge !== undefined && this.#isSound(merge.inputs.flat()) ? merge : undefined;
+    return merge !== undefined && this.#isUndamaged(merge.inputs.flat()) ? merge : undefined;
   }
 
   /** Estimates how many bytes a merge would reclaim. */
-  #gain(merge: Merge, level: number): number {
+  #reclaimableBytes(merge: Merge, level: number): number {
     const lower = merge.level > level ? (merge.inputs.at(-1) ?? []) : [];
     const records = lower.reduce((sum, { info }) => sum + info.recordCount, 0);
     const hiddenBytes = records === 0 ? 0 : bytesOfTables(lower) / records;
     return merge.inputs.flat().reduce((sum, table) => {
       const isLower = lower.includes(table);
-      const isBottom = !this.#levels.liesAbove(isLower ? merge.level : level, table.info);
+      const isBottom = !this.#levels.overlapsDeeperLevel(isLower ? merge.level : level, table.info);
       return sum + garbageBytes(table, this.#compactRevision, isBottom, isLower ? 0 : hiddenBytes);
     }, 0);
   }
 
   /** Finds a run of adjacent small tables that can be merged into one. */
-  #fragments(): Merge | undefined {
+  #pickFragments(): Merge | undefined {
     for (let level = 1; level <= DEEPEST_LEVEL; level++) {
       const tables = this.#levels.level(level);
       let first = 0;
       let bytes = 0;
       for (let i = 0; i < tables.length; i++) {
         bytes += tables[i]!.info.fileBytes;
-        if (!this.#isSound([tables[i]!])) {
+        if (!this.#isUndamaged([tables[i]!])) {
           first = i + 1;
           bytes = 0;
         }
         while (bytes > this.#options.tableSizeBytes) bytes -= tables[first++]!.info.fileBytes;
         const isFull =
           i + 1 === tables.length || bytes + tables[i + 1]!.info.fileBytes > this.#options.tableSizeBytes;
-        if (i - first + 1 < FRAGMENTS || !isFull) continue;
+        if (i - first + 1 < MIN_FRAGMENTS || !isFull) continue;
         const merge = this.#merge([tables.slice(first, i + 1)], level, 'fragments');
         if (merge.tableSizeBytes >= bytes) return merge;
       }
@@ -367,25 +368,25 @@ class Picker {
 
   /** Returns true if a table that overlaps nothing in `level` may move there without a rewrite. */
   #mayMove(table: PlacedTable, level: number): boolean {
-    const isBottom = !this.#levels.liesAbove(level - 1, table.info);
-    if (garbageShare(table, this.#compactRevision, isBottom) >= GARBAGE_SHARE) return false;
+    const isBottom = !this.#levels.overlapsDeeperLevel(level - 1, table.info);
+    if (garbageShare(table, this.#compactRevision, isBottom) >= MIN_GARBAGE_RATIO) return false;
     if (level >= DEEPEST_LEVEL) return true;
     const grandparents = bytesOfTables(this.#levels.overlapping(level + 1, table.info));
     return grandparents <= MAX_GRANDPARENT_TABLES * this.#options.tableSizeBytes;
   }
 
-  #isSound(tables: readonly PlacedTable[]): boolean {
+  #isUndamaged(tables: readonly PlacedTable[]): boolean {
     return this.#damaged.size === 0 || !tables.some((table) => this.#damaged.has(table.info.fileNumber));
   }
 }
 
-interface Pair {
+interface LevelInputs {
   readonly upper: readonly PlacedTable[];
   readonly lower: readonly PlacedTable[];
 }
 
 /** Transitively overlapping tables from levels 0 and 1, with at least one from level 0. */
-interface Group {
+interface OverlapGroup {
   /** The level 0 tables, in that level's order. */
   readonly upper: PlacedTable[];
   /** The level 1 tables, in key order. */
@@ -394,25 +395,25 @@ interface Group {
 }
 
 /** Ranks groups by their number of runs. Ties favor the smaller share of level 1 bytes. */
-function weight(group: Group): number {
+function groupPriority(group: OverlapGroup): number {
   const runs = new Set(group.upper.map((table) => table.flushSequence)).size;
   const upperBytes = bytesOfTables(group.upper);
   return runs + upperBytes / (upperBytes + bytesOfTables(group.lower) + 1);
 }
 
-function groupsOfLevel0(levels: Levels): Group[] {
+function groupsOfLevel0(levels: Levels): OverlapGroup[] {
   const upper = new Set(levels.level(0));
   const inOrder = [...levels.level(0), ...levels.level(1)].sort((a, b) =>
     compareKeys(a.info.smallestKey, b.info.smallestKey),
   );
   const members: PlacedTable[][] = [];
-  let reach: Uint8Array | undefined;
+  let groupEnd: Uint8Array | undefined;
   for (const table of inOrder) {
     const { smallestKey, largestKey } = table.info;
-    const hangsOn: boolean = reach !== undefined && compareKeys(smallestKey, reach) <= 0;
-    if (hangsOn) members.at(-1)!.push(table);
+    const overlapsGroup: boolean = groupEnd !== undefined && compareKeys(smallestKey, groupEnd) <= 0;
+    if (overlapsGroup) members.at(-1)!.push(table);
     else members.push([table]);
-    if (!hangsOn || compareKeys(largestKey, reach!) > 0) reach = largestKey;
+    if (!overlapsGroup || compareKeys(largestKey, groupEnd!) > 0) groupEnd = largestKey;
   }
   const level0 = levels.level(0);
   return members

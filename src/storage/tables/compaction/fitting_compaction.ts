@@ -19,7 +19,7 @@ import { type Levels, type PlacedTable, spanOf } from '../format/levels.ts';
 import { type Compaction, type CompactionOptions, type Merge, planMerge } from './compaction_picker.ts';
 
 /** Returns `merge` if it fits, otherwise a part that fits, or undefined if none does. */
-export function fitToRoom(
+export function fitToFreeSpace(
   levels: Levels,
   merge: Merge,
   options: CompactionOptions,

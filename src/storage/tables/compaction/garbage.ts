@@ -8,7 +8,7 @@
 import type { PlacedTable } from '../format/levels.ts';
 
 /** Returns the fraction of revisions in (after, largest] that are at or below `revision`. */
-function passedShare(after: number, largest: number, revision: number): number {
+function compactedFraction(after: number, largest: number, revision: number): number {
   if (revision <= after) return 0;
   return revision >= largest ? 1 : (revision - after) / (largest - after);
 }
@@ -17,7 +17,7 @@ function passedShare(after: number, largest: number, revision: number): number {
 function supersededCount({ info, cleanedRevision }: PlacedTable, compactRevision: number): number {
   if (cleanedRevision >= info.largestRevision) return 0;
   const after = Math.max(cleanedRevision, info.smallestRevision - 1);
-  return (info.recordCount - info.keyCount) * passedShare(after, info.largestRevision, compactRevision);
+  return (info.recordCount - info.keyCount) * compactedFraction(after, info.largestRevision, compactRevision);
 }
 
 /**
@@ -29,7 +29,7 @@ function tombstoneCount(table: PlacedTable, compactRevision: number, isBottom: b
   if (compactRevision >= info.largestRevision) return info.tombstoneCount;
   const smallest = info.smallestRevision - 1;
   const after = isBottom ? Math.max(cleanedRevision, smallest) : smallest;
-  return info.tombstoneCount * passedShare(after, info.largestRevision, compactRevision);
+  return info.tombstoneCount * compactedFraction(after, info.largestRevision, compactRevision);
 }
 
 /** A cheap precheck. Returns false if the table certainly has no garbage. */

@@ -28,14 +28,14 @@ export class RateLimiter {
   #bytesPerSecond = Number.POSITIVE_INFINITY;
   /** Available bytes. Negative while the bucket is overdrawn. */
   #tokens = 0;
-  #countedAtMs: number;
+  #lastRefillMs: number;
   readonly #waiters: Waiter[] = [];
   #timer: TimerHandle | undefined;
   #released = false;
 
   constructor(ports: Pick<Ports, 'clock' | 'timers'>) {
     this.#ports = ports;
-    this.#countedAtMs = ports.clock.monotonicMs();
+    this.#lastRefillMs = ports.clock.monotonicMs();
   }
 
   get bytesPerSecond(): number {
@@ -45,22 +45,22 @@ export class RateLimiter {
   /** Sets the rate. Infinity removes the limit. */
   setRate(bytesPerSecond: number): void {
     if (bytesPerSecond === this.#bytesPerSecond) return;
-    this.#count();
+    this.#refill();
     this.#bytesPerSecond = bytesPerSecond;
-    if (this.#waiters.length > 0) this.#serve();
+    if (this.#waiters.length > 0) this.#wakeWaiters();
   }
 
   /** Acquires tokens for `bytes`. Returns a promise only if the caller must wait. */
   take(bytes: number): MaybePromise<void> {
     if (this.#released) return undefined;
-    this.#count();
+    this.#refill();
     if (this.#waiters.length === 0 && this.#tokens >= 0) {
       this.#spend(bytes);
       return undefined;
     }
     return new Promise<void>((resolve) => {
       this.#waiters.push({ bytes, resolve });
-      this.#serve();
+      this.#wakeWaiters();
     });
   }
 
@@ -77,22 +77,22 @@ export class RateLimiter {
   }
 
   /** Adds the tokens accrued since the last refill. */
-  #count(): void {
+  #refill(): void {
     const nowMs = this.#ports.clock.monotonicMs();
-    const passedMs = nowMs - this.#countedAtMs;
-    this.#countedAtMs = nowMs;
+    const passedMs = nowMs - this.#lastRefillMs;
+    this.#lastRefillMs = nowMs;
     if (this.#bytesPerSecond === Number.POSITIVE_INFINITY) {
       this.#tokens = 0;
       return;
     }
-    const most = (this.#bytesPerSecond * BURST_MS) / MS_PER_SECOND;
-    this.#tokens = Math.min(most, this.#tokens + (this.#bytesPerSecond * passedMs) / MS_PER_SECOND);
+    const capacity = (this.#bytesPerSecond * BURST_MS) / MS_PER_SECOND;
+    this.#tokens = Math.min(capacity, this.#tokens + (this.#bytesPerSecond * passedMs) / MS_PER_SECOND);
   }
 
-  #serve(): void {
+  #wakeWaiters(): void {
     this.#timer?.cancel();
     this.#timer = undefined;
-    this.#count();
+    this.#refill();
     while (this.#tokens >= 0) {
       const waiter = this.#waiters.shift();
       if (waiter === undefined) return;
@@ -103,7 +103,7 @@ export class RateLimiter {
     const waitMs = Math.max(1, Math.ceil((-this.#tokens * MS_PER_SECOND) / this.#bytesPerSecond));
     this.#timer = this.#ports.timers.after(waitMs, () => {
       this.#timer = undefined;
-      this.#serve();
+      this.#wakeWaiters();
     });
   }
 }

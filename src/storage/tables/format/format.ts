@@ -58,7 +58,7 @@ export type Decoded<T> =
   | { readonly ok: true; readonly value: T }
   | { readonly ok: false; readonly problem: string; readonly newerVersion?: number };
 
-export function bad(problem: string): { ok: false; problem: string } {
+export function decodeFailure(problem: string): { ok: false; problem: string } {
   return { ok: false, problem };
 }
 
@@ -82,18 +82,18 @@ const FILTER_BLOCK_BITS = 512;
 const SUFFIX = '.kvt';
 const TEMPORARY_SUFFIX = '.kvt.tmp';
 
-function nameOf(fileNumber: number): string {
+function baseName(fileNumber: number): string {
   return `t-${String(fileNumber).padStart(10, '0')}`;
 }
 
 /** Returns the path of a finished table. */
 export function tablePath(directory: string, fileNumber: number): string {
-  return `${directory}/${nameOf(fileNumber)}${SUFFIX}`;
+  return `${directory}/${baseName(fileNumber)}${SUFFIX}`;
 }
 
 /** Returns the path of a table that is still being written. */
 export function temporaryTablePath(directory: string, fileNumber: number): string {
-  return `${directory}/${nameOf(fileNumber)}${TEMPORARY_SUFFIX}`;
+  return `${directory}/${baseName(fileNumber)}${TEMPORARY_SUFFIX}`;
 }
 
 /** Parses the file name of a finished or temporary table. Returns undefined for any other name. */
@@ -101,7 +101,7 @@ export function parseTableName(name: string): { fileNumber: number; finished: bo
   const match = /^t-(\d{10,16})(\.kvt|\.kvt\.tmp)$/.exec(name);
   if (match === null) return undefined;
   const fileNumber = Number(match[1]);
-  if (!Number.isSafeInteger(fileNumber) || nameOf(fileNumber) !== `t-${match[1]}`) return undefined;
+  if (!Number.isSafeInteger(fileNumber) || baseName(fileNumber) !== `t-${match[1]}`) return undefined;
   return { fileNumber, finished: match[2] === SUFFIX };
 }
 
@@ -116,7 +116,7 @@ export function sealSection(section: Uint8Array): Uint8Array {
  * Returns whether the section's CRC matches.
  * REQUIRES: the section has at least `CRC_BYTES` bytes.
  */
-export function isSealed(section: Uint8Array): boolean {
+export function hasValidCrc(section: Uint8Array): boolean {
   const end = section.length - CRC_BYTES;
   return crc32(section.subarray(0, end)) === viewOf(section).getUint32(end, true);
 }
@@ -152,11 +152,11 @@ export function encodeFilter(bits: Uint8Array): readonly [Uint8Array, Uint8Array
 
 /** Decodes a filter section into its block count and a view of its bits, which start at offset 4. */
 export function decodeFilter(section: Uint8Array): Decoded<{ blocks: number; bits: Uint8Array }> {
-  if (section.length < 4 + FILTER_BLOCK_BYTES + CRC_BYTES) return bad('the filter is too short');
-  if (!isSealed(section)) return bad('the checksum of the filter is wrong');
+  if (section.length < 4 + FILTER_BLOCK_BYTES + CRC_BYTES) return decodeFailure('the filter is too short');
+  if (!hasValidCrc(section)) return decodeFailure('the checksum of the filter is wrong');
   const blocks = viewOf(section).getUint32(0, true);
   if (blocks * FILTER_BLOCK_BYTES !== section.length - 4 - CRC_BYTES)
-    return bad('the filter has another length than it says');
+    return decodeFailure('the filter has another length than it says');
   return { ok: true, value: { blocks, bits: section.subarray(4, section.length - CRC_BYTES) } };
 }
 
@@ -187,15 +187,16 @@ export function isCount(value: number): boolean {
 
 /** Decodes a properties section. The returned keys are copies. */
 export function decodeProperties(section: Uint8Array): Decoded<TableProperties> {
-  if (section.length < PROPERTIES_FIXED_BYTES + CRC_BYTES) return bad('the properties are too short');
-  if (!isSealed(section)) return bad('the checksum of the properties is wrong');
+  if (section.length < PROPERTIES_FIXED_BYTES + CRC_BYTES)
+    return decodeFailure('the properties are too short');
+  if (!hasValidCrc(section)) return decodeFailure('the checksum of the properties is wrong');
   const view = viewOf(section);
   const smallestLength = view.getUint32(40, true);
   const largestLength = view.getUint32(44, true);
   if (PROPERTIES_FIXED_BYTES + smallestLength + largestLength + CRC_BYTES !== section.length)
-    return bad('the properties have another length than they say');
+    return decodeFailure('the properties have another length than they say');
   if (smallestLength === 0 || smallestLength > MAX_ENTRY_KEY_BYTES || largestLength > MAX_ENTRY_KEY_BYTES)
-    return bad('a bound of the table has an impossible length');
+    return decodeFailure('a bound of the table has an impossible length');
   const largestAt = PROPERTIES_FIXED_BYTES + smallestLength;
   const properties = {
     recordCount: view.getUint32(0, true),
@@ -211,13 +212,13 @@ export function decodeProperties(section: Uint8Array): Decoded<TableProperties> 
   };
   const { recordCount, keyCount, blockCount, tombstoneCount, smallestRevision, largestRevision } = properties;
   if (!isCount(smallestRevision) || !isCount(largestRevision) || !isCount(properties.dataBytes))
-    return bad('a number in the properties is out of range');
+    return decodeFailure('a number in the properties is out of range');
   if (smallestRevision > largestRevision || compareKeys(properties.smallestKey, properties.largestKey) > 0)
-    return bad('the bounds of the table are in the wrong order');
+    return decodeFailure('the bounds of the table are in the wrong order');
   if (keyCount === 0 || keyCount > recordCount || tombstoneCount > recordCount)
-    return bad('the counts of the table contradict each other');
+    return decodeFailure('the counts of the table contradict each other');
   if (blockCount === 0 || blockCount > recordCount)
-    return bad('the table has an impossible number of blocks');
+    return decodeFailure('the table has an impossible number of blocks');
   return { ok: true, value: properties };
 }
 
@@ -252,25 +253,26 @@ export function encodeFooter(footer: TableFooter): Uint8Array {
 }
 
 /** Returns whether the footer's checksum matches when its version field is set to `version`. */
-function footerHoldsWith(footer: Uint8Array, version: number): boolean {
+function footerCrcMatches(footer: Uint8Array, version: number): boolean {
   const bytes = footer.slice(0, FOOTER_CRC_AT);
   viewOf(bytes).setUint16(VERSION_AT, version, true);
   return crc32(bytes) === viewOf(footer).getUint32(FOOTER_CRC_AT, true);
 }
 
 export function decodeFooter(bytes: Uint8Array, fileBytes: number): Decoded<TableFooter> {
-  if (bytes.length !== FOOTER_BYTES || fileBytes < FOOTER_BYTES) return bad('the footer is cut off');
+  if (bytes.length !== FOOTER_BYTES || fileBytes < FOOTER_BYTES)
+    return decodeFailure('the footer is cut off');
   for (let i = 0; i < MAGIC.length; i++)
-    if (bytes[MAGIC_AT + i] !== MAGIC[i]) return bad('the file does not end like a table');
+    if (bytes[MAGIC_AT + i] !== MAGIC[i]) return decodeFailure('the file does not end like a table');
   const view = viewOf(bytes);
   const version = view.getUint16(VERSION_AT, true);
   if (version !== FORMAT_VERSION) {
-    const unknown = bad(`format version ${version} is unknown (known: ${FORMAT_VERSION})`);
-    const holdsWith = (other: number): boolean => footerHoldsWith(bytes, other);
-    const isLater = isNewer({ found: version, known: FORMAT_VERSION, holdsWith });
+    const unknown = decodeFailure(`format version ${version} is unknown (known: ${FORMAT_VERSION})`);
+    const holdsWith = (other: number): boolean => footerCrcMatches(bytes, other);
+    const isLater = isNewer({ found: version, known: FORMAT_VERSION, checksumMatches: holdsWith });
     return isLater ? { ...unknown, newerVersion: version } : unknown;
   }
-  if (!footerHoldsWith(bytes, version)) return bad('the checksum of the footer is wrong');
+  if (!footerCrcMatches(bytes, version)) return decodeFailure('the checksum of the footer is wrong');
   const footer = {
     filterOffset: view.getUint32(0, true),
     filterLength: view.getUint32(4, true),
@@ -283,10 +285,10 @@ export function decodeFooter(bytes: Uint8Array, fileBytes: number): Decoded<Tabl
     sectionsCrc: view.getUint32(40, true),
   };
   if (view.getUint16(38, true) !== 0 || view.getUint32(44, true) !== 0 || view.getUint32(48, true) !== 0)
-    return bad('a reserved field is not zero');
+    return decodeFailure('a reserved field is not zero');
   if (footer.fileBytes !== fileBytes || fileBytes > MAX_TABLE_BYTES)
-    return bad(`the file has ${fileBytes} B, its footer says ${footer.fileBytes} B`);
-  if (!isCount(footer.fileNumber)) return bad('the file number is out of range');
+    return decodeFailure(`the file has ${fileBytes} B, its footer says ${footer.fileBytes} B`);
+  if (!isCount(footer.fileNumber)) return decodeFailure('the file number is out of range');
   if (
     footer.filterOffset === 0 ||
     footer.filterLength < CRC_BYTES ||
@@ -296,6 +298,6 @@ export function decodeFooter(bytes: Uint8Array, fileBytes: number): Decoded<Tabl
     footer.indexOffset + footer.indexLength !== footer.propertiesOffset ||
     footer.propertiesOffset + footer.propertiesLength + FOOTER_BYTES !== fileBytes
   )
-    return bad('the sections do not follow each other');
+    return decodeFailure('the sections do not follow each other');
   return { ok: true, value: footer };
 }

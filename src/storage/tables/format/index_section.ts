@@ -16,7 +16,7 @@
 import { viewOf } from '../../../foundation/byte_views.ts';
 import { compareKeys } from '../../../record.ts';
 import { MAX_ENTRY_KEY_BYTES, MAX_PAYLOAD_BYTES, TRAILER_BYTES } from './block_layout.ts';
-import { bad, CRC_BYTES, type Decoded, isSealed, sealSection } from './format.ts';
+import { CRC_BYTES, type Decoded, decodeFailure, hasValidCrc, sealSection } from './format.ts';
 
 export const INDEX_HEADER_BYTES = 8;
 export const INDEX_ENTRY_BYTES = 40;
@@ -41,20 +41,20 @@ const MIN_PAYLOAD_BYTES = 16;
  * REQUIRES: lastKey <= nextFirstKey.
  */
 export function shortSeparator(lastKey: Uint8Array, nextFirstKey: Uint8Array): Uint8Array {
-  const most = Math.min(lastKey.length, nextFirstKey.length);
+  const minLength = Math.min(lastKey.length, nextFirstKey.length);
   let common = 0;
-  while (common < most && lastKey[common] === nextFirstKey[common]) common++;
+  while (common < minLength && lastKey[common] === nextFirstKey[common]) common++;
   // `lastKey` is a prefix of the next key, or cannot be shortened.
   if (common + 1 >= lastKey.length || common === nextFirstKey.length) return lastKey;
-  if (lastKey[common]! + 1 < nextFirstKey[common]!) return raised(lastKey, common);
+  if (lastKey[common]! + 1 < nextFirstKey[common]!) return incrementedPrefix(lastKey, common);
   if (nextFirstKey.length > common + 1) return nextFirstKey.subarray(0, common + 1);
   for (let at = common + 1; at + 1 < lastKey.length; at++)
-    if (lastKey[at] !== 0xff) return raised(lastKey, at);
+    if (lastKey[at] !== 0xff) return incrementedPrefix(lastKey, at);
   return lastKey;
 }
 
 /** Returns a copy of the key up to and including `at`, with that last byte incremented. */
-function raised(key: Uint8Array, at: number): Uint8Array {
+function incrementedPrefix(key: Uint8Array, at: number): Uint8Array {
   const result = new Uint8Array(key.subarray(0, at + 1));
   result[at] = result[at]! + 1;
   return result;
@@ -164,8 +164,8 @@ export class IndexView {
 /** Checks an index section whose blocks must fill the file's first `blocksEnd` bytes. */
 export function decodeIndex(section: Uint8Array, blocksEnd: number): Decoded<IndexView> {
   if (section.length < INDEX_HEADER_BYTES + INDEX_ENTRY_BYTES + CRC_BYTES)
-    return bad('the index is too short');
-  if (!isSealed(section)) return bad('the checksum of the index is wrong');
+    return decodeFailure('the index is too short');
+  if (!hasValidCrc(section)) return decodeFailure('the checksum of the index is wrong');
   const view = viewOf(section);
   const count = view.getUint32(0, true);
   const keysLength = view.getUint32(4, true);
@@ -173,7 +173,7 @@ export function decodeIndex(section: Uint8Array, blocksEnd: number): Decoded<Ind
     INDEX_HEADER_BYTES + count * INDEX_ENTRY_BYTES + keysLength + CRC_BYTES !== section.length ||
     count === 0
   )
-    return bad('the index has another length than it says');
+    return decodeFailure('the index has another length than it says');
   const index = new IndexView(section);
   let keyOffset = 0;
   let offset = 0;
@@ -181,30 +181,31 @@ export function decodeIndex(section: Uint8Array, blocksEnd: number): Decoded<Ind
     const at = INDEX_HEADER_BYTES + block * INDEX_ENTRY_BYTES;
     const keyLength = view.getUint32(at + INDEX_ENTRY.keyLength, true);
     if (view.getUint32(at + INDEX_ENTRY.keyOffset, true) !== keyOffset)
-      return bad('the keys of the index do not follow each other');
+      return decodeFailure('the keys of the index do not follow each other');
     keyOffset += keyLength;
     if (keyLength === 0 || keyLength > MAX_ENTRY_KEY_BYTES || keyOffset > keysLength)
-      return bad('a key of the index has an impossible length');
-    if (index.offset(block) !== offset) return bad('the blocks of the index do not follow each other');
+      return decodeFailure('a key of the index has an impossible length');
+    if (index.offset(block) !== offset)
+      return decodeFailure('the blocks of the index do not follow each other');
     const length = index.length(block);
     const rawLength = index.rawLength(block);
     offset += length;
     if (length <= TRAILER_BYTES || length > rawLength + TRAILER_BYTES || offset > blocksEnd)
-      return bad('a block of the index has an impossible length');
+      return decodeFailure('a block of the index has an impossible length');
     if (rawLength < MIN_PAYLOAD_BYTES || rawLength > MAX_PAYLOAD_BYTES)
-      return bad('a payload of the index has an impossible length');
+      return decodeFailure('a payload of the index has an impossible length');
     const largestRevision = index.largestRevision(block);
     if (!Number.isSafeInteger(largestRevision) || largestRevision < 0)
-      return bad('a revision of the index is out of range');
+      return decodeFailure('a revision of the index is out of range');
     if (
       view.getUint32(at + INDEX_ENTRY.cacheFrame, true) !== 0 ||
       view.getUint32(at + INDEX_ENTRY.cacheWord, true) !== 0
     )
-      return bad('a reserved field of the index is not zero');
+      return decodeFailure('a reserved field of the index is not zero');
     if (block > 0 && compareKeys(index.separator(block - 1), index.separator(block)) > 0)
-      return bad('the keys of the index are out of order');
+      return decodeFailure('the keys of the index are out of order');
   }
-  if (keyOffset !== keysLength) return bad('the index has keys that no block uses');
-  if (offset !== blocksEnd) return bad('the blocks do not reach to the filter');
+  if (keyOffset !== keysLength) return decodeFailure('the index has keys that no block uses');
+  if (offset !== blocksEnd) return decodeFailure('the blocks do not reach to the filter');
   return { ok: true, value: index };
 }

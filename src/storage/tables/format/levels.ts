@@ -124,17 +124,17 @@ export class Levels {
   overlapping(level: number, span: KeySpan): PlacedTable[] {
     const tables = this.level(level);
     if (level === 0) return tables.filter(({ info }) => overlaps(info, span));
-    const first = firstReaching(tables, span.smallestKey);
+    const first = lowerBound(tables, span.smallestKey);
     let end = first;
     while (end < tables.length && compareKeys(tables[end]!.info.smallestKey, span.largestKey) <= 0) end++;
     return tables.slice(first, end);
   }
 
   /** Whether any level deeper than `level` may hold keys of a span. */
-  liesAbove(level: number, span: KeySpan): boolean {
+  overlapsDeeperLevel(level: number, span: KeySpan): boolean {
     for (let below = level + 1; below < LEVEL_COUNT; below++) {
       const tables = this.level(below);
-      const next = tables[firstReaching(tables, span.smallestKey)];
+      const next = tables[lowerBound(tables, span.smallestKey)];
       if (next !== undefined && overlaps(next.info, span)) return true;
     }
     return false;
@@ -155,14 +155,14 @@ export class Levels {
    * @throws LevelsError if a removed table is not in the tree.
    */
   withChange(change: LevelsChange): Levels {
-    const gone = new Set(change.removed.map((table) => table.info.fileNumber));
+    const removed = new Set(change.removed.map((table) => table.info.fileNumber));
     let found = 0;
     const levels = this.levels.map((tables, level) => {
-      const kept = tables.filter((table) => !gone.has(table.info.fileNumber));
-      found += tables.length - kept.length;
-      return level === change.level ? sorted([...kept, ...change.added], level) : kept;
+      const remaining = tables.filter((table) => !removed.has(table.info.fileNumber));
+      found += tables.length - remaining.length;
+      return level === change.level ? sorted([...remaining, ...change.added], level) : remaining;
     });
-    if (found !== gone.size) throw new LevelsError('a compaction removes tables that are not there');
+    if (found !== removed.size) throw new LevelsError('a compaction removes tables that are not there');
     return Levels.of(levels, this.flushSequence);
   }
 }
@@ -192,7 +192,7 @@ export function spanOf(tables: readonly PlacedTable[]): KeySpan {
 /**
  * Returns the index of the first table whose largest key is >= `key`. The tables must be sorted and disjoint.
  */
-function firstReaching(tables: readonly PlacedTable[], key: Uint8Array): number {
+function lowerBound(tables: readonly PlacedTable[], key: Uint8Array): number {
   let low = 0;
   let high = tables.length;
   while (low < high) {

@@ -23,10 +23,10 @@ import { isError, KvError, messageOf } from '../../../errors.ts';
 import type { AppliedState } from '../../../record.ts';
 import { type Disk, DiskError } from '../../disk/disk.ts';
 import { MAX_STORED_KEY_BYTES } from '../../memtable/memtable.ts';
-import { isNewer, newerFormat } from '../../newer_format.ts';
+import { isNewer, newerFormatError } from '../../newer_format.ts';
 import { MAX_TABLE_BYTES, type TableInfo } from './format.ts';
 import { LEVEL_COUNT, Levels, LevelsError, type PlacedTable } from './levels.ts';
-import { unreadable } from './table_file.ts';
+import { wrapReadError } from './table_file.ts';
 
 export const MANIFEST_NAME = 'MANIFEST';
 export const MANIFEST_TEMPORARY_NAME = 'MANIFEST.tmp';
@@ -190,9 +190,9 @@ class ManifestReader {
       if (this.#bytes[i] !== MAGIC[i]) throw this.#corrupt(i, 'this is not a manifest');
     const version = this.#view.getUint16(8, true);
     if (version !== VERSION) {
-      const holdsWith = (other: number): boolean => this.#holdsWith(other);
-      if (isNewer({ found: version, known: VERSION, holdsWith }))
-        throw newerFormat(this.#file, 8, version, VERSION);
+      const holdsWith = (other: number): boolean => this.#crcMatches(other);
+      if (isNewer({ found: version, known: VERSION, checksumMatches: holdsWith }))
+        throw newerFormatError(this.#file, 8, version, VERSION);
       throw this.#corrupt(8, `format version ${version} is unknown (known: ${VERSION})`);
     }
     if (this.#view.getUint16(10, true) !== 0) throw this.#corrupt(10, 'a reserved field is not zero');
@@ -204,7 +204,7 @@ class ManifestReader {
   }
 
   /** Returns whether the file's checksum matches when its version field is set to `version`. */
-  #holdsWith(version: number): boolean {
+  #crcMatches(version: number): boolean {
     const bytes = new Uint8Array(this.#bytes.subarray(0, this.#end));
     new DataView(bytes.buffer).setUint16(8, version, true);
     return crc32(bytes) === this.#view.getUint32(this.#end, true);
@@ -296,7 +296,7 @@ export async function readManifest(disk: Disk, directory: string): Promise<Manif
     bytes = await disk.readFile(path);
   } catch (error) {
     if (error instanceof DiskError && error.code === 'NOT_FOUND') return undefined;
-    throw unreadable(error, path, 0);
+    throw wrapReadError(error, path, 0);
   }
   return decodeManifest(bytes, path);
 }

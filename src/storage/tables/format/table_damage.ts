@@ -1,6 +1,6 @@
 /** Builds the errors that report table corruption. */
 import { corruptFile } from '../../../errors.ts';
-import { newerFormat } from '../../newer_format.ts';
+import { newerFormatError } from '../../newer_format.ts';
 import { type Decoded, FORMAT_VERSION } from './format.ts';
 
 /**
@@ -10,5 +10,5 @@ import { type Decoded, FORMAT_VERSION } from './format.ts';
 export function decodedOrThrow<T>(file: string, offset: number, decoded: Decoded<T>): T {
   if (decoded.ok) return decoded.value;
   if (decoded.newerVersion === undefined) throw corruptFile(file, offset, decoded.problem);
-  throw newerFormat(file, offset, decoded.newerVersion, FORMAT_VERSION);
+  throw newerFormatError(file, offset, decoded.newerVersion, FORMAT_VERSION);
 }

@@ -26,7 +26,7 @@ export class TableFile implements ReadableFile {
     try {
       return this.#file.readSync(target, offset);
     } catch (error) {
-      throw unreadable(error, this.path, offset);
+      throw wrapReadError(error, this.path, offset);
     }
   }
 
@@ -35,7 +35,7 @@ export class TableFile implements ReadableFile {
     try {
       return await this.#file.read(target, offset);
     } catch (error) {
-      throw unreadable(error, this.path, offset);
+      throw wrapReadError(error, this.path, offset);
     }
   }
 
@@ -49,7 +49,7 @@ export class TableFile implements ReadableFile {
 }
 
 /** Converts the DiskError of a failed read to KvError CORRUPT. Returns other errors unchanged. */
-export function unreadable(error: unknown, file: string, offset: number): unknown {
+export function wrapReadError(error: unknown, file: string, offset: number): unknown {
   if (!(error instanceof DiskError)) return error;
   const problem = `cannot be read: ${error.message}`;
   return new KvError('CORRUPT', `${file}: damaged at offset ${offset}: ${problem}`, {

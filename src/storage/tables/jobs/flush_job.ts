@@ -45,13 +45,13 @@ const CURSOR_BYTES = CURSOR_DESCRIPTOR + DESCRIPTOR_BYTES;
 export async function runFlush(job: FlushOptions): Promise<TableInfo[]> {
   checkTableOptions(job.options);
   const numbers = new ReusedNumbers(job.nextFileNumber);
-  const owned = { ...job, nextFileNumber: () => numbers.next() };
+  const retryableJob = { ...job, nextFileNumber: () => numbers.next() };
   try {
-    return await packMemtable(owned);
+    return await packMemtable(retryableJob);
   } catch (error) {
     if (!(error instanceof KvError) || error.code !== 'UNAVAILABLE') throw error;
     numbers.rewind();
-    return buildTables({ ...owned, records: frozenRecords(job.memory, job.compactRevision) });
+    return buildTables({ ...retryableJob, records: frozenRecords(job.memory, job.compactRevision) });
   }
 }
 
@@ -65,15 +65,15 @@ async function packMemtable(job: FlushOptions): Promise<TableInfo[]> {
   wasm.flushStart(cursor);
   try {
     for (;;) {
-      const room = output.roomBytes;
-      if (room <= 0) builder.wantCut();
-      const budget = room > 0 && room < STEP_BYTES ? room : STEP_BYTES;
-      const answer = wasm.flushStep(cursor, builder.address, compactRevision, budget);
-      if (answer === FLUSHED) break;
-      if (answer === CUT) await output.cut();
-      else if (answer === TOO_LARGE) builder.makeRoomFor(cursor + CURSOR_DESCRIPTOR);
+      const remainingBytes = output.remainingBytes;
+      if (remainingBytes <= 0) builder.requestCut();
+      const budget = remainingBytes > 0 && remainingBytes < STEP_BYTES ? remainingBytes : STEP_BYTES;
+      const status = wasm.flushStep(cursor, builder.address, compactRevision, budget);
+      if (status === FLUSHED) break;
+      if (status === CUT) await output.cut();
+      else if (status === TOO_LARGE) builder.growToFit(cursor + CURSOR_DESCRIPTOR);
       // Limit the write size: an enlarged builder can hold too much for one write.
-      else if (answer === FULL || builder.pendingBytes >= STEP_BYTES) await output.write();
+      else if (status === FULL || builder.pendingBytes >= STEP_BYTES) await output.write();
     }
     return await output.finish();
   } catch (error) {
@@ -85,7 +85,7 @@ async function packMemtable(job: FlushOptions): Promise<TableInfo[]> {
 /** Remembers allocated file numbers so that a retry can reuse them. */
 class ReusedNumbers {
   readonly #source: () => number;
-  readonly #given: number[] = [];
+  readonly #allocated: number[] = [];
   #used = 0;
 
   constructor(source: () => number) {
@@ -93,8 +93,8 @@ class ReusedNumbers {
   }
 
   next(): number {
-    if (this.#used === this.#given.length) this.#given.push(this.#source());
-    return this.#given[this.#used++]!;
+    if (this.#used === this.#allocated.length) this.#allocated.push(this.#source());
+    return this.#allocated[this.#used++]!;
   }
 
   rewind(): void {

@@ -12,13 +12,13 @@ import type { StoredRecord } from '../../../record.ts';
 import {
   HEAD_NODE,
   HEADER,
-  hasTerm,
+  hasTrailer,
   NODE_KEY,
   NODE_KEY_LENGTH,
   NODE_NEXT,
   NODE_VERSIONS,
-  TERM_EXPIRES,
-  termPlace,
+  TRAILER_EXPIRES,
+  trailerAddress,
   VERSION_COUNT,
   VERSION_CREATE_REVISION,
   VERSION_FLAGS,
@@ -26,8 +26,8 @@ import {
   VERSION_OLDER,
   VERSION_SUB_REVISION,
   VERSION_VALUE_WORD,
+  valueAddress,
   valueLength,
-  valuePlace,
 } from '../../memtable/memtable_layout.ts';
 import type { WasmMemory } from '../../wasm_module.ts';
 
@@ -72,15 +72,15 @@ function nextNode(view: DataView, node: number): number {
 
 function recordAt(view: DataView, key: Uint8Array, version: number): StoredRecord {
   const word = view.getUint32(version + VERSION_VALUE_WORD, true);
-  const term = hasTerm(word) ? termPlace(version, word) : 0;
+  const term = hasTrailer(word) ? trailerAddress(version, word) : 0;
   return {
     key,
-    value: new Uint8Array(view.buffer, valuePlace(version, word), valueLength(word)),
+    value: new Uint8Array(view.buffer, valueAddress(version, word), valueLength(word)),
     modRevision: view.getFloat64(version + VERSION_MOD_REVISION, true),
     createRevision: view.getFloat64(version + VERSION_CREATE_REVISION, true),
     version: view.getFloat64(version + VERSION_COUNT, true),
     lease: term === 0 ? 0n : view.getBigInt64(term, true),
-    expiresAtMs: term === 0 ? 0 : view.getFloat64(term + TERM_EXPIRES, true),
+    expiresAtMs: term === 0 ? 0 : view.getFloat64(term + TRAILER_EXPIRES, true),
     subRevision: view.getUint32(version + VERSION_SUB_REVISION, true),
     flags: view.getUint32(version + VERSION_FLAGS, true),
   };

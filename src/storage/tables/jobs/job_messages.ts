@@ -23,24 +23,24 @@ export type FromWorker =
   | { readonly type: 'ready' }
   | { readonly type: 'take'; readonly id: number; readonly bytes: number }
   | { readonly type: 'done'; readonly id: number; readonly tables: readonly TableInfo[] }
-  | { readonly type: 'failed'; readonly id: number; readonly error: PlainError };
+  | { readonly type: 'failed'; readonly id: number; readonly error: SerializedError };
 
 type Details = Readonly<Record<string, string | number | boolean>>;
 
-export type PlainError =
+export type SerializedError =
   | {
       readonly kind: 'kv';
       readonly code: ErrorCode;
       readonly message: string;
       readonly details: Details;
-      readonly cause: PlainError | undefined;
+      readonly cause: SerializedError | undefined;
     }
   | {
       readonly kind: 'disk';
       readonly code: DiskErrorCode;
       readonly path: string;
       readonly message: string;
-      readonly cause: PlainError | undefined;
+      readonly cause: SerializedError | undefined;
     }
   | {
       readonly kind: 'other';
@@ -52,10 +52,10 @@ export type PlainError =
 /** Maximum depth of a serialized `cause` chain. */
 const MAX_CAUSES = 4;
 
-export function plainError(error: unknown, causes = MAX_CAUSES): PlainError {
+export function serializeError(error: unknown, causes = MAX_CAUSES): SerializedError {
   const cause =
     isError(error) && error.cause !== undefined && causes > 0
-      ? plainError(error.cause, causes - 1)
+      ? serializeError(error.cause, causes - 1)
       : undefined;
   if (error instanceof KvError && error.code in ERROR_CODES) {
     const { code, message, details } = error;
@@ -70,15 +70,15 @@ export function plainError(error: unknown, causes = MAX_CAUSES): PlainError {
   return { kind: 'other', message: error.message, code, stack: error.stack };
 }
 
-export function errorOf(plain: PlainError): Error {
+export function deserializeError(plain: SerializedError): Error {
   if (plain.kind === 'other') return new KvError('INTERNAL', plain.stack ?? plain.message);
-  const cause = plain.cause === undefined ? undefined : causeOf(plain.cause);
+  const cause = plain.cause === undefined ? undefined : deserializeCause(plain.cause);
   if (plain.kind === 'disk') return new DiskError(plain.code, plain.path, plain.message, cause);
   return new KvError(plain.code, plain.message, { details: plain.details, cause });
 }
 
-function causeOf(plain: PlainError): Error {
-  if (plain.kind !== 'other') return errorOf(plain);
+function deserializeCause(plain: SerializedError): Error {
+  if (plain.kind !== 'other') return deserializeError(plain);
   const { message, code, stack } = plain;
   const error = new Error(message);
   if (stack !== undefined) error.stack = stack;

@@ -75,7 +75,7 @@ export interface JobRunner {
 }
 
 /** Returns a function that allocates the job's reserved file numbers in order. */
-export function numberSource({ first, count }: FileNumbers): () => number {
+export function fileNumberAllocator({ first, count }: FileNumbers): () => number {
   let next = first;
   return () => {
     if (next >= first + count)
@@ -99,27 +99,27 @@ export interface InlineRunnerOptions {
 
 export class InlineRunner implements JobRunner {
   readonly #disk: Disk;
-  readonly #rest: () => MaybePromise<void>;
+  readonly #maybeYield: () => MaybePromise<void>;
   readonly #blocking: boolean;
-  readonly #memories: MergeMemoryPool;
-  #flushes = 0;
-  #waiting: (() => void)[] = [];
+  readonly #memoryPool: MergeMemoryPool;
+  #runningFlushes = 0;
+  #pausedMerges: (() => void)[] = [];
 
   constructor(options: InlineRunnerOptions) {
     this.#disk = options.disk;
-    this.#rest = options.rest ?? (() => undefined);
+    this.#maybeYield = options.rest ?? (() => undefined);
     this.#blocking = options.blocking ?? false;
-    this.#memories = options.memories ?? new MergeMemoryPool(MAX_POOLED_BYTES);
+    this.#memoryPool = options.memories ?? new MergeMemoryPool(MAX_POOLED_BYTES);
   }
 
   /** Creates a runner for the request-serving thread. It yields after each time slice. */
-  static inSlices(disk: Disk, ports: Ports): InlineRunner {
+  static timeSliced(disk: Disk, ports: Ports): InlineRunner {
     const slice = new TimeSlice(ports);
-    return new InlineRunner({ disk, rest: () => (slice.isOver() ? slice.rest() : undefined) });
+    return new InlineRunner({ disk, rest: () => (slice.isExpired() ? slice.yieldToIo() : undefined) });
   }
 
   async flush(job: FlushJob): Promise<TableInfo[]> {
-    this.#flushes++;
+    this.#runningFlushes++;
     try {
       return await runFlush({
         disk: this.#disk,
@@ -127,13 +127,13 @@ export class InlineRunner implements JobRunner {
         memory: job.memory,
         compactRevision: job.compactRevision,
         options: job.options,
-        nextFileNumber: numberSource(job.numbers),
-        pace: { step: () => this.#rest() },
+        nextFileNumber: fileNumberAllocator(job.numbers),
+        pace: { step: () => this.#maybeYield() },
         sync: this.#blocking,
       });
     } finally {
-      this.#flushes--;
-      if (this.#flushes === 0) for (const resolve of this.#waiting.splice(0)) resolve();
+      this.#runningFlushes--;
+      if (this.#runningFlushes === 0) for (const resolve of this.#pausedMerges.splice(0)) resolve();
     }
   }
 
@@ -145,22 +145,22 @@ export class InlineRunner implements JobRunner {
       compactRevision: job.compactRevision,
       below: job.below,
       options: job.options,
-      nextFileNumber: numberSource(job.numbers),
+      nextFileNumber: fileNumberAllocator(job.numbers),
       pace: { step: (bytes) => this.#pace(bytes, control) },
       cancelled: () => control.cancelled,
       sync: this.#blocking,
-      memories: this.#memories,
+      memories: this.#memoryPool,
     });
   }
 
   async close(): Promise<void> {
-    this.#memories.clear();
+    this.#memoryPool.clear();
   }
 
   async #pace(bytes: number, control: MergeControl): Promise<void> {
     await control.take(bytes);
-    while (this.#flushes > 0 && !control.cancelled)
-      await new Promise<void>((resolve) => this.#waiting.push(resolve));
-    await this.#rest();
+    while (this.#runningFlushes > 0 && !control.cancelled)
+      await new Promise<void>((resolve) => this.#pausedMerges.push(resolve));
+    await this.#maybeYield();
   }
 }

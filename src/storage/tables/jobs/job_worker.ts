@@ -13,56 +13,56 @@ import { KvError } from '../../../errors.ts';
 import type { MaybePromise } from '../../../record.ts';
 import { NodeDisk } from '../../disk/node_disk.ts';
 import type { TableInfo } from '../format/format.ts';
-import { type FromWorker, plainError, type ToWorker } from './job_messages.ts';
+import { type FromWorker, serializeError, type ToWorker } from './job_messages.ts';
 import { InlineRunner, type MergeControl } from './job_runner.ts';
 
 /** Minimum size of a byte grant. One message per step would cost more than the step itself. */
-const PORTION_BYTES = 1024 * 1024;
+const MIN_GRANT_BYTES = 1024 * 1024;
 
 /** Worker-side proxy for the parent thread's `MergeControl`. */
-class RemoteControl implements MergeControl {
+class MergeControlProxy implements MergeControl {
   cancelled = false;
-  readonly #ask: (bytes: number) => void;
-  #allowed = 0;
-  #answered: (() => void) | undefined;
+  readonly #requestGrant: (bytes: number) => void;
+  #creditBytes = 0;
+  #resolveGrant: (() => void) | undefined;
 
-  constructor(ask: (bytes: number) => void) {
-    this.#ask = ask;
+  constructor(requestGrant: (bytes: number) => void) {
+    this.#requestGrant = requestGrant;
   }
 
   take(bytes: number): MaybePromise<void> {
-    this.#allowed -= bytes;
-    if (this.#allowed >= 0 || this.cancelled) return undefined;
-    const portion = Math.max(PORTION_BYTES, -this.#allowed);
-    this.#allowed += portion;
+    this.#creditBytes -= bytes;
+    if (this.#creditBytes >= 0 || this.cancelled) return undefined;
+    const grantBytes = Math.max(MIN_GRANT_BYTES, -this.#creditBytes);
+    this.#creditBytes += grantBytes;
     return new Promise<void>((resolve) => {
-      this.#answered = resolve;
-      this.#ask(portion);
+      this.#resolveGrant = resolve;
+      this.#requestGrant(grantBytes);
     });
   }
 
-  answer(cancelled: boolean): void {
+  settle(cancelled: boolean): void {
     if (cancelled) this.cancelled = true;
-    const answered = this.#answered;
-    this.#answered = undefined;
-    answered?.();
+    const resolveGrant = this.#resolveGrant;
+    this.#resolveGrant = undefined;
+    resolveGrant?.();
   }
 }
 
 const port = parentPort;
 if (port === null) throw new KvError('INTERNAL', 'job_worker.ts runs as a worker thread only');
 const runner = new InlineRunner({ disk: new NodeDisk(), blocking: true });
-const merges = new Map<number, RemoteControl>();
+const merges = new Map<number, MergeControlProxy>();
 
-function tell(message: FromWorker): void {
+function send(message: FromWorker): void {
   port?.postMessage(message);
 }
 
-async function answer(id: number, work: Promise<TableInfo[]>): Promise<void> {
+async function settle(id: number, work: Promise<TableInfo[]>): Promise<void> {
   try {
-    tell({ type: 'done', id, tables: await work });
+    send({ type: 'done', id, tables: await work });
   } catch (error) {
-    tell({ type: 'failed', id, error: plainError(error) });
+    send({ type: 'failed', id, error: serializeError(error) });
   } finally {
     merges.delete(id);
   }
@@ -71,19 +71,19 @@ async function answer(id: number, work: Promise<TableInfo[]>): Promise<void> {
 port.on('message', (message: ToWorker) => {
   switch (message.type) {
     case 'flush':
-      void answer(message.id, runner.flush(message.job));
+      void settle(message.id, runner.flush(message.job));
       break;
     case 'merge': {
-      const control = new RemoteControl((bytes) => tell({ type: 'take', id: message.id, bytes }));
+      const control = new MergeControlProxy((bytes) => send({ type: 'take', id: message.id, bytes }));
       merges.set(message.id, control);
-      void answer(message.id, runner.merge(message.job, control));
+      void settle(message.id, runner.merge(message.job, control));
       break;
     }
     case 'granted':
-      merges.get(message.id)?.answer(false);
+      merges.get(message.id)?.settle(false);
       break;
     case 'cancel':
-      merges.get(message.id)?.answer(true);
+      merges.get(message.id)?.settle(true);
       break;
     case 'close':
       port.close();
@@ -91,4 +91,4 @@ port.on('message', (message: ToWorker) => {
   }
 });
 
-tell({ type: 'ready' });
+send({ type: 'ready' });

@@ -96,7 +96,7 @@ async function mergeRange(job: MergeJobOptions, range: KeyRange): Promise<TableI
   try {
     const tables = await merge.run();
     // Reuse the memory only on success. A failed job may still have I/O in flight on it.
-    merge.giveBack();
+    merge.releaseMemory();
     return tables;
   } catch (error) {
     await merge.removeOutputs();
@@ -115,12 +115,12 @@ class MergeJob {
   readonly #outputs: TableInfo[] = [];
   #writer: TableWriter | undefined;
   #mergedBytes = 0;
-  #cutWanted = false;
+  #cutRequested = false;
 
   constructor(job: MergeJobOptions, { from, to }: KeyRange) {
     this.#job = job;
     this.#sync = job.sync ?? false;
-    const memory = job.memories.take();
+    const memory = job.memories.acquire();
     this.#memory = memory;
     const runs = job.inputs.map((run) =>
       run.map((info) => new InputTable(job.disk, job.directory, info, this.#sync)),
@@ -135,7 +135,7 @@ class MergeJob {
       windowBytes: WINDOW_BYTES,
     };
     this.#cursor = new MergeCursor(memory, runs, bounds, (input) =>
-      this.#sync ? input.fillNow() : input.fillLater(),
+      this.#sync ? input.fillSync() : input.fillAsync(),
     );
     this.#setRangesBelow();
     const { blockSizeBytes } = job.options;
@@ -157,7 +157,7 @@ class MergeJob {
     for (;;) {
       const running = this.#cursor.run(consume);
       const status = running instanceof Promise ? await running : running;
-      if (status === TOO_LARGE) this.#builder.makeRoomFor(exports.nextRecord());
+      if (status === TOO_LARGE) this.#builder.growToFit(exports.nextRecord());
       else if (status === OUT_FULL) await this.#write();
       else if (status === CUT || status === DONE) {
         await this.#write();
@@ -165,9 +165,9 @@ class MergeJob {
       }
       if (status === DONE) return this.#outputs;
       if (this.#mergedBytes >= STEP_BYTES) await this.#step();
-      if (!this.#cutWanted && this.#tableBytes() >= options.tableSizeBytes) {
-        this.#builder.wantCut();
-        this.#cutWanted = true;
+      if (!this.#cutRequested && this.#tableBytes() >= options.tableSizeBytes) {
+        this.#builder.requestCut();
+        this.#cutRequested = true;
       }
     }
   }
@@ -185,14 +185,14 @@ class MergeJob {
    * Returns the working memory to the pool.
    * REQUIRES: the job succeeded.
    */
-  giveBack(): void {
-    this.#job.memories.give(this.#memory);
+  releaseMemory(): void {
+    this.#job.memories.release(this.#memory);
   }
 
   /** Returns how many bytes to merge before the next pacing or table size check. */
   #bytesToStep(): number {
     const toPace = STEP_BYTES - this.#mergedBytes;
-    const toCut = this.#cutWanted ? toPace : this.#job.options.tableSizeBytes - this.#tableBytes();
+    const toCut = this.#cutRequested ? toPace : this.#job.options.tableSizeBytes - this.#tableBytes();
     return Math.max(1, Math.min(toPace, toCut));
   }
 
@@ -203,8 +203,8 @@ class MergeJob {
   async #step(): Promise<void> {
     const bytes = this.#mergedBytes;
     this.#mergedBytes = 0;
-    const waits = this.#job.pace.step(bytes);
-    if (waits !== undefined) await waits;
+    const delay = this.#job.pace.step(bytes);
+    if (delay !== undefined) await delay;
     if (this.#job.cancelled()) throw new KvError('CANCELLED', 'the compaction was cancelled');
   }
 
@@ -222,13 +222,13 @@ class MergeJob {
     if (this.#writer !== undefined) this.#outputs.push(await this.#writer.finish());
     this.#writer = undefined;
     this.#builder.beginTable();
-    this.#cutWanted = false;
+    this.#cutRequested = false;
   }
 
   /** Sorts and coalesces the `below` ranges and passes them to WebAssembly. */
   #setRangesBelow(): void {
     const memory = this.#memory;
-    const ranges = joinRanges(this.#job.below);
+    const ranges = coalesceRanges(this.#job.below);
     const list = memory.allocate(ranges.length * RANGE_BYTES);
     ranges.forEach(({ smallestKey, largestKey }, i) => {
       const smallestAt = memory.put(smallestKey);
@@ -243,7 +243,7 @@ class MergeJob {
   }
 }
 
-function joinRanges(ranges: readonly KeyBounds[]): KeyBounds[] {
+function coalesceRanges(ranges: readonly KeyBounds[]): KeyBounds[] {
   const joined: KeyBounds[] = [];
   for (const range of [...ranges].sort((a, b) => compareKeys(a.smallestKey, b.smallestKey))) {
     const last = joined.at(-1);

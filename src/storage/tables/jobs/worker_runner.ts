@@ -17,7 +17,7 @@ import { KvError, messageOf } from '../../../errors.ts';
 import { workerFile } from '../../../foundation/worker_file.ts';
 import { NodeDisk } from '../../disk/node_disk.ts';
 import type { TableInfo } from '../format/format.ts';
-import { errorOf, type FromWorker, type ToWorker } from './job_messages.ts';
+import { deserializeError, type FromWorker, type ToWorker } from './job_messages.ts';
 import {
   type FlushJob,
   InlineRunner,
@@ -38,7 +38,7 @@ interface PendingJob {
   readonly reject: (error: Error) => void;
   /** Undefined for a flush. */
   readonly control: MergeControl | undefined;
-  readonly runHere: () => Promise<TableInfo[]>;
+  readonly runInline: () => Promise<TableInfo[]>;
 }
 
 let bundledCode: string | undefined;
@@ -48,12 +48,12 @@ export class WorkerRunner implements JobRunner {
   readonly #script: URL | undefined;
   readonly #mergesKeepProcessAlive: boolean;
   /** Fallback for jobs when the worker cannot start. */
-  readonly #here = new InlineRunner({ disk: new NodeDisk(), rest: () => nextTurn() });
+  readonly #inlineRunner = new InlineRunner({ disk: new NodeDisk(), rest: () => nextTurn() });
   #worker: Worker | undefined;
   /** Set by the worker's first message, which proves that its code has loaded. */
   #hasStarted = false;
-  #ended: Promise<void> | undefined;
-  #death: KvError | undefined;
+  #exited: Promise<void> | undefined;
+  #fatalError: KvError | undefined;
   #closing = false;
   #lastId = 0;
   readonly #jobs = new Map<number, PendingJob>();
@@ -64,47 +64,47 @@ export class WorkerRunner implements JobRunner {
   }
 
   flush(job: FlushJob): Promise<TableInfo[]> {
-    return this.#order(
+    return this.#submit(
       (id) => ({ type: 'flush', id, job }),
       undefined,
-      () => this.#here.flush(job),
+      () => this.#inlineRunner.flush(job),
     );
   }
 
   merge(job: MergeJob, control: MergeControl): Promise<TableInfo[]> {
-    return this.#order(
+    return this.#submit(
       (id) => ({ type: 'merge', id, job }),
       control,
-      () => this.#here.merge(job, control),
+      () => this.#inlineRunner.merge(job, control),
     );
   }
 
   async close(): Promise<void> {
     this.#closing = true;
-    if (this.#worker === undefined || this.#death !== undefined) return this.#ended;
+    if (this.#worker === undefined || this.#fatalError !== undefined) return this.#exited;
     this.#worker.ref();
     this.#send({ type: 'close' });
-    await this.#ended;
+    await this.#exited;
   }
 
-  async #order(
+  async #submit(
     message: (id: number) => ToWorker,
     control: MergeControl | undefined,
-    runHere: () => Promise<TableInfo[]>,
+    runInline: () => Promise<TableInfo[]>,
   ): Promise<TableInfo[]> {
     if (this.#closing) throw new KvError('CLOSED', 'the tree is closed');
-    if (this.#death !== undefined) throw this.#death;
+    if (this.#fatalError !== undefined) throw this.#fatalError;
     if (this.#worker === undefined && this.#script === undefined)
       bundledCode ??= (await import('./job_worker_code.js')).code;
     try {
       this.#worker ??= this.#start();
     } catch (error) {
-      warnOf(error);
-      return runHere();
+      warnInlineFallback(error);
+      return runInline();
     }
     const id = ++this.#lastId;
     return new Promise((resolve, reject) => {
-      this.#jobs.set(id, { resolve, reject, control, runHere });
+      this.#jobs.set(id, { resolve, reject, control, runInline });
       this.#keepProcessAlive();
       this.#send(message(id));
     });
@@ -131,13 +131,13 @@ export class WorkerRunner implements JobRunner {
     worker.on('error', (error: unknown) => {
       // Before the first message, an error with a `code` is a Node or OS startup failure, not a job failure.
       const hasCode = typeof error === 'object' && error !== null && 'code' in error;
-      if (!this.#hasStarted && hasCode) this.#takeBack(error);
-      else this.#die(error);
+      if (!this.#hasStarted && hasCode) this.#runPendingInline(error);
+      else this.#failAllJobs(error);
     });
-    this.#ended = new Promise((resolve) => {
+    this.#exited = new Promise((resolve) => {
       worker.on('exit', (code) => {
-        const isMissed = this.#worker === worker && (!this.#closing || this.#jobs.size > 0);
-        if (isMissed) this.#die(new Error(`it exited with code ${code}`));
+        const isUnexpected = this.#worker === worker && (!this.#closing || this.#jobs.size > 0);
+        if (isUnexpected) this.#failAllJobs(new Error(`it exited with code ${code}`));
         resolve();
       });
     });
@@ -145,10 +145,10 @@ export class WorkerRunner implements JobRunner {
   }
 
   /** Runs the pending jobs on this thread after the worker failed to start. None of them has begun. */
-  #takeBack(error: unknown): void {
-    warnOf(error);
+  #runPendingInline(error: unknown): void {
+    warnInlineFallback(error);
     this.#worker = undefined;
-    for (const job of this.#jobs.values()) job.runHere().then(job.resolve, job.reject);
+    for (const job of this.#jobs.values()) job.runInline().then(job.resolve, job.reject);
     this.#jobs.clear();
   }
 
@@ -167,7 +167,7 @@ export class WorkerRunner implements JobRunner {
     this.#jobs.delete(message.id);
     this.#keepProcessAlive();
     if (message.type === 'done') job.resolve([...message.tables]);
-    else job.reject(errorOf(message.error));
+    else job.reject(deserializeError(message.error));
   }
 
   async #grant(id: number, bytes: number, { control }: PendingJob): Promise<void> {
@@ -175,26 +175,26 @@ export class WorkerRunner implements JobRunner {
     this.#send(control?.cancelled === true ? { type: 'cancel', id } : { type: 'granted', id });
   }
 
-  #die(cause: unknown): void {
+  #failAllJobs(cause: unknown): void {
     const message = messageOf(cause);
-    this.#death ??= new KvError('STORAGE_FAILED', `the thread that writes tables died: ${message}`, {
+    this.#fatalError ??= new KvError('STORAGE_FAILED', `the thread that writes tables died: ${message}`, {
       cause,
     });
-    for (const job of this.#jobs.values()) job.reject(this.#death);
+    for (const job of this.#jobs.values()) job.reject(this.#fatalError);
     this.#jobs.clear();
   }
 
   #keepProcessAlive(): void {
     const jobs = [...this.#jobs.values()];
-    const isWanted = this.#mergesKeepProcessAlive
+    const shouldRef = this.#mergesKeepProcessAlive
       ? jobs.length > 0
       : jobs.some(({ control }) => control === undefined);
-    if (this.#closing || isWanted) this.#worker?.ref();
+    if (this.#closing || shouldRef) this.#worker?.ref();
     else this.#worker?.unref();
   }
 }
 
-function warnOf(error: unknown): void {
+function warnInlineFallback(error: unknown): void {
   const problem = messageOf(error);
   process.emitWarning(
     `tables are written on the store's own thread, no other could be started: ${problem}`,

@@ -27,22 +27,22 @@ export const ENTRY_BYTES = 40;
 /** Larger blocks are never admitted. */
 export const MAX_CACHED_BLOCK_BYTES = 256 * 1024;
 /** Maximum reference counts that one eviction decrements before it evicts the next frame regardless. */
-const PATIENCE = 64;
+const MAX_SECOND_CHANCES = 64;
 const MIN_WINDOW = 16;
 /**
  * Tolerated fragmentation. When free memory exceeds this plus a quarter of the capacity, the cache evicts
  * frames instead of growing the memory.
  */
 const FRAGMENTATION_BYTES = 4 * 1024 * 1024;
-const EVICTIONS_FOR_A_FIT = 32;
+const MAX_EVICTIONS_PER_ALLOCATION = 32;
 /** Initial capacity of an automatically sized cache. */
-const FIRST_CAPACITY_BYTES = 64 * 1024 * 1024;
+const INITIAL_CAPACITY_BYTES = 64 * 1024 * 1024;
 /**
- * The cache calls `mayGrow` before each growth step. If denied, it waits `MISSES_BETWEEN_ASKING` misses
+ * The cache calls `mayGrow` before each growth step. If denied, it waits `GROWTH_RETRY_MISSES` misses
  * before calling again.
  */
 const GROWTH_STEP_BYTES = 32 * 1024 * 1024;
-const MISSES_BETWEEN_ASKING = 8192;
+const GROWTH_RETRY_MISSES = 8192;
 
 export class BlockCache {
   readonly limitBytes: number;
@@ -53,23 +53,23 @@ export class BlockCache {
   readonly #memory: TableMemory;
   /** Maps a frame's first unit number to the index entry that owns the frame. 0 where no frame starts. */
   #owners = new Uint32Array(0);
-  #hand = 0;
+  #clockHand = 0;
   /** Logical clock: the number of misses seen by the admission filter. */
-  #time = 1;
+  #missCount = 1;
 
   readonly #mayGrow: (() => boolean) | undefined;
   /** Current capacity, and the maximum capacity that leaves space for filters and indexes. */
   #capacityBytes: number;
   #maxCapacityBytes: number;
-  #missesUntilAsking = 0;
+  #missesUntilGrowthRetry = 0;
 
   constructor(memory: TableMemory, limitBytes: number, mayGrow?: () => boolean) {
     this.#memory = memory;
     this.limitBytes = limitBytes;
     this.#mayGrow = mayGrow;
     this.#maxCapacityBytes = limitBytes;
-    this.#capacityBytes = mayGrow === undefined ? limitBytes : Math.min(limitBytes, FIRST_CAPACITY_BYTES);
-    memory.onShortage = () => {
+    this.#capacityBytes = mayGrow === undefined ? limitBytes : Math.min(limitBytes, INITIAL_CAPACITY_BYTES);
+    memory.onOutOfMemory = () => {
       if (this.frames === 0) return false;
       this.#evict();
       return true;
@@ -77,7 +77,7 @@ export class BlockCache {
   }
 
   /** Shrinks the cache so that filters and indexes of this size could double. */
-  leaveRoomFor(metaBytes: number): void {
+  reserveForMetadata(metaBytes: number): void {
     const freeBytes = Math.max(this.#memory.maximumBytes - 2 * metaBytes, this.#memory.maximumBytes / 16);
     this.#maxCapacityBytes = Math.min(this.limitBytes, freeBytes);
     this.#capacityBytes = Math.min(this.#capacityBytes, this.#maxCapacityBytes);
@@ -91,7 +91,7 @@ export class BlockCache {
 
   /**
    * Allocates a frame for a block that was just read. Returns 0 if the block is not admitted. The caller
-   * fills the frame and then calls `show` or `cancel`.
+   * fills the frame and then calls `publish` or `cancel`.
    * REQUIRES: the entry has no frame.
    */
   admit(entry: number): number {
@@ -99,7 +99,7 @@ export class BlockCache {
     const bytes = frameBytes(u32[(entry + RAW_LENGTH) >>> 2]!);
     if (bytes > MAX_CACHED_BLOCK_BYTES || bytes > this.#capacityBytes) return 0;
     if (this.usedBytes + bytes > this.#capacityBytes) {
-      if (!this.#wantedBefore((entry + RECENCY) >>> 2)) return 0;
+      if (!this.#missedRecently((entry + RECENCY) >>> 2)) return 0;
       // Retired frames use memory until readers release them, so limit how many accumulate.
       if (this.#memory.retiredBytes > this.#capacityBytes >>> 3) return 0;
       while (this.usedBytes + bytes > this.#capacityBytes) this.#evict();
@@ -107,7 +107,7 @@ export class BlockCache {
     const frame = this.#allocate(bytes);
     if (frame === 0) return 0;
     const unit = this.#memory.unitOf(frame);
-    if (unit >= this.#owners.length) this.#makeRoom();
+    if (unit >= this.#owners.length) this.#growOwners();
     this.#owners[unit] = entry;
     this.usedBytes += bytes;
     this.frames++;
@@ -116,7 +116,7 @@ export class BlockCache {
   }
 
   /** Makes a filled frame visible to readers. */
-  show(entry: number, frame: number): void {
+  publish(entry: number, frame: number): void {
     const { u32 } = this.#memory;
     Atomics.store(u32, (entry + RECENCY) >>> 2, 0);
     Atomics.store(u32, (entry + FRAME) >>> 2, frame);
@@ -124,7 +124,7 @@ export class BlockCache {
 
   /** Frees a frame that was never published. */
   cancel(entry: number, frame: number): void {
-    const bytes = this.#forget(entry, this.#memory.unitOf(frame));
+    const bytes = this.#untrack(entry, this.#memory.unitOf(frame));
     this.#memory.free(frame, bytes);
   }
 
@@ -139,16 +139,16 @@ export class BlockCache {
   /** Grows a full cache. Only reads call this, because a write supersedes the version that it looks up. */
   growIfFull(): void {
     if (this.usedBytes + MAX_CACHED_BLOCK_BYTES <= this.#capacityBytes) return;
-    if (this.#capacityBytes === this.#maxCapacityBytes || this.#missesUntilAsking-- > 0) return;
+    if (this.#capacityBytes === this.#maxCapacityBytes || this.#missesUntilGrowthRetry-- > 0) return;
     if (this.#mayGrow?.() !== false)
       this.#capacityBytes = Math.min(this.#maxCapacityBytes, this.#capacityBytes + GROWTH_STEP_BYTES);
-    else this.#missesUntilAsking = MISSES_BETWEEN_ASKING;
+    else this.#missesUntilGrowthRetry = GROWTH_RETRY_MISSES;
   }
 
-  #wantedBefore(word: number): boolean {
+  #missedRecently(word: number): boolean {
     const { u32 } = this.#memory;
-    const time = (this.#time + 1) >>> 0 || 1;
-    this.#time = time;
+    const time = (this.#missCount + 1) >>> 0 || 1;
+    this.#missCount = time;
     const last = u32[word]!;
     if (last !== 0 && (time - last) >>> 0 <= Math.max(MIN_WINDOW, this.frames)) return true;
     u32[word] = time;
@@ -159,15 +159,15 @@ export class BlockCache {
   #evict(): void {
     const { u32 } = this.#memory;
     const owners = this.#owners;
-    let patience = PATIENCE;
+    let secondChances = MAX_SECOND_CHANCES;
     for (;;) {
-      const unit = this.#hand;
-      this.#hand = unit + 1 < owners.length ? unit + 1 : 0;
+      const unit = this.#clockHand;
+      this.#clockHand = unit + 1 < owners.length ? unit + 1 : 0;
       const entry = owners[unit]!;
       if (entry === 0) continue;
       const word = (entry + RECENCY) >>> 2;
       const count = Atomics.load(u32, word);
-      if (count > 0 && patience-- > 0) {
+      if (count > 0 && secondChances-- > 0) {
         Atomics.store(u32, word, count - 1);
         continue;
       }
@@ -182,10 +182,10 @@ export class BlockCache {
 
   /** REQUIRES: new readers can no longer reach the frame. */
   #retire(entry: number, frame: number): void {
-    this.#memory.retire(frame, this.#forget(entry, this.#memory.unitOf(frame)));
+    this.#memory.retire(frame, this.#untrack(entry, this.#memory.unitOf(frame)));
   }
 
-  #forget(entry: number, unit: number): number {
+  #untrack(entry: number, unit: number): number {
     const bytes = frameBytes(this.#memory.u32[(entry + RAW_LENGTH) >>> 2]!);
     this.#owners[unit] = 0;
     this.usedBytes -= bytes;
@@ -195,17 +195,17 @@ export class BlockCache {
 
   #allocate(bytes: number): number {
     const memory = this.#memory;
-    let frame = memory.allocateHere(bytes);
+    let frame = memory.allocateWithoutGrowing(bytes);
     if (frame !== 0) return frame;
     if (memory.freeBytes <= (this.#capacityBytes >>> 2) + FRAGMENTATION_BYTES) frame = memory.allocate(bytes);
-    for (let i = 0; frame === 0 && this.frames > 0 && i < EVICTIONS_FOR_A_FIT; i++) {
+    for (let i = 0; frame === 0 && this.frames > 0 && i < MAX_EVICTIONS_PER_ALLOCATION; i++) {
       this.#evict();
-      frame = memory.allocateHere(bytes);
+      frame = memory.allocateWithoutGrowing(bytes);
     }
     return frame;
   }
 
-  #makeRoom(): void {
+  #growOwners(): void {
     const owners = new Uint32Array(Math.max(this.#memory.unitCount, 2 * this.#owners.length));
     owners.set(this.#owners);
     this.#owners = owners;

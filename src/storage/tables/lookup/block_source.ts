@@ -23,17 +23,17 @@ const RAW_LENGTH_BYTES = 4;
 
 export class BlockSource {
   /** Counts of synchronous reads and of thread pool reads. */
-  readsNow = 0;
-  readsLater = 0;
+  syncReads = 0;
+  asyncReads = 0;
   readonly #memory: TableMemory;
   readonly #scratch: number;
   readonly #cache: BlockCache;
   readonly #checksum: BlockChecksum;
   readonly #budget: ReadBudget;
   /** (address, bytes) pairs allocated for blocks too large for the scratch area. */
-  #borrowed: number[] = [];
+  #tempAllocations: number[] = [];
   /** In-flight block reads, keyed by index entry address. */
-  readonly #coming = new Map<number, Promise<Uint8Array>>();
+  readonly #pendingReads = new Map<number, Promise<Uint8Array>>();
 
   constructor(memory: TableMemory, scratch: number, cache: BlockCache, budget: ReadBudget) {
     this.#memory = memory;
@@ -47,16 +47,16 @@ export class BlockSource {
    * Reads an index entry's block synchronously and returns its payload address.
    * @throws KvError CORRUPT
    */
-  readNow(table: OpenTable, entry: number): number {
+  readSync(table: OpenTable, entry: number): number {
     this.release();
     const length = this.#field(entry, INDEX_ENTRY.length);
-    const place = this.#room(SCRATCH_STORED, length);
+    const place = this.#bufferFor(SCRATCH_STORED, length);
     const stored = this.#memory.u8.subarray(place, place + length);
-    this.readsNow++;
+    this.syncReads++;
     const startMs = this.#budget.startMs();
-    const got = table.file.readSync(stored, this.#field(entry, INDEX_ENTRY.offset));
-    this.#budget.ended(startMs, length);
-    this.#check(table, entry, stored, got, this.#checksum.of(place, length - 4));
+    const bytesRead = table.file.readSync(stored, this.#field(entry, INDEX_ENTRY.offset));
+    this.#budget.recordRead(startMs, length);
+    this.#check(table, entry, stored, bytesRead, this.#checksum.of(place, length - 4));
     return this.#unpack(table, entry, place, length);
   }
 
@@ -66,39 +66,39 @@ export class BlockSource {
    * REQUIRES: the caller keeps the table open.
    * @throws KvError CORRUPT
    */
-  readLater(table: OpenTable, entry: number): Promise<Uint8Array> {
-    const known = this.#coming.get(entry);
-    if (known !== undefined) return known;
-    this.readsLater++;
-    const read = this.#read(table, entry).finally(() => this.#coming.delete(entry));
-    this.#coming.set(entry, read);
+  readAsync(table: OpenTable, entry: number): Promise<Uint8Array> {
+    const pending = this.#pendingReads.get(entry);
+    if (pending !== undefined) return pending;
+    this.asyncReads++;
+    const read = this.#read(table, entry).finally(() => this.#pendingReads.delete(entry));
+    this.#pendingReads.set(entry, read);
     return read;
   }
 
   async #read(table: OpenTable, entry: number): Promise<Uint8Array> {
     const stored = Buffer.allocUnsafeSlow(this.#field(entry, INDEX_ENTRY.length));
-    const got = await table.file.read(stored, this.#field(entry, INDEX_ENTRY.offset));
-    this.#check(table, entry, stored, got, crc32(stored.subarray(0, -4)));
+    const bytesRead = await table.file.read(stored, this.#field(entry, INDEX_ENTRY.offset));
+    this.#check(table, entry, stored, bytesRead, crc32(stored.subarray(0, -4)));
     return stored;
   }
 
-  /** Copies a block returned by `readLater` into table memory and returns its payload address. */
+  /** Copies a block returned by `readAsync` into table memory and returns its payload address. */
   place(table: OpenTable, entry: number, stored: Uint8Array): number {
     this.release();
     // Another caller that shared the read may have cached the block already.
     const frame = this.#cache.frameOf(entry);
     if (frame !== 0) return frame;
-    const place = this.#room(SCRATCH_STORED, stored.length);
+    const place = this.#bufferFor(SCRATCH_STORED, stored.length);
     this.#memory.u8.set(stored, place);
     return this.#unpack(table, entry, place, stored.length);
   }
 
   /** Frees the temporary memory of the most recently loaded block. */
   release(): void {
-    if (this.#borrowed.length === 0) return;
-    for (let i = 0; i < this.#borrowed.length; i += 2)
-      this.#memory.free(this.#borrowed[i]!, this.#borrowed[i + 1]!);
-    this.#borrowed = [];
+    if (this.#tempAllocations.length === 0) return;
+    for (let i = 0; i < this.#tempAllocations.length; i += 2)
+      this.#memory.free(this.#tempAllocations[i]!, this.#tempAllocations[i + 1]!);
+    this.#tempAllocations = [];
   }
 
   #field(entry: number, field: number): number {
@@ -108,21 +108,21 @@ export class BlockSource {
   /**
    * Returns a buffer address for a block: in the scratch area if it fits, otherwise a temporary allocation.
    */
-  #room(part: number, bytes: number): number {
+  #bufferFor(part: number, bytes: number): number {
     if (bytes <= SCRATCH_BLOCK_BYTES) return this.#scratch + part;
     const address = this.#memory.mustAllocate(bytes);
-    this.#borrowed.push(address, bytes);
+    this.#tempAllocations.push(address, bytes);
     return address;
   }
 
-  #check(table: OpenTable, entry: number, stored: Uint8Array, got: number, crc: number): void {
+  #check(table: OpenTable, entry: number, stored: Uint8Array, bytesRead: number, crc: number): void {
     const { length } = stored;
-    if (got !== length) throw this.#damage(table, entry, 'the file ends within a block');
+    if (bytesRead !== length) throw this.#damage(table, entry, 'the file ends within a block');
     const at = length - 4;
-    const named =
+    const recorded =
       (stored[at]! | (stored[at + 1]! << 8) | (stored[at + 2]! << 16) | (stored[at + 3]! << 24)) >>> 0;
-    if (crc !== named) throw this.#damage(table, entry, 'the checksum of a block is wrong');
-    if (named !== this.#field(entry, INDEX_ENTRY.blockCrc))
+    if (crc !== recorded) throw this.#damage(table, entry, 'the checksum of a block is wrong');
+    if (recorded !== this.#field(entry, INDEX_ENTRY.blockCrc))
       throw this.#damage(table, entry, 'a block is not the one that the index names');
   }
 
@@ -140,23 +140,23 @@ export class BlockSource {
       if (frame === 0) return place;
       this.#memory.wasm.copyBytes(frame, place, rawLength);
     } else {
-      const target = frame === 0 ? this.#room(SCRATCH_FRAME, rawLength) : frame;
+      const target = frame === 0 ? this.#bufferFor(SCRATCH_FRAME, rawLength) : frame;
       if (!this.#decompress(place, packedLength, target, rawLength)) {
         if (frame !== 0) this.#cache.cancel(entry, frame);
         throw this.#damage(table, entry, 'a block cannot be decompressed');
       }
       if (frame === 0) return target;
     }
-    this.#cache.show(entry, frame);
+    this.#cache.publish(entry, frame);
     return frame;
   }
 
   #decompress(place: number, packedLength: number, target: number, rawLength: number): boolean {
     const { u8, wasm } = this.#memory;
     if (packedLength < RAW_LENGTH_BYTES) return false;
-    const named =
+    const recorded =
       (u8[place]! | (u8[place + 1]! << 8) | (u8[place + 2]! << 16) | (u8[place + 3]! << 24)) >>> 0;
-    if (named !== rawLength) return false;
+    if (recorded !== rawLength) return false;
     const packed = place + RAW_LENGTH_BYTES;
     return wasm.lz4Decompress(packed, packedLength - RAW_LENGTH_BYTES, target, rawLength) === rawLength;
   }

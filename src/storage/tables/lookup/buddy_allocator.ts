@@ -38,13 +38,13 @@ export class BuddyAllocator {
     const units = first + count;
     if (units > 2 ** (ORDERS - 1))
       throw new RangeError(`${units} units are more than the allocator can manage`);
-    if (units > this.#order.length) this.#makeRoom(Math.max(units, 2 * this.#order.length));
+    if (units > this.#order.length) this.#growArrays(Math.max(units, 2 * this.#order.length));
     this.units = units;
     this.free(first + taken, count - taken);
     return first;
   }
 
-  #makeRoom(capacity: number): void {
+  #growArrays(capacity: number): void {
     const order = new Int8Array(capacity).fill(NOT_A_FREE_BLOCK);
     order.set(this.#order);
     this.#order = order;
@@ -61,8 +61,8 @@ export class BuddyAllocator {
    * enough.
    */
   allocate(count: number): number {
-    const wanted = orderFor(count);
-    let order = wanted;
+    const minOrder = orderFor(count);
+    let order = minOrder;
     while (order < ORDERS && this.#heads[order] === NONE) order++;
     if (order >= ORDERS) return NONE;
     const block = this.#heads[order]!;

@@ -19,7 +19,7 @@ import {
   decodeFooter,
   decodeProperties,
   FOOTER_BYTES,
-  isSealed,
+  hasValidCrc,
   sectionCrc,
   sectionsCrc,
   type TableFooter,
@@ -32,7 +32,7 @@ import { decodedOrThrow } from '../format/table_damage.ts';
 import { type ReadableFile, TableFile } from '../format/table_file.ts';
 import type { TableMemory } from './table_memory.ts';
 
-const TABLE_WORDS_BYTES = 128;
+const TABLE_HEADER_BYTES = 128;
 const FILTER_HEADER_BYTES = 4;
 /** Trailing padding for eight-byte loads and alignment. */
 const SLACK_BYTES = 16;
@@ -72,7 +72,7 @@ export class OpenTable {
   readonly bytes: number;
   readonly index: IndexView;
   /** Number of versions that reference the table. */
-  uses = 0;
+  refCount = 0;
   readonly #onDamage: (damage: TableDamage) => void;
 
   constructor(
@@ -137,9 +137,9 @@ async function loadTable(
 ): Promise<OpenTable> {
   const footer = await readFooter(file, info);
   const propertiesSection = new Uint8Array(footer.propertiesLength);
-  await readWhole(file, propertiesSection, footer.propertiesOffset);
-  const properties = checked(file, footer.propertiesOffset, decodeProperties(propertiesSection));
-  const difference = differenceOf(info, properties);
+  await readExactly(file, propertiesSection, footer.propertiesOffset);
+  const properties = unwrapDecoded(file, footer.propertiesOffset, decodeProperties(propertiesSection));
+  const difference = findMismatch(info, properties);
   if (difference !== undefined) {
     throw corruptFile(file.path, footer.propertiesOffset, `the manifest says otherwise of the ${difference}`);
   }
@@ -150,10 +150,10 @@ async function loadTable(
   try {
     const filter = memory.u8.subarray(address + layout.filter, address + layout.filter + footer.filterLength);
     const index = memory.u8.subarray(address + layout.index, address + layout.index + footer.indexLength);
-    await readWhole(file, filter, footer.filterOffset);
-    await readWhole(file, index, footer.indexOffset);
-    const { blocks } = checked(file, footer.filterOffset, decodeFilter(filter));
-    if (!isSealed(index))
+    await readExactly(file, filter, footer.filterOffset);
+    await readExactly(file, index, footer.indexOffset);
+    const { blocks } = unwrapDecoded(file, footer.filterOffset, decodeFilter(filter));
+    if (!hasValidCrc(index))
       throw corruptFile(file.path, footer.indexOffset, 'the checksum of the index is wrong');
     if (
       sectionsCrc(sectionCrc(filter), sectionCrc(index), sectionCrc(propertiesSection)) !== footer.sectionsCrc
@@ -188,31 +188,31 @@ async function readFooter(file: ReadableFile, info: TableInfo): Promise<TableFoo
     throw corruptFile(file.path, at, `the file has ${fileBytes} B, the manifest says ${info.fileBytes} B`);
   }
   const bytes = new Uint8Array(fileBytes - at);
-  await readWhole(file, bytes, at);
-  const footer = checked(file, at, decodeFooter(bytes, fileBytes));
+  await readExactly(file, bytes, at);
+  const footer = unwrapDecoded(file, at, decodeFooter(bytes, fileBytes));
   if (footer.fileNumber !== info.fileNumber)
     throw corruptFile(file.path, at, `the file says that it is table ${footer.fileNumber}`);
   return footer;
 }
 
-async function readWhole(file: ReadableFile, target: Uint8Array, offset: number): Promise<void> {
+async function readExactly(file: ReadableFile, target: Uint8Array, offset: number): Promise<void> {
   if ((await file.read(target, offset)) !== target.length)
     throw corruptFile(file.path, offset, 'the file ends within a section');
 }
 
-function checked<T>(file: ReadableFile, offset: number, decoded: Decoded<T>): T {
+function unwrapDecoded<T>(file: ReadableFile, offset: number, decoded: Decoded<T>): T {
   return decodedOrThrow(file.path, offset, decoded);
 }
 
 /** Returns the total length of the separators, or -1 if the header disagrees with the section length. */
 function indexKeysLength(section: Uint8Array, count: number): number {
   const keysLength = section.length - INDEX_HEADER_BYTES - count * INDEX_ENTRY_BYTES - CRC_BYTES;
-  const named = (section[4]! | (section[5]! << 8) | (section[6]! << 16) | (section[7]! << 24)) >>> 0;
-  return keysLength === named ? keysLength : -1;
+  const recorded = (section[4]! | (section[5]! << 8) | (section[6]! << 16) | (section[7]! << 24)) >>> 0;
+  return keysLength === recorded ? keysLength : -1;
 }
 
 /** Names the first property that differs between the manifest and the file, if any. */
-function differenceOf(info: TableInfo, properties: TableProperties): string | undefined {
+function findMismatch(info: TableInfo, properties: TableProperties): string | undefined {
   if (compareKeys(info.smallestKey, properties.smallestKey) !== 0) return 'smallest key';
   if (compareKeys(info.largestKey, properties.largestKey) !== 0) return 'largest key';
   if (info.smallestRevision !== properties.smallestRevision) return 'smallest revision';
@@ -222,7 +222,7 @@ function differenceOf(info: TableInfo, properties: TableProperties): string | un
 
 function layoutOf(footer: TableFooter, properties: TableProperties): Layout {
   // Align filter blocks to CPU cache lines and index entries to eight bytes.
-  const filter = TABLE_WORDS_BYTES + 64 - FILTER_HEADER_BYTES;
+  const filter = TABLE_HEADER_BYTES + 64 - FILTER_HEADER_BYTES;
   const index = align8(filter + footer.filterLength);
   const smallestKey = align8(index + footer.indexLength + SLACK_BYTES);
   const largestKey = align8(smallestKey + properties.smallestKey.length + SLACK_BYTES);

@@ -4,16 +4,16 @@
  * batches.
  */
 import type { TimerHandle, Timers } from '../../../ports.ts';
-import type { SharedTree, SharedTreePlace } from '../../tree.ts';
-import { type ReaderPlace, SCRATCH_WISHES, WISHES } from './table_memory.ts';
+import type { SharedTree, SharedTreeSlot } from '../../tree.ts';
+import { FILL_RING_SLOTS, type ReaderSlot, SCRATCH_FILL_RING } from './table_memory.ts';
 import type { TableSet } from './table_set.ts';
 
-const WISHES_MS = 10;
+const FILL_POLL_MS = 10;
 /** Blocks loaded per batch. A batch takes well under a millisecond. */
-const MAX_BROUGHT = 128;
+const MAX_FILL_BLOCKS = 128;
 
 interface Reader {
-  readonly place: ReaderPlace;
+  readonly place: ReaderSlot;
   /** Number of this reader's cache fill requests consumed so far. */
   seen: number;
 }
@@ -24,7 +24,7 @@ export class SharedTables implements SharedTree {
   readonly #timers: Timers;
   readonly #readers = new Map<number, Reader>();
   #timer: TimerHandle | undefined;
-  #continues = false;
+  #fillScheduled = false;
 
   constructor(set: TableSet, directory: string, timers: Timers) {
     this.#set = set;
@@ -32,21 +32,21 @@ export class SharedTables implements SharedTree {
     this.#timers = timers;
   }
 
-  addReader(): SharedTreePlace {
+  addReader(): SharedTreeSlot {
     const { memory } = this.#set;
     const place = memory.addReader();
-    this.#readers.set(place.reader, { place, seen: this.#wishes(place) });
-    this.#timer ??= this.#timers.every(WISHES_MS, () => {
-      if (!this.#continues) this.#bring();
+    this.#readers.set(place.reader, { place, seen: this.#fillRequestCount(place) });
+    this.#timer ??= this.#timers.every(FILL_POLL_MS, () => {
+      if (!this.#fillScheduled) this.#fillCache();
     });
     return { memory: memory.memory, ...place, directory: this.#directory };
   }
 
-  removeReader({ reader }: SharedTreePlace): void {
-    const known = this.#readers.get(reader);
-    if (known === undefined) return;
+  removeReader({ reader }: SharedTreeSlot): void {
+    const registered = this.#readers.get(reader);
+    if (registered === undefined) return;
     this.#readers.delete(reader);
-    this.#set.memory.removeReader(known.place);
+    this.#set.memory.removeReader(registered.place);
     if (this.#readers.size === 0) this.close();
   }
 
@@ -56,25 +56,27 @@ export class SharedTables implements SharedTree {
     this.#timer = undefined;
   }
 
-  #wishes(place: ReaderPlace): number {
-    return Atomics.load(this.#set.memory.u32, (place.scratch + SCRATCH_WISHES) >>> 2);
+  #fillRequestCount(place: ReaderSlot): number {
+    return Atomics.load(this.#set.memory.u32, (place.scratch + SCRATCH_FILL_RING) >>> 2);
   }
 
-  #bring(): void {
+  #fillCache(): void {
     const { cachedBlocks } = this.#set.stats();
-    let left = MAX_BROUGHT;
+    let left = MAX_FILL_BLOCKS;
     for (const reader of this.#readers.values()) {
-      const wishes = this.#wishes(reader.place);
+      const requestCount = this.#fillRequestCount(reader.place);
       // Skip requests that the ring has overwritten. The reader repeats them on its next miss.
-      let waiting = Math.min((wishes - reader.seen) >>> 0, WISHES);
-      const ring = ((reader.place.scratch + SCRATCH_WISHES) >>> 2) + 1;
+      let waiting = Math.min((requestCount - reader.seen) >>> 0, FILL_RING_SLOTS);
+      const ring = ((reader.place.scratch + SCRATCH_FILL_RING) >>> 2) + 1;
       for (; waiting > 0 && left > 0; waiting--, left--)
-        this.#set.bring(Atomics.load(this.#set.memory.u32, ring + (((wishes - waiting) >>> 0) % WISHES)));
-      reader.seen = (wishes - waiting) >>> 0;
+        this.#set.prefetchBlock(
+          Atomics.load(this.#set.memory.u32, ring + (((requestCount - waiting) >>> 0) % FILL_RING_SLOTS)),
+        );
+      reader.seen = (requestCount - waiting) >>> 0;
     }
     // Fill a cold cache without waiting for the timer. For a full cache, that would keep this thread busy for
     // little gain.
-    this.#continues = left === 0 && this.#set.stats().cachedBlocks - cachedBlocks > MAX_BROUGHT / 2;
-    if (this.#continues) this.#timers.afterIo(() => this.#bring());
+    this.#fillScheduled = left === 0 && this.#set.stats().cachedBlocks - cachedBlocks > MAX_FILL_BLOCKS / 2;
+    if (this.#fillScheduled) this.#timers.afterIo(() => this.#fillCache());
   }
 }

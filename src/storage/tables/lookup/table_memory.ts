@@ -47,8 +47,8 @@ const ADDRESS_LIMIT = 2 ** 31 - WASM_PAGE_BYTES;
  * Cache fill requests: a count of the blocks that the thread read from files, followed by a ring of their
  * index entry addresses.
  */
-export const SCRATCH_WISHES = 1024;
-export const WISHES = 256;
+export const SCRATCH_FILL_RING = 1024;
+export const FILL_RING_SLOTS = 256;
 export const SCRATCH_KEY = 4096;
 /** Maximum length of a search key. No stored key is longer. */
 export const MAX_KEY_BYTES = 65536 + 64;
@@ -117,7 +117,7 @@ export class TableViews {
 }
 
 /** The resources assigned to one reader thread. */
-export interface ReaderPlace {
+export interface ReaderSlot {
   /** Index of the thread's epoch word. */
   readonly reader: number;
   /** Address of the thread's scratch area. */
@@ -129,12 +129,12 @@ export class TableMemory extends TableViews {
   readonly #units = new BuddyAllocator();
   readonly maximumBytes: number;
   /** Frees some memory for an allocation that must not fail. Returns false if nothing is left to free. */
-  onShortage: () => boolean = () => false;
+  onOutOfMemory: () => boolean = () => false;
   readonly #epochs: Epochs;
   /** (first unit, count, epoch stamp) triples that await reclamation, oldest first. */
   #retired: number[] = [];
   #retiredUnits = 0;
-  readonly #readers: (ReaderPlace | undefined)[] = [];
+  readonly #readers: (ReaderSlot | undefined)[] = [];
 
   constructor(build: WasmBuild, maximumBytes = ADDRESS_LIMIT) {
     const limit = Math.min(maximumBytes, ADDRESS_LIMIT);
@@ -167,23 +167,23 @@ export class TableMemory extends TableViews {
    * Allocates `bytes` (at least 1) without growing the memory. Returns the address, or 0 if no free block
    * fits.
    */
-  allocateHere(bytes: number): number {
+  allocateWithoutGrowing(bytes: number): number {
     const unit = this.#units.allocate(unitsOf(bytes));
     return unit < 0 ? 0 : ARENA + unit * UNIT_BYTES;
   }
 
-  /** Like `allocateHere`, but grows the memory if needed. Returns 0 if it cannot grow enough. */
+  /** Like `allocateWithoutGrowing`, but grows the memory if needed. Returns 0 if it cannot grow enough. */
   allocate(bytes: number): number {
-    return this.allocateHere(bytes) || this.#grow(bytes);
+    return this.allocateWithoutGrowing(bytes) || this.#grow(bytes);
   }
 
   /**
-   * Like `allocate`, but calls `onShortage` to free memory if needed.
+   * Like `allocate`, but calls `onOutOfMemory` to free memory if needed.
    * @throws KvError UNAVAILABLE if out of memory.
    */
   mustAllocate(bytes: number): number {
     let address = this.allocate(bytes);
-    while (address === 0 && this.onShortage()) address = this.allocateHere(bytes);
+    while (address === 0 && this.onOutOfMemory()) address = this.allocateWithoutGrowing(bytes);
     if (address !== 0) return address;
     throw new KvError(
       'UNAVAILABLE',
@@ -201,7 +201,7 @@ export class TableMemory extends TableViews {
 
   /** Frees unreachable memory once no reader thread can still be accessing it. */
   retire(address: number, bytes: number): void {
-    if (this.#retired.length === 0 && !this.#epochs.anyInside()) {
+    if (this.#retired.length === 0 && !this.#epochs.hasActiveReaders()) {
       this.free(address, bytes);
       return;
     }
@@ -215,7 +215,7 @@ export class TableMemory extends TableViews {
   reclaim(): void {
     const retired = this.#retired;
     let taken = 0;
-    while (taken < retired.length && this.#epochs.isOver(retired[taken + 2]!)) {
+    while (taken < retired.length && this.#epochs.canReclaim(retired[taken + 2]!)) {
       this.#units.free(retired[taken]!, retired[taken + 1]!);
       this.#retiredUnits -= retired[taken + 1]!;
       taken += 3;
@@ -232,24 +232,24 @@ export class TableMemory extends TableViews {
    * Allocates a slot for a new reader thread.
    * @throws KvError UNAVAILABLE if `MAX_READERS` is reached or memory is exhausted.
    */
-  addReader(): ReaderPlace {
+  addReader(): ReaderSlot {
     let reader = 0;
     while (this.#readers[reader] !== undefined) reader++;
     if (reader >= MAX_READERS) {
       throw new KvError('UNAVAILABLE', 'too many threads read tables', { details: { limit: MAX_READERS } });
     }
-    const place = { reader, scratch: this.mustAllocate(SCRATCH_BYTES) };
-    this.#readers[reader] = place;
-    this.#epochs.expect(reader);
-    return place;
+    const slot = { reader, scratch: this.mustAllocate(SCRATCH_BYTES) };
+    this.#readers[reader] = slot;
+    this.#epochs.registerReader(reader);
+    return slot;
   }
 
   /** Frees the slot of a thread that has exited or stopped reading. */
-  removeReader(place: ReaderPlace): void {
-    if (this.#readers[place.reader] !== place) return;
-    this.#readers[place.reader] = undefined;
-    this.#epochs.forget(place.reader);
-    this.free(place.scratch, SCRATCH_BYTES);
+  removeReader(slot: ReaderSlot): void {
+    if (this.#readers[slot.reader] !== slot) return;
+    this.#readers[slot.reader] = undefined;
+    this.#epochs.markIdle(slot.reader);
+    this.free(slot.scratch, SCRATCH_BYTES);
     this.reclaim();
   }
 

@@ -18,24 +18,24 @@ import { closeSync, openSync, readSync } from 'node:fs';
 import { u32At } from '../../../foundation/byte_views.ts';
 import type { StoredRecord } from '../../../record.ts';
 import type { EpochReader } from '../../shared/epochs.ts';
-import type { SharedTreePlace } from '../../tree.ts';
+import type { SharedTreeSlot } from '../../tree.ts';
 import { BlockChecksum } from '../format/block_checksum.ts';
 import { TRAILER_BYTES } from '../format/block_layout.ts';
 import { STORED_LZ4, STORED_PLAIN, tablePath } from '../format/format.ts';
 import { INDEX_ENTRY } from '../format/index_section.ts';
 import { FOUND, LookupScratch, MISSING, NEED_BLOCK } from './lookup_scratch.ts';
 import {
+  FILL_RING_SLOTS,
   MAX_KEY_BYTES,
   SCRATCH_BLOCK_BYTES,
+  SCRATCH_FILL_RING,
   SCRATCH_FRAME,
   SCRATCH_STORED,
-  SCRATCH_WISHES,
   TableViews,
-  WISHES,
 } from './table_memory.ts';
 
 /** Returned when the tree's thread must serve the read instead. */
-export const ASK = Symbol('ask');
+export const DEFER_TO_MAIN = Symbol('ask');
 
 const FILE_NUMBER = 48;
 const LEVELS_AT = 8;
@@ -43,13 +43,13 @@ const SLOT_BYTES = 16;
 const RAW_LENGTH_BYTES = 4;
 const MAX_OPEN_FILES = 64;
 /** Maximum polls for memory growth made by another thread. Growth becomes visible between loop iterations. */
-const GROWTH_LOOKS = 100_000;
+const MAX_GROWTH_POLLS = 100_000;
 
 export class TableReader {
   /** Number of blocks read from files. */
   blocksRead = 0;
   readonly #views: TableViews;
-  readonly #place: SharedTreePlace;
+  readonly #slot: SharedTreeSlot;
   readonly #scratch: LookupScratch;
   readonly #checksum: BlockChecksum;
   readonly #epoch: EpochReader;
@@ -57,8 +57,8 @@ export class TableReader {
   readonly #files = new Map<number, number>();
   #version = 0;
 
-  constructor(place: SharedTreePlace) {
-    this.#place = place;
+  constructor(place: SharedTreeSlot) {
+    this.#slot = place;
     this.#views = new TableViews(place.memory, 'release');
     this.#scratch = new LookupScratch(this.#views, place.scratch);
     this.#checksum = new BlockChecksum(
@@ -78,23 +78,25 @@ export class TableReader {
    * none. The record uses `key` without copying it.
    * REQUIRES: the revision is not compacted. The caller verifies this after the read.
    */
-  get(key: Uint8Array, revision: number): StoredRecord | undefined | typeof ASK {
+  get(key: Uint8Array, revision: number): StoredRecord | undefined | typeof DEFER_TO_MAIN {
     if (key.length > MAX_KEY_BYTES) return undefined;
     const views = this.#views;
     const scratch = this.#scratch;
     this.#epoch.enter();
     try {
       const version = views.publishedVersion();
-      if (version !== this.#version && !this.#changed(version)) return ASK;
+      if (version !== this.#version && !this.#switchVersion(version)) return DEFER_TO_MAIN;
       scratch.stage(key);
       let status = scratch.lookup(version, key.length, revision);
       while (status === NEED_BLOCK) {
         const frame = this.#readBlock(scratch.table, scratch.entry);
-        if (frame === 0) return ASK;
+        if (frame === 0) return DEFER_TO_MAIN;
         status = scratch.resume(frame);
       }
       if (status === MISSING) return undefined;
-      return status === FOUND && this.#covers(scratch.recordEnd) ? scratch.record(key) : ASK;
+      return status === FOUND && this.#ensureViewsCover(scratch.recordEnd)
+        ? scratch.record(key)
+        : DEFER_TO_MAIN;
     } finally {
       this.#epoch.leave();
     }
@@ -109,7 +111,7 @@ export class TableReader {
    * Switches to a new version and closes the files of removed tables. Returns false if the version cannot be
    * read.
    */
-  #changed(version: number): boolean {
+  #switchVersion(version: number): boolean {
     if (this.#files.size > 0) {
       const named = this.#fileNumbers(version);
       if (named === undefined) return false;
@@ -133,7 +135,7 @@ export class TableReader {
       if (first === undefined || count === undefined) return undefined;
       for (let i = 0; i < count; i++) {
         const table = this.#word(first + i * SLOT_BYTES);
-        if (table === undefined || !this.#covers(table + FILE_NUMBER + 8)) return undefined;
+        if (table === undefined || !this.#ensureViewsCover(table + FILE_NUMBER + 8)) return undefined;
         named.add(this.#views.f64[(table + FILE_NUMBER) >>> 3]!);
       }
     }
@@ -141,17 +143,17 @@ export class TableReader {
   }
 
   #word(address: number): number | undefined {
-    return this.#covers(address + 4) ? this.#views.u32[address >>> 2] : undefined;
+    return this.#ensureViewsCover(address + 4) ? this.#views.u32[address >>> 2] : undefined;
   }
 
   /**
    * Refreshes the views until they reach `end`, since the tree's thread may have grown the memory. Returns
    * false if they never do.
    */
-  #covers(end: number): boolean {
+  #ensureViewsCover(end: number): boolean {
     const views = this.#views;
-    for (let look = 0; end > views.u8.length; look++) {
-      if (look === GROWTH_LOOKS) return false;
+    for (let attempt = 0; end > views.u8.length; attempt++) {
+      if (attempt === MAX_GROWTH_POLLS) return false;
       views.refresh();
     }
     return true;
@@ -160,33 +162,33 @@ export class TableReader {
   /** Reads a block and returns its payload address. Returns 0 if the tree's thread must serve the read. */
   #readBlock(table: number, entry: number): number {
     const views = this.#views;
-    if (!this.#covers(entry + 40) || !this.#covers(table + FILE_NUMBER + 8)) return 0;
+    if (!this.#ensureViewsCover(entry + 40) || !this.#ensureViewsCover(table + FILE_NUMBER + 8)) return 0;
     const length = views.u32[(entry + INDEX_ENTRY.length) >>> 2]!;
     const rawLength = views.u32[(entry + INDEX_ENTRY.rawLength) >>> 2]!;
     if (length > SCRATCH_BLOCK_BYTES || rawLength > SCRATCH_BLOCK_BYTES) return 0;
     const file = this.#file(views.f64[(table + FILE_NUMBER) >>> 3]!);
     if (file < 0) return 0;
-    const place = this.#place.scratch + SCRATCH_STORED;
+    const place = this.#slot.scratch + SCRATCH_STORED;
     const stored = views.u8.subarray(place, place + length);
     this.blocksRead++;
-    if (readWhole(file, stored, views.u32[(entry + INDEX_ENTRY.offset) >>> 2]!) !== length) return 0;
+    if (readFully(file, stored, views.u32[(entry + INDEX_ENTRY.offset) >>> 2]!) !== length) return 0;
     const named = u32At(stored, length - 4);
     if (
       named !== views.u32[(entry + INDEX_ENTRY.blockCrc) >>> 2] ||
       this.#checksum.of(place, length - 4) !== named
     )
       return 0;
-    this.#wish(entry);
+    this.#requestCacheFill(entry);
     return this.#unpack(stored, place, rawLength);
   }
 
   /** Asks the tree's thread to cache an entry's block. Overwrites the oldest request if the ring is full. */
-  #wish(entry: number): void {
+  #requestCacheFill(entry: number): void {
     const { u32 } = this.#views;
-    const count = (this.#place.scratch + SCRATCH_WISHES) >>> 2;
-    const wishes = u32[count]!;
-    Atomics.store(u32, count + 1 + (wishes % WISHES), entry);
-    Atomics.store(u32, count, (wishes + 1) >>> 0);
+    const count = (this.#slot.scratch + SCRATCH_FILL_RING) >>> 2;
+    const requestCount = u32[count]!;
+    Atomics.store(u32, count + 1 + (requestCount % FILL_RING_SLOTS), entry);
+    Atomics.store(u32, count, (requestCount + 1) >>> 0);
   }
 
   #unpack(stored: Uint8Array, place: number, rawLength: number): number {
@@ -195,7 +197,7 @@ export class TableReader {
     if (compression === STORED_PLAIN) return packedBytes === rawLength ? place : 0;
     if (compression !== STORED_LZ4 || packedBytes < RAW_LENGTH_BYTES || u32At(stored, 0) !== rawLength)
       return 0;
-    const frame = this.#place.scratch + SCRATCH_FRAME;
+    const frame = this.#slot.scratch + SCRATCH_FRAME;
     const packed = place + RAW_LENGTH_BYTES;
     const { wasm } = this.#views;
     return wasm.lz4Decompress(packed, packedBytes - RAW_LENGTH_BYTES, frame, rawLength) === rawLength
@@ -205,11 +207,11 @@ export class TableReader {
 
   /** Returns the table's file descriptor, or -1 if the file cannot be opened. */
   #file(fileNumber: number): number {
-    const known = this.#files.get(fileNumber);
-    if (known !== undefined) return known;
+    const cached = this.#files.get(fileNumber);
+    if (cached !== undefined) return cached;
     let file: number;
     try {
-      file = openSync(tablePath(this.#place.directory, fileNumber), 'r');
+      file = openSync(tablePath(this.#slot.directory, fileNumber), 'r');
     } catch {
       // The table was deleted after this version was published, or the process is out of file descriptors.
       // Defer to the tree's thread.
@@ -226,17 +228,17 @@ export class TableReader {
 }
 
 /** Returns the number of bytes read, which is short at end of file. Returns -1 on an I/O error. */
-function readWhole(file: number, target: Uint8Array, offset: number): number {
-  let got = 0;
+function readFully(file: number, target: Uint8Array, offset: number): number {
+  let bytesRead = 0;
   try {
-    while (got < target.length) {
-      const bytes = readSync(file, target, got, target.length - got, offset + got);
+    while (bytesRead < target.length) {
+      const bytes = readSync(file, target, bytesRead, target.length - bytesRead, offset + bytesRead);
       if (bytes === 0) break;
-      got += bytes;
+      bytesRead += bytes;
     }
   } catch {
     // The tree's thread repeats the read and reports the error.
     return -1;
   }
-  return got;
+  return bytesRead;
 }

@@ -79,7 +79,7 @@ export class TableSet {
   #metaBytes = 0;
   #closed = false;
   /** Number of pending opens, lookups, pins and file closes. `close` waits for them. */
-  #busy = 0;
+  #pendingOps = 0;
   #whenIdle: (() => void) | undefined;
 
   private constructor(options: TableSetOptions) {
@@ -115,7 +115,7 @@ export class TableSet {
       throw new KvError('INTERNAL', `table ${fileNumber} is open already`);
     }
     this.#opening.add(fileNumber);
-    this.#busy++;
+    this.#pendingOps++;
     try {
       const table = await openTable(this.#disk, this.#directory, info, this.memory, (damage) =>
         this.onDamage(damage),
@@ -123,11 +123,11 @@ export class TableSet {
       this.#tables.set(fileNumber, table);
       this.#byAddress.set(table.address, table);
       this.#metaBytes += table.bytes;
-      this.#cache.leaveRoomFor(this.#metaBytes);
+      this.#cache.reserveForMetadata(this.#metaBytes);
       if (this.#closed) this.#closeTable(table);
     } finally {
       this.#opening.delete(fileNumber);
-      this.#done();
+      this.#finishOp();
     }
     this.#checkOpen();
   }
@@ -135,7 +135,7 @@ export class TableSet {
   /** Closes a table that was opened but will not be published. */
   discard(fileNumber: number): void {
     const table = this.#table(fileNumber);
-    if (table.uses > 0) throw new KvError('INTERNAL', `table ${fileNumber} is in use`);
+    if (table.refCount > 0) throw new KvError('INTERNAL', `table ${fileNumber} is in use`);
     this.#closeTable(table);
   }
 
@@ -181,7 +181,7 @@ export class TableSet {
     scratch.stage(key);
     const status = scratch.lookup(this.#current.address, length, revision);
     if (status === MISSING) return undefined;
-    return status === NEED_BLOCK ? this.#readOn(key) : this.#answer(status, key);
+    return status === NEED_BLOCK ? this.#continueLookup(key) : this.#finishLookup(status, key);
   }
 
   /** Like `get`, but always synchronous, so it may block on the disk. */
@@ -194,16 +194,16 @@ export class TableSet {
     let status = scratch.lookup(this.#current.address, length, revision);
     if (status === MISSING) return undefined;
     while (status === NEED_BLOCK) status = this.#readBlock();
-    return this.#answer(status, key);
+    return this.#finishLookup(status, key);
   }
 
   /** Caches a block that a reader thread missed. Does nothing if `entry` is invalid or reads are slow. */
-  bring(entry: number): void {
+  prefetchBlock(entry: number): void {
     const table = this.#closed || !this.#budget.warm ? undefined : this.#tableOf(entry);
     if (table === undefined || this.#cache.frameOf(entry) !== 0) return;
     this.#cache.growIfFull();
     try {
-      this.#source.readNow(table, entry);
+      this.#source.readSync(table, entry);
     } catch (error) {
       // Best effort: a read that needs this block gets the error itself.
       if (!(error instanceof KvError)) throw error;
@@ -232,8 +232,8 @@ export class TableSet {
   pin(): PinnedTables {
     this.#checkOpen();
     const version = this.#current;
-    version.holders++;
-    this.#busy++;
+    version.refCount++;
+    this.#pendingOps++;
     let held = true;
     return {
       levels: version.infos,
@@ -241,7 +241,7 @@ export class TableSet {
         if (!held) return;
         held = false;
         this.#release(version);
-        this.#done();
+        this.#finishOp();
       },
     };
   }
@@ -278,9 +278,9 @@ export class TableSet {
       cacheBytes: this.#cache.usedBytes,
       cachedBlocks: this.#cache.frames,
       cacheHits: this.#scratch.cacheHits,
-      cacheMisses: source.readsNow + source.readsLater,
-      readsNow: source.readsNow,
-      readsLater: source.readsLater,
+      cacheMisses: source.syncReads + source.asyncReads,
+      readsNow: source.syncReads,
+      readsLater: source.asyncReads,
       evictions: this.#cache.evictions,
       memoryBytes: this.memory.arenaBytes,
     };
@@ -291,13 +291,13 @@ export class TableSet {
     if (!this.#closed) {
       this.#closed = true;
       this.#replace(new TableVersion(this.memory, []));
-      for (const table of [...this.#tables.values()]) if (table.uses === 0) this.#closeTable(table);
+      for (const table of [...this.#tables.values()]) if (table.refCount === 0) this.#closeTable(table);
     }
-    while (this.#busy > 0) {
+    while (this.#pendingOps > 0) {
       await new Promise<void>((resolve) => {
-        const others = this.#whenIdle;
+        const previous = this.#whenIdle;
         this.#whenIdle = () => {
-          others?.();
+          previous?.();
           resolve();
         };
       });
@@ -314,13 +314,13 @@ export class TableSet {
     return table;
   }
 
-  #wantedTable(): OpenTable {
+  #lookupTable(): OpenTable {
     const table = this.#byAddress.get(this.#scratch.table);
     if (table === undefined) throw new KvError('INTERNAL', 'a look-up went into a table that is not open');
     return table;
   }
 
-  #answer(status: number, key: Uint8Array): StoredRecord | undefined {
+  #finishLookup(status: number, key: Uint8Array): StoredRecord | undefined {
     try {
       if (status === MISSING) return undefined;
       if (status === DAMAGED) throw this.#malformed();
@@ -332,54 +332,54 @@ export class TableSet {
 
   #malformed(): KvError {
     const offset = this.memory.u32[(this.#scratch.entry + 8) >>> 2]!;
-    return this.#wantedTable().damage(offset, 'a block makes no sense, though its checksum is right');
+    return this.#lookupTable().damage(offset, 'a block makes no sense, though its checksum is right');
   }
 
   /** Reads the block that the lookup needs and resumes the lookup. */
   #readBlock(): number {
     const scratch = this.#scratch;
-    return scratch.resume(this.#source.readNow(this.#wantedTable(), scratch.entry));
+    return scratch.resume(this.#source.readSync(this.#lookupTable(), scratch.entry));
   }
 
-  #readOn(key: Uint8Array): MaybePromise<StoredRecord | undefined> {
+  #continueLookup(key: Uint8Array): MaybePromise<StoredRecord | undefined> {
     this.#cache.growIfFull();
     let status: number = NEED_BLOCK;
     while (status === NEED_BLOCK) {
-      if (!this.#budget.warm) return this.#readLater(new Uint8Array(key));
+      if (!this.#budget.warm) return this.#continueAsync(new Uint8Array(key));
       status = this.#readBlock();
     }
-    return this.#answer(status, key);
+    return this.#finishLookup(status, key);
   }
 
-  async #readLater(key: Uint8Array): Promise<StoredRecord | undefined> {
+  async #continueAsync(key: Uint8Array): Promise<StoredRecord | undefined> {
     const scratch = this.#scratch;
     const version = this.#current;
-    version.holders++;
-    this.#busy++;
+    version.refCount++;
+    this.#pendingOps++;
     try {
       let status: number = NEED_BLOCK;
       while (status === NEED_BLOCK) {
         const saved = scratch.save();
         const { entry } = scratch;
-        const table = this.#wantedTable();
-        const stored = await this.#source.readLater(table, entry);
+        const table = this.#lookupTable();
+        const stored = await this.#source.readAsync(table, entry);
         // Other lookups may have overwritten the scratch area during the await.
         scratch.stage(key);
         scratch.restore(saved);
         status = scratch.resume(this.#source.place(table, entry, stored));
       }
-      return this.#answer(status, key);
+      return this.#finishLookup(status, key);
     } finally {
       this.#release(version);
-      this.#done();
+      this.#finishOp();
     }
   }
 
   #release(version: TableVersion): void {
-    if (--version.holders > 0) return;
+    if (--version.refCount > 0) return;
     version.retire();
     for (const level of version.levels)
-      for (const table of level) if (--table.uses === 0) this.#closeTable(table);
+      for (const table of level) if (--table.refCount === 0) this.#closeTable(table);
   }
 
   #closeTable(table: OpenTable): void {
@@ -389,17 +389,17 @@ export class TableSet {
     this.#metaBytes -= table.bytes;
     this.#cache.drop(this.memory.u32[(table.address + 24) >>> 2]!, table.info.blockCount);
     this.memory.retire(table.address, table.bytes);
-    this.#busy++;
+    this.#pendingOps++;
     const closed = () => {
       this.onClosed(fileNumber);
-      this.#done();
+      this.#finishOp();
     };
     // Ignore close errors: the file is read-only, and the descriptor is released either way.
     table.file.close().then(closed, closed);
   }
 
-  #done(): void {
-    if (--this.#busy > 0) return;
+  #finishOp(): void {
+    if (--this.#pendingOps > 0) return;
     const whenIdle = this.#whenIdle;
     this.#whenIdle = undefined;
     whenIdle?.();

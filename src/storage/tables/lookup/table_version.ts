@@ -24,7 +24,7 @@ export class TableVersion {
   /**
    * Reference count: one while this is the current version, plus one per pin and per lookup awaiting a block.
    */
-  holders = 1;
+  refCount = 1;
   readonly #memory: TableMemory;
   readonly #bytes: number;
 
@@ -38,7 +38,7 @@ export class TableVersion {
     this.#bytes = HEADER_BYTES + levels.length * LEVEL_BYTES + tables * SLOT_BYTES;
     this.address = memory.mustAllocate(this.#bytes);
     this.#write();
-    for (const level of levels) for (const table of level) table.uses++;
+    for (const level of levels) for (const table of level) table.refCount++;
   }
 
   #write(): void {

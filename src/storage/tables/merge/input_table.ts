@@ -36,14 +36,14 @@ export class InputTable implements TableSource {
     const footerAt = sizeBytes - FOOTER_BYTES;
     if (sizeBytes !== fileBytes || footerAt < 0)
       throw corruptFile(this.#path, sizeBytes, `the file has ${sizeBytes} B instead of ${fileBytes} B`);
-    const footer = this.#must(
+    const footer = this.#unwrap(
       decodeFooter(await this.#read(file, footerAt, FOOTER_BYTES), sizeBytes),
       footerAt,
     );
     if (footer.fileNumber !== fileNumber)
       throw corruptFile(this.#path, footerAt, `the file is table ${footer.fileNumber}`);
     const section = await this.#read(file, footer.indexOffset, footer.indexLength);
-    const index = this.#must(decodeIndex(section, footer.filterOffset), footer.indexOffset);
+    const index = this.#unwrap(decodeIndex(section, footer.filterOffset), footer.indexOffset);
     return { file, index };
   }
 
@@ -61,7 +61,7 @@ export class InputTable implements TableSource {
     return bytes;
   }
 
-  #must<T>(decoded: Decoded<T>, offset: number): T {
+  #unwrap<T>(decoded: Decoded<T>, offset: number): T {
     return decodedOrThrow(this.#path, offset, decoded);
   }
 }

@@ -76,7 +76,7 @@ export class MergeCursor {
   }
 
   /** Allocates the output region for collected records. */
-  gatherInto(regionBytes: number): void {
+  allocateOutput(regionBytes: number): void {
     const { memory } = this;
     if (this.#list === 0) this.#list = memory.allocate(LIST_CAPACITY * DESCRIPTOR_BYTES);
     this.#region = memory.allocate(regionBytes);
@@ -87,7 +87,7 @@ export class MergeCursor {
   /** Reads the first window of every input asynchronously and in parallel. */
   async prefetch(): Promise<void> {
     // Wait for all reads, so that none is still writing to the memory when an error is thrown.
-    const results = await Promise.allSettled(this.inputs.map((input) => input.fillLater()));
+    const results = await Promise.allSettled(this.inputs.map((input) => input.fillAsync()));
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
@@ -98,16 +98,16 @@ export class MergeCursor {
    */
   run(consumer: () => number): MaybePromise<number> {
     for (;;) {
-      const answer = consumer();
-      const status = answer & 0xff;
+      const result = consumer();
+      const status = result & 0xff;
       if (status !== NEED_WINDOW) {
-        if (status === DAMAGED) throw this.#input(answer).damaged('a block is malformed');
+        if (status === DAMAGED) throw this.#input(result).damaged('a block is malformed');
         if (status === DISORDERED)
-          throw this.#input(answer).damaged('the records of a block are out of order');
+          throw this.#input(result).damaged('the records of a block are out of order');
         return status;
       }
-      const waits = this.#fill(this.#input(answer));
-      if (waits !== undefined) return waits.then(() => this.run(consumer));
+      const pending = this.#fill(this.#input(result));
+      if (pending !== undefined) return pending.then(() => this.run(consumer));
     }
   }
 
@@ -115,16 +115,16 @@ export class MergeCursor {
    * Like `run`, for consumers that collect records. `DONE` and `MORE` end the page. On `OUT_FULL`, the caller
    * must `take` the records and call again.
    */
-  gather(consumer: () => number): MaybePromise<number> {
+  collect(consumer: () => number): MaybePromise<number> {
     const status = this.run(consumer);
-    if (status instanceof Promise) return status.then((answer) => this.#gathered(consumer, answer));
-    return this.#gathered(consumer, status);
+    if (status instanceof Promise) return status.then((result) => this.#retryIfTooLarge(consumer, result));
+    return this.#retryIfTooLarge(consumer, status);
   }
 
-  #gathered(consumer: () => number, status: number): MaybePromise<number> {
+  #retryIfTooLarge(consumer: () => number, status: number): MaybePromise<number> {
     if (status !== TOO_LARGE) return status;
-    this.gatherInto(Math.max(2 * this.#regionBytes, this.memory.exports.neededBytes()));
-    return this.gather(consumer);
+    this.allocateOutput(Math.max(2 * this.#regionBytes, this.memory.exports.neededBytes()));
+    return this.collect(consumer);
   }
 
   /** Appends the collected records to `records`. Returns the total size of their keys and values. */
@@ -166,9 +166,9 @@ export class MergeCursor {
     };
   }
 
-  #input(answer: number): MergeInput {
-    const input = this.inputs[answer >>> 8];
-    if (input === undefined) throw new KvError('INTERNAL', `a merge named input ${answer >>> 8}`);
+  #input(result: number): MergeInput {
+    const input = this.inputs[result >>> 8];
+    if (input === undefined) throw new KvError('INTERNAL', `a merge named input ${result >>> 8}`);
     return input;
   }
 }

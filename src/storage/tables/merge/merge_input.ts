@@ -98,19 +98,19 @@ export class MergeInput {
   readonly #address: number;
   readonly #run: readonly TableSource[];
   readonly #bounds: MergeBounds;
-  readonly #list: number;
+  readonly #blockList: number;
   #window: number;
   #windowCapacity: number;
   #windowTarget: number;
   #rawCapacity = 0;
   /** The table being read, or the next one to open. */
-  #tableAt: number;
+  #tableIndex: number;
   #table: ReadableTable | undefined;
   /** The current table's next and last block to read, in merge direction. */
   #block = 0;
   #lastBlock = 0;
   /** Source of the current or most recent window: blocks [from, to] of this table. */
-  #read: ReadableTable | undefined;
+  #windowTable: ReadableTable | undefined;
   #from = 0;
   #to = 0;
   readBytes = 0;
@@ -130,7 +130,7 @@ export class MergeInput {
     this.#windowTarget = Math.min(bounds.firstWindowBytes, bounds.windowBytes);
     const descriptors = memory.allocate(DESCRIPTORS_BYTES);
     const keys = memory.allocate(KEYS_BYTES);
-    this.#list = memory.allocate(WINDOW_BLOCKS * BLOCK_BYTES);
+    this.#blockList = memory.allocate(WINDOW_BLOCKS * BLOCK_BYTES);
     this.#windowCapacity = bounds.windowBytes;
     this.#window = memory.allocate(this.#windowCapacity);
     const { words } = memory;
@@ -138,27 +138,27 @@ export class MergeInput {
     words[address >>> 2] = descriptors;
     words[(address + 4) >>> 2] = keys;
     words[(address + 8) >>> 2] = KEYS_BYTES;
-    words[(address + 20) >>> 2] = this.#list;
+    words[(address + 20) >>> 2] = this.#blockList;
     words[(address + FLAGS) >>> 2] = bounds.seek === undefined ? 0 : SEEKING;
     words[(address + 44) >>> 2] = rank;
-    this.#tableAt = this.#firstTable();
+    this.#tableIndex = this.#firstTable();
   }
 
   /** Reads the next window synchronously. Returns a promise only if a table must be opened first. */
-  fillNow(): MaybePromise<void> {
-    const planned = this.#plan();
-    if (planned instanceof Promise) return planned.then((more) => this.#readNow(more));
-    this.#readNow(planned);
+  fillSync(): MaybePromise<void> {
+    const planned = this.#planWindow();
+    if (planned instanceof Promise) return planned.then((more) => this.#readSync(more));
+    this.#readSync(planned);
   }
 
   /** Reads the next window asynchronously. */
-  async fillLater(): Promise<void> {
-    if (!(await this.#plan())) {
-      this.#end();
+  async fillAsync(): Promise<void> {
+    if (!(await this.#planWindow())) {
+      this.#markExhausted();
       return;
     }
-    const { file, index } = this.#read!;
-    this.#deliver(await file.read(this.#target(), index.offset(this.#from)));
+    const { file, index } = this.#windowTable!;
+    this.#submitWindow(await file.read(this.#target(), index.offset(this.#from)));
   }
 
   /** Reports the block that WebAssembly consumed last as corrupt, and returns the error to throw. */
@@ -169,20 +169,20 @@ export class MergeInput {
 
   /** Closes the current table, if any. */
   close(): void {
-    if (this.#table !== undefined) this.#run[this.#tableAt]?.close?.();
+    if (this.#table !== undefined) this.#run[this.#tableIndex]?.close?.();
     this.#table = undefined;
   }
 
-  #readNow(planned: boolean): void {
+  #readSync(planned: boolean): void {
     if (!planned) {
-      this.#end();
+      this.#markExhausted();
       return;
     }
-    const { file, index } = this.#read!;
-    this.#deliver(file.readSync(this.#target(), index.offset(this.#from)));
+    const { file, index } = this.#windowTable!;
+    this.#submitWindow(file.readSync(this.#target(), index.offset(this.#from)));
   }
 
-  #end(): void {
+  #markExhausted(): void {
     const { words } = this.#memory;
     words[(this.#address + BLOCK_COUNT) >>> 2] = 0;
     words[(this.#address + NEXT_BLOCK) >>> 2] = 0;
@@ -194,29 +194,29 @@ export class MergeInput {
     const run = this.#run;
     if (reverse) {
       if (seek === undefined) return run.length - 1;
-      return countWhile(run, (table) => compareKeys(table.info.smallestKey, seek.key) < 0) - 1;
+      return partitionPoint(run, (table) => compareKeys(table.info.smallestKey, seek.key) < 0) - 1;
     }
     if (seek === undefined) return 0;
-    return countWhile(run, (table) => compareKeys(table.info.largestKey, seek.key) < 0);
+    return partitionPoint(run, (table) => compareKeys(table.info.largestKey, seek.key) < 0);
   }
 
   /** Chooses the next blocks to read; false at the end of the run. */
-  #plan(): MaybePromise<boolean> {
+  #planWindow(): MaybePromise<boolean> {
     const { reverse } = this.#bounds;
     for (;;) {
       if (this.#table === undefined) {
         if (!this.#nextTable()) return false;
-        const table = this.#run[this.#tableAt]!.open();
+        const table = this.#run[this.#tableIndex]!.open();
         if (table instanceof Promise)
           return table.then((open) => {
             this.#begin(open);
-            return this.#plan();
+            return this.#planWindow();
           });
         this.#begin(table);
       }
       if (this.#chooseBlocks(this.#table!.index)) return true;
       this.close();
-      this.#tableAt += reverse ? -1 : 1;
+      this.#tableIndex += reverse ? -1 : 1;
     }
   }
 
@@ -226,8 +226,8 @@ export class MergeInput {
    */
   #nextTable(): boolean {
     const { reverse, stop, smallestRevision, largestRevision } = this.#bounds;
-    for (; ; this.#tableAt += reverse ? -1 : 1) {
-      const info = this.#run[this.#tableAt]?.info;
+    for (; ; this.#tableIndex += reverse ? -1 : 1) {
+      const info = this.#run[this.#tableIndex]?.info;
       if (info === undefined) return false;
       if (stop !== undefined) {
         const isPast = reverse
@@ -241,9 +241,9 @@ export class MergeInput {
 
   #begin(table: ReadableTable): void {
     this.#table = table;
-    this.#read = table;
+    this.#windowTable = table;
     const { index } = table;
-    const { info } = this.#run[this.#tableAt]!;
+    const { info } = this.#run[this.#tableIndex]!;
     const { reverse, seek, stop } = this.#bounds;
     const last = index.count - 1;
     if (reverse) {
@@ -265,15 +265,15 @@ export class MergeInput {
   #chooseBlocks(index: BlockIndex): boolean {
     const { reverse, smallestRevision } = this.#bounds;
     const step = reverse ? -1 : 1;
-    const beyond = this.#lastBlock + step;
+    const endBlock = this.#lastBlock + step;
     let block = this.#block;
-    if (reverse ? block <= beyond : block >= beyond) return false;
-    while (block !== beyond && index.largestRevision(block) < smallestRevision) block += step;
+    if (reverse ? block <= endBlock : block >= endBlock) return false;
+    while (block !== endBlock && index.largestRevision(block) < smallestRevision) block += step;
     this.#block = block;
-    if (block === beyond) return false;
+    if (block === endBlock) return false;
     const first = block;
     let bytes = this.#checkedLength(index, block);
-    for (block += step; block !== beyond && Math.abs(block - first) < WINDOW_BLOCKS; block += step) {
+    for (block += step; block !== endBlock && Math.abs(block - first) < WINDOW_BLOCKS; block += step) {
       if (index.largestRevision(block) < smallestRevision) break;
       const before = reverse ? block : block - 1;
       if (index.offset(before) + index.length(before) !== index.offset(before + 1)) break;
@@ -299,7 +299,7 @@ export class MergeInput {
       !(
         length > TRAILER_BYTES &&
         length <= MAX_BLOCK_BYTES &&
-        end <= this.#run[this.#tableAt]!.info.fileBytes
+        end <= this.#run[this.#tableIndex]!.info.fileBytes
       )
     )
       throw this.#corrupt(block, 'the index names a block that cannot be');
@@ -308,14 +308,14 @@ export class MergeInput {
 
   /** Returns the destination buffer for the selected blocks. */
   #target(): Uint8Array {
-    const index = this.#read!.index;
+    const index = this.#windowTable!.index;
     const length = index.offset(this.#to) + index.length(this.#to) - index.offset(this.#from);
     return this.#memory.bytes.subarray(this.#window, this.#window + length);
   }
 
   /** Checks the blocks that were read and hands them to WebAssembly. */
-  #deliver(readBytes: number): void {
-    const index = this.#read!.index;
+  #submitWindow(readBytes: number): void {
+    const index = this.#windowTable!.index;
     const { bytes, words, checksum } = this.#memory;
     const { reverse } = this.#bounds;
     const origin = index.offset(this.#from);
@@ -335,7 +335,7 @@ export class MergeInput {
         throw this.#corrupt(block, 'the checksum of a block is wrong');
       if (crc !== index.blockCrc(block))
         throw this.#corrupt(block, 'a block is not the one that the index names');
-      const entry = (this.#list >>> 2) + (reverse ? count - 1 - i : i) * (BLOCK_BYTES >>> 2);
+      const entry = (this.#blockList >>> 2) + (reverse ? count - 1 - i : i) * (BLOCK_BYTES >>> 2);
       const rawLength = index.rawLength(block);
       const stored = bytes[at - 1]!;
       if (stored === STORED_LZ4) longest = Math.max(longest, rawLength);
@@ -346,14 +346,14 @@ export class MergeInput {
       words[entry + 2] = rawLength;
       words[entry + 3] = stored;
     }
-    if (longest > 0) this.#makeRoomForRaw(longest);
+    if (longest > 0) this.#ensureRawCapacity(longest);
     words[(this.#address + BLOCK_COUNT) >>> 2] = count;
     words[(this.#address + NEXT_BLOCK) >>> 2] = 0;
     this.readBytes += readBytes;
   }
 
   /** Ensures that the decompression buffer holds at least `length` bytes. */
-  #makeRoomForRaw(length: number): void {
+  #ensureRawCapacity(length: number): void {
     if (length > MAX_PAYLOAD_BYTES) throw this.#corrupt(this.#from, 'the index names a block that cannot be');
     if (length <= this.#rawCapacity) return;
     this.#rawCapacity = Math.min(Math.max(2 * length, MIN_RAW_BYTES), MAX_PAYLOAD_BYTES);
@@ -363,7 +363,7 @@ export class MergeInput {
   }
 
   #corrupt(block: number, problem: string): Error {
-    const table = this.#read!;
+    const table = this.#windowTable!;
     const offset = table.index.offset(block);
     return table.damage?.(offset, problem) ?? corruptFile(table.file.path, offset, problem);
   }
@@ -387,12 +387,12 @@ function seekBlock(table: ReadableTable, key: Uint8Array): number {
  * Returns the number of leading items that satisfy the predicate, by binary search. Once false, the predicate
  * must stay false.
  */
-function countWhile<Item>(list: readonly Item[], holds: (item: Item) => boolean): number {
+function partitionPoint<Item>(list: readonly Item[], predicate: (item: Item) => boolean): number {
   let low = 0;
   let high = list.length;
   while (low < high) {
     const middle = (low + high) >>> 1;
-    if (holds(list[middle]!)) low = middle + 1;
+    if (predicate(list[middle]!)) low = middle + 1;
     else high = middle;
   }
   return low;

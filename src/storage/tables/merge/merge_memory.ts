@@ -52,7 +52,7 @@ export class MergeMemory {
       this.memory.buffer,
       FIRST_ADDRESS - CHECKSUM_SCRATCH_BYTES,
     );
-    this.#look();
+    this.#refreshViews();
   }
 
   get sizeBytes(): number {
@@ -69,10 +69,10 @@ export class MergeMemory {
    * @throws KvError UNAVAILABLE if the memory cannot grow enough.
    */
   allocate(length: number): number {
-    const taken = Math.ceil((length + SLACK) / 64) * 64;
-    if (this.#top + taken > this.#end) this.#grow(taken);
+    const paddedLength = Math.ceil((length + SLACK) / 64) * 64;
+    if (this.#top + paddedLength > this.#end) this.#grow(paddedLength);
     const address = this.#top;
-    this.#top += taken;
+    this.#top += paddedLength;
     return address;
   }
 
@@ -86,7 +86,7 @@ export class MergeMemory {
   /** Frees all allocations. */
   reset(): void {
     this.#top = FIRST_ADDRESS;
-    this.#look();
+    this.#refreshViews();
   }
 
   #grow(length: number): void {
@@ -97,10 +97,10 @@ export class MergeMemory {
     } catch (cause) {
       throw new KvError('UNAVAILABLE', `no memory for ${length} bytes of tables being merged`, { cause });
     }
-    this.#look();
+    this.#refreshViews();
   }
 
-  #look(): void {
+  #refreshViews(): void {
     const { buffer } = this.memory;
     this.#end = buffer.byteLength;
     this.bytes = new Uint8Array(buffer);
@@ -116,7 +116,7 @@ export class MergeMemoryPool {
   readonly #maxIdleBytes: number;
   #idle: MergeMemory[] = [];
   #idleBytes = 0;
-  #made = 0;
+  #createdCount = 0;
 
   constructor(maxIdleBytes: number, build: WasmBuild = 'release') {
     this.#maxIdleBytes = maxIdleBytes;
@@ -131,18 +131,18 @@ export class MergeMemoryPool {
     return this.#idleBytes;
   }
   /** Number of memories created so far. V8 may be slow to free those that are not reused. */
-  get made(): number {
-    return this.#made;
+  get createdCount(): number {
+    return this.#createdCount;
   }
 
   /** @throws KvError UNAVAILABLE if the system is out of memory. */
-  take(): MergeMemory {
+  acquire(): MergeMemory {
     const last = this.#idle.pop();
     if (last !== undefined) {
       this.#idleBytes -= last.sizeBytes;
       return last;
     }
-    this.#made++;
+    this.#createdCount++;
     return new MergeMemory(this.#build);
   }
 
@@ -150,7 +150,7 @@ export class MergeMemoryPool {
    * Returns a memory to the pool.
    * REQUIRES: the memory is no longer read or written.
    */
-  give(memory: MergeMemory): void {
+  release(memory: MergeMemory): void {
     memory.reset();
     this.#idle.push(memory);
     this.#idleBytes += memory.sizeBytes;

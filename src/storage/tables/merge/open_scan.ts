@@ -15,26 +15,26 @@ import type { MergeMemory } from './merge_memory.ts';
 
 const REGION_BYTES = 256 * 1024;
 /** A page within these limits is retained whole. For a larger page, only the last batch is retained. */
-const MAX_KEPT_BYTES = REGION_BYTES;
-const MAX_KEPT_RECORDS = 2048;
+const MAX_RETAINED_BYTES = REGION_BYTES;
+const MAX_RETAINED_RECORDS = 2048;
 const MAX_LIMIT = 0x7fffffff;
 const WINDOW_BYTES = 256 * 1024;
 const MIN_FIRST_WINDOW_BYTES = 4 * 1024;
 const MAX_FIRST_WINDOW_BYTES = 64 * 1024;
 /** Estimated record size, used to size the first window. */
-const GUESSED_RECORD_BYTES = 512;
+const ESTIMATED_RECORD_BYTES = 512;
 
 /**
  * A position in record order. A forward scan starts at (key, revision). A reverse scan covers everything
  * before it.
  */
-export interface Place {
+export interface ScanPosition {
   readonly key: Uint8Array;
   readonly revision: number;
 }
 
 /** The parameters of a scan request, except its start position and page limits. */
-export interface ScanShape {
+export interface ScanParams {
   readonly kind: 'newest' | 'versions';
   readonly reverse: boolean;
   readonly tombstones: boolean;
@@ -53,7 +53,7 @@ export interface PinnedRuns {
 }
 
 export class OpenScan {
-  readonly shape: ScanShape;
+  readonly params: ScanParams;
   readonly memory: MergeMemory;
   readonly cursor: MergeCursor;
   /** Version of the table set that this scan reads. */
@@ -62,9 +62,9 @@ export class OpenScan {
   /** Bytes that the scan may still read synchronously before it yields. Maintained by the fill callback. */
   budgetBytes = 0;
   /** Whether the page must be returned synchronously. */
-  atOnce = false;
+  isSync = false;
   /** The last page returned, or its last batch. It ends at the cursor's position. */
-  #kept: StoredRecord[] = [];
+  #retained: StoredRecord[] = [];
   /** The record that precedes the current page. */
   #beforePage: StoredRecord | undefined;
   readonly #pinned: PinnedRuns;
@@ -72,7 +72,7 @@ export class OpenScan {
   #records: StoredRecord[] = [];
   /** Index of the last batch in `#records`, and whether the cursor produced any batch for this page. */
   #batchStart = 0;
-  #isFresh = false;
+  #cursorAdvanced = false;
   #limitLeft = 0;
   #bytesLeft = 0;
   #maxBytes = 0;
@@ -85,8 +85,8 @@ export class OpenScan {
     memory: MergeMemory,
     pinned: PinnedRuns,
     version: number,
-    shape: ScanShape,
-    from: Place | undefined,
+    params: ScanParams,
+    from: ScanPosition | undefined,
     limit: number,
     maxBytes: number,
     fill: (scan: OpenScan) => FillInput,
@@ -94,9 +94,9 @@ export class OpenScan {
     this.memory = memory;
     this.#pinned = pinned;
     this.version = version;
-    this.shape = shape;
-    const { reverse, stop, smallestRevision, largestRevision, kind } = shape;
-    const guess = Math.min(maxBytes, limit * GUESSED_RECORD_BYTES);
+    this.params = params;
+    const { reverse, stop, smallestRevision, largestRevision, kind } = params;
+    const guess = Math.min(maxBytes, limit * ESTIMATED_RECORD_BYTES);
     const firstWindowBytes = Math.max(MIN_FIRST_WINDOW_BYTES, Math.min(guess, MAX_FIRST_WINDOW_BYTES));
     const bounds = {
       reverse,
@@ -108,10 +108,10 @@ export class OpenScan {
       windowBytes: WINDOW_BYTES,
     };
     this.cursor = new MergeCursor(memory, pinned.runs, bounds, fill(this));
-    this.cursor.gatherInto(REGION_BYTES);
+    this.cursor.allocateOutput(REGION_BYTES);
     const { exports } = memory;
-    const tombstones = shape.tombstones ? 1 : 0;
-    const keysOnly = shape.keysOnly ? 1 : 0;
+    const tombstones = params.tombstones ? 1 : 0;
+    const keysOnly = params.keysOnly ? 1 : 0;
     const newest = reverse ? exports.collectNewestReverse : exports.collectNewest;
     this.#consume =
       kind === 'newest'
@@ -120,14 +120,14 @@ export class OpenScan {
   }
 
   /** Returns whether the retained records and the cursor can serve a page that starts at `from`. */
-  reaches(from: Place | undefined): boolean {
-    const first = this.#kept[0];
-    const last = this.#kept.at(-1);
+  canResumeAt(from: ScanPosition | undefined): boolean {
+    const first = this.#retained[0];
+    const last = this.#retained.at(-1);
     if (from === undefined || first === undefined || last === undefined) return false;
     const toFirst = compareKeys(from.key, first.key);
-    if (this.shape.reverse) return toFirst <= 0 && compareKeys(from.key, last.key) >= 0;
+    if (this.params.reverse) return toFirst <= 0 && compareKeys(from.key, last.key) >= 0;
     const toLast = compareKeys(from.key, last.key);
-    if (this.shape.kind === 'newest') return toFirst >= 0 && (toLast <= 0 || isNextKey(from.key, last.key));
+    if (this.params.kind === 'newest') return toFirst >= 0 && (toLast <= 0 || isNextKey(from.key, last.key));
     if (toFirst < 0 || (toFirst === 0 && from.revision > first.modRevision)) return false;
     return toLast < 0 || (toLast === 0 && from.revision >= last.modRevision - 1);
   }
@@ -136,74 +136,77 @@ export class OpenScan {
    * Returns the next page. `from` is undefined for the first page.
    * @throws KvError CORRUPT
    */
-  page(from: Place | undefined, limit: number, maxBytes: number): MaybePromise<ScanPage> {
+  page(from: ScanPosition | undefined, limit: number, maxBytes: number): MaybePromise<ScanPage> {
     this.#records = [];
     this.#batchStart = 0;
-    this.#isFresh = false;
+    this.#cursorAdvanced = false;
     this.#limitLeft = Math.min(limit, MAX_LIMIT);
     this.#maxBytes = maxBytes;
     this.#bytesLeft = maxBytes;
     const skipped =
-      from === undefined ? -1 : this.#kept.findLastIndex((record) => !this.#isFrom(record, from));
-    this.#beforePage = this.#kept[skipped];
-    for (const record of this.#kept.slice(skipped + 1)) {
-      if (this.#limitLeft <= 0 || this.#bytesLeft <= 0) return this.#end(true);
+      from === undefined ? -1 : this.#retained.findLastIndex((record) => !this.#isAtOrPast(record, from));
+    this.#beforePage = this.#retained[skipped];
+    for (const record of this.#retained.slice(skipped + 1)) {
+      if (this.#limitLeft <= 0 || this.#bytesLeft <= 0) return this.#finishPage(true);
       this.#records.push(record);
       this.#limitLeft--;
       this.#bytesLeft -= record.key.length + record.value.length;
     }
-    if (this.#kept.length > 0 && (this.#limitLeft <= 0 || this.#bytesLeft <= 0)) return this.#end(true);
-    return this.#gather();
+    if (this.#retained.length > 0 && (this.#limitLeft <= 0 || this.#bytesLeft <= 0))
+      return this.#finishPage(true);
+    return this.#collectPage();
   }
 
   /** Unpins the tables. The caller owns the memory again. */
   close(): void {
     this.cursor.close();
     this.#pinned.release();
-    this.#kept = [];
+    this.#retained = [];
     this.#records = [];
   }
 
-  #isFrom(record: StoredRecord, from: Place): boolean {
-    const side = compareKeys(record.key, from.key);
-    if (this.shape.reverse) return side < 0;
-    return side > 0 || (side === 0 && record.modRevision <= from.revision);
+  #isAtOrPast(record: StoredRecord, from: ScanPosition): boolean {
+    const order = compareKeys(record.key, from.key);
+    if (this.params.reverse) return order < 0;
+    return order > 0 || (order === 0 && record.modRevision <= from.revision);
   }
 
-  #gather(): MaybePromise<ScanPage> {
+  #collectPage(): MaybePromise<ScanPage> {
     for (;;) {
-      const status = this.cursor.gather(this.#consume);
+      const status = this.cursor.collect(this.#consume);
       if (status instanceof Promise)
-        return status.then((answer) => (this.#took(answer) ? this.#gather() : this.#end(answer === MORE)));
-      if (!this.#took(status)) return this.#end(status === MORE);
+        return status.then((result) =>
+          this.#takeBatch(result) ? this.#collectPage() : this.#finishPage(result === MORE),
+        );
+      if (!this.#takeBatch(status)) return this.#finishPage(status === MORE);
     }
   }
 
   /** Appends the collected batch to the page. Returns true if the page needs another batch. */
-  #took(status: number): boolean {
+  #takeBatch(status: number): boolean {
     const before = this.#records.length;
     this.#bytesLeft -= this.cursor.take(this.#records);
     const count = this.#records.length - before;
     this.#limitLeft -= count;
     if (count > 0) {
       this.#batchStart = before;
-      this.#isFresh = true;
+      this.#cursorAdvanced = true;
     }
     return status === OUT_FULL;
   }
 
-  #end(more: boolean): ScanPage {
+  #finishPage(more: boolean): ScanPage {
     const records = this.#records;
     this.#records = [];
     // If the cursor did not advance, the retained records still end at its position.
-    if (more && this.#isFresh) {
+    if (more && this.#cursorAdvanced) {
       const isSmall =
-        this.#maxBytes - this.#bytesLeft <= MAX_KEPT_BYTES && records.length <= MAX_KEPT_RECORDS;
+        this.#maxBytes - this.#bytesLeft <= MAX_RETAINED_BYTES && records.length <= MAX_RETAINED_RECORDS;
       const start = isSmall ? 0 : this.#batchStart;
       // The engine reads one record ahead, so its next page may start between this record and the kept ones.
       const before = records[start - 1] ?? this.#beforePage;
-      this.#kept = records.slice(start);
-      if (before !== undefined) this.#kept.unshift(before);
+      this.#retained = records.slice(start);
+      if (before !== undefined) this.#retained.unshift(before);
     }
     return { records, more };
   }

@@ -36,7 +36,7 @@ export class RunPins {
       runs = pin.levels
         .flatMap((level, depth) => (depth === 0 ? runsOf(level) : [level]))
         .filter((run) => run.length > 0)
-        .map((run) => run.map((info) => source(this.#tables, info)));
+        .map((run) => run.map((info) => tableSource(this.#tables, info)));
       this.#runs.set(pin.levels, runs);
     }
     return { runs, release: () => pin.release() };
@@ -56,7 +56,7 @@ export function runsOf(level: readonly TableInfo[]): TableInfo[][] {
   return runs;
 }
 
-function source(tables: TableSet, info: TableInfo): TableSource {
+function tableSource(tables: TableSet, info: TableInfo): TableSource {
   const { fileNumber } = info;
   return {
     info,

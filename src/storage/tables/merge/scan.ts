@@ -25,7 +25,7 @@ import type { WasmBuild } from '../../wasm_module.ts';
 import { ReadBudget } from '../lookup/read_budget.ts';
 import type { MergeInput } from './merge_input.ts';
 import { MergeMemoryPool } from './merge_memory.ts';
-import { OpenScan, type PinnedRuns, type Place, type ScanShape } from './open_scan.ts';
+import { OpenScan, type PinnedRuns, type ScanParams, type ScanPosition } from './open_scan.ts';
 
 /** Bytes that a scan reads synchronously before it yields to the event loop. */
 const SLICE_BYTES = 1024 * 1024;
@@ -78,7 +78,7 @@ export class TableScanner {
    * last one small.
    */
   stats(): { idle: number; active: number; memoriesMade: number } {
-    return { idle: this.#idle.length, active: this.#active, memoriesMade: this.#pool.made };
+    return { idle: this.#idle.length, active: this.#active, memoriesMade: this.#pool.createdCount };
   }
 
   /**
@@ -87,13 +87,19 @@ export class TableScanner {
    */
   scan(request: ScanRequest): MaybePromise<ScanPage> {
     if (isEmpty(request)) return { records: [], more: false };
-    return this.#page(scanShape(request), scanPlace(request), request.limit, request.maxBytes, false);
+    return this.#page(scanParams(request), startPosition(request), request.limit, request.maxBytes, false);
   }
 
   /** Like `scan`, but always synchronous, so it may block on the disk. */
   scanNow(request: ScanRequest): ScanPage {
     if (isEmpty(request)) return { records: [], more: false };
-    const page = this.#page(scanShape(request), scanPlace(request), request.limit, request.maxBytes, true);
+    const page = this.#page(
+      scanParams(request),
+      startPosition(request),
+      request.limit,
+      request.maxBytes,
+      true,
+    );
     if (page instanceof Promise) throw new KvError('INTERNAL', 'a scan that must answer at once has to wait');
     return page;
   }
@@ -102,7 +108,7 @@ export class TableScanner {
   versions(request: VersionsRequest): MaybePromise<ScanPage> {
     if (isEmpty(request)) return { records: [], more: false };
     const { after, start, end, minRevision, maxRevision } = request;
-    const shape: ScanShape = {
+    const params: ScanParams = {
       kind: 'versions',
       reverse: false,
       tombstones: true,
@@ -111,11 +117,11 @@ export class TableScanner {
       largestRevision: maxRevision,
       stop: end,
     };
-    const place =
+    const position =
       after === undefined || compareKeys(after.key, start) < 0
         ? { key: start, revision: Number.POSITIVE_INFINITY }
         : { key: after.key, revision: after.modRevision - 1 };
-    return this.#page(shape, place, request.limit, request.maxBytes, false);
+    return this.#page(params, position, request.limit, request.maxBytes, false);
   }
 
   /**
@@ -142,73 +148,73 @@ export class TableScanner {
   }
 
   #page(
-    shape: ScanShape,
-    place: Place | undefined,
+    params: ScanParams,
+    position: ScanPosition | undefined,
     limit: number,
     maxBytes: number,
-    atOnce: boolean,
+    isSync: boolean,
   ): MaybePromise<ScanPage> {
     if (this.#closed) throw new KvError('CLOSED', 'the tables are closed');
-    if (!atOnce && this.#active >= MAX_ACTIVE)
+    if (!isSync && this.#active >= MAX_ACTIVE)
       return new Promise<void>((resolve) => this.#waiting.push(resolve)).then(() =>
-        this.#page(shape, place, limit, maxBytes, atOnce),
+        this.#page(params, position, limit, maxBytes, isSync),
       );
     this.#active++;
-    const known = this.#takeIdle(shape, place);
-    const scan = known ?? this.#open(shape, place, limit, maxBytes);
+    const resumed = this.#takeIdle(params, position);
+    const scan = resumed ?? this.#open(params, position, limit, maxBytes);
     scan.budgetBytes = SLICE_BYTES;
-    scan.atOnce = atOnce;
+    scan.isSync = isSync;
     let page: MaybePromise<ScanPage>;
     try {
       page =
-        known === undefined && !atOnce && !this.#isWarm()
+        resumed === undefined && !isSync && !this.#isWarm()
           ? scan.cursor.prefetch().then(() => scan.page(undefined, limit, maxBytes))
-          : scan.page(known === undefined ? undefined : place, limit, maxBytes);
+          : scan.page(resumed === undefined ? undefined : position, limit, maxBytes);
     } catch (error) {
-      this.#over(scan, false);
+      this.#finishPage(scan, false);
       throw error;
     }
-    if (page instanceof Promise) return this.#whenOver(scan, page);
-    this.#over(scan, page.more);
+    if (page instanceof Promise) return this.#awaitPage(scan, page);
+    this.#finishPage(scan, page.more);
     return page;
   }
 
-  async #whenOver(scan: OpenScan, page: Promise<ScanPage>): Promise<ScanPage> {
+  async #awaitPage(scan: OpenScan, page: Promise<ScanPage>): Promise<ScanPage> {
     let more = false;
     try {
-      const answer = await page;
-      more = answer.more;
-      return answer;
+      const result = await page;
+      more = result.more;
+      return result;
     } finally {
-      this.#over(scan, more);
+      this.#finishPage(scan, more);
     }
   }
 
-  #open(shape: ScanShape, place: Place | undefined, limit: number, maxBytes: number): OpenScan {
+  #open(params: ScanParams, position: ScanPosition | undefined, limit: number, maxBytes: number): OpenScan {
     let pinned: PinnedRuns | undefined;
     try {
-      const memory = this.#pool.take();
+      const memory = this.#pool.acquire();
       pinned = this.#tables.pinRuns();
       const fill = (scan: OpenScan) => (input: MergeInput) => this.#fill(scan, input);
-      return new OpenScan(memory, pinned, this.#generation, shape, place, limit, maxBytes, fill);
+      return new OpenScan(memory, pinned, this.#generation, params, position, limit, maxBytes, fill);
     } catch (error) {
       pinned?.release();
-      this.#leave();
+      this.#releaseSlot();
       throw error;
     }
   }
 
   /** Frees an active slot and wakes the next queued scan. */
-  #leave(): void {
+  #releaseSlot(): void {
     this.#active--;
     this.#waiting.shift()?.();
   }
 
   /** Reads an input's next window: synchronously in slices while files are warm, otherwise asynchronously. */
   #fill(scan: OpenScan, input: MergeInput): MaybePromise<void> {
-    if (scan.atOnce) return input.fillNow();
+    if (scan.isSync) return input.fillSync();
     if (this.#closed) throw new KvError('CLOSED', 'the tables are closed');
-    if (!this.#isWarm()) return input.fillLater();
+    if (!this.#isWarm()) return input.fillAsync();
     if (scan.budgetBytes <= 0)
       return new Promise<void>((resolve) => this.#ports.timers.afterIo(resolve)).then(() => {
         scan.budgetBytes = SLICE_BYTES;
@@ -216,11 +222,11 @@ export class TableScanner {
       });
     const startMs = this.#budget.startMs();
     const before = input.readBytes;
-    const waits = input.fillNow();
+    const pending = input.fillSync();
     const bytes = input.readBytes - before;
     scan.budgetBytes -= bytes;
-    this.#budget.ended(startMs, bytes);
-    return waits;
+    this.#budget.recordRead(startMs, bytes);
+    return pending;
   }
 
   /** Returns whether recent point reads and scans were both fast enough for synchronous I/O. */
@@ -228,16 +234,17 @@ export class TableScanner {
     return this.#tables.warm && this.#budget.warm;
   }
 
-  #takeIdle(shape: ScanShape, place: Place | undefined): OpenScan | undefined {
+  #takeIdle(params: ScanParams, position: ScanPosition | undefined): OpenScan | undefined {
     const at = this.#idle.findLastIndex(
-      (scan) => scan.version === this.#generation && isSameShape(scan.shape, shape) && scan.reaches(place),
+      (scan) =>
+        scan.version === this.#generation && hasSameParams(scan.params, params) && scan.canResumeAt(position),
     );
     return at < 0 ? undefined : this.#idle.splice(at, 1)[0];
   }
 
   /** After a page, either keeps the scan idle for its next page or closes it. */
-  #over(scan: OpenScan, more: boolean): void {
-    this.#leave();
+  #finishPage(scan: OpenScan, more: boolean): void {
+    this.#releaseSlot();
     if (!more || this.#closed || scan.memory.isLarge || scan.version !== this.#generation) {
       this.#release(scan);
       return;
@@ -245,10 +252,10 @@ export class TableScanner {
     scan.idleSinceMs = this.#ports.clock.monotonicMs();
     this.#idle.push(scan);
     if (this.#idle.length > MAX_IDLE) this.#release(this.#idle.shift()!);
-    this.#timer ??= this.#ports.timers.after(IDLE_MS, () => this.#dropOld());
+    this.#timer ??= this.#ports.timers.after(IDLE_MS, () => this.#expireIdle());
   }
 
-  #dropOld(): void {
+  #expireIdle(): void {
     this.#timer = undefined;
     const nowMs = this.#ports.clock.monotonicMs();
     while (this.#idle.length > 0 && nowMs - this.#idle[0]!.idleSinceMs >= IDLE_MS)
@@ -256,12 +263,12 @@ export class TableScanner {
     const oldest = this.#idle[0];
     if (oldest === undefined) return;
     const delayMs = Math.max(1, oldest.idleSinceMs + IDLE_MS - nowMs);
-    this.#timer = this.#ports.timers.after(delayMs, () => this.#dropOld());
+    this.#timer = this.#ports.timers.after(delayMs, () => this.#expireIdle());
   }
 
   #release(scan: OpenScan): void {
     scan.close();
-    if (!this.#closed) this.#pool.give(scan.memory);
+    if (!this.#closed) this.#pool.release(scan.memory);
   }
 }
 
@@ -269,7 +276,7 @@ function isEmpty(range: { readonly start: Uint8Array; readonly end: Uint8Array |
   return range.end !== undefined && compareKeys(range.start, range.end) >= 0;
 }
 
-function scanShape(request: ScanRequest): ScanShape {
+function scanParams(request: ScanRequest): ScanParams {
   const { start, end, reverse } = request;
   return {
     kind: 'newest',
@@ -282,12 +289,12 @@ function scanShape(request: ScanRequest): ScanShape {
   };
 }
 
-function scanPlace({ start, end, reverse }: ScanRequest): Place | undefined {
+function startPosition({ start, end, reverse }: ScanRequest): ScanPosition | undefined {
   const key = reverse ? end : start;
   return key === undefined ? undefined : { key, revision: Number.POSITIVE_INFINITY };
 }
 
-function isSameShape(a: ScanShape, b: ScanShape): boolean {
+function hasSameParams(a: ScanParams, b: ScanParams): boolean {
   return (
     a.kind === b.kind &&
     a.reverse === b.reverse &&

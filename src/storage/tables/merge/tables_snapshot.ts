@@ -58,9 +58,9 @@ export class TablesSnapshot implements TreeSnapshot {
       memory,
       pinned.runs,
       bounds,
-      options.fill ?? ((input) => input.fillLater()),
+      options.fill ?? ((input) => input.fillAsync()),
     );
-    this.#cursor.gatherInto(REGION_BYTES);
+    this.#cursor.allocateOutput(REGION_BYTES);
     const { exports } = memory;
     this.#consume = () => exports.collectRetained(compactRevision, MAX_RECORDS, this.#bytesLeft);
   }
@@ -74,19 +74,19 @@ export class TablesSnapshot implements TreeSnapshot {
     this.#records = [];
     // A page that is not the last must not be empty.
     this.#bytesLeft = Math.max(1, maxBytes);
-    const more = this.#gather();
+    const more = this.#collectPage();
     if (!(more instanceof Promise)) return this.#take();
     this.#reading = true;
     return more.then(
       () => {
         this.#reading = false;
         const records = this.#take();
-        if (this.#released) this.#letGo();
+        if (this.#released) this.#dispose();
         return records;
       },
       (error: unknown) => {
         this.#reading = false;
-        if (this.#released) this.#letGo();
+        if (this.#released) this.#dispose();
         throw error;
       },
     );
@@ -95,10 +95,10 @@ export class TablesSnapshot implements TreeSnapshot {
   release(): void {
     if (this.#released) return;
     this.#released = true;
-    if (!this.#reading) this.#letGo();
+    if (!this.#reading) this.#dispose();
   }
 
-  #letGo(): void {
+  #dispose(): void {
     this.#cursor.close();
     this.#pinned.release();
   }
@@ -109,16 +109,16 @@ export class TablesSnapshot implements TreeSnapshot {
     return records;
   }
 
-  #gather(): MaybePromise<void> {
+  #collectPage(): MaybePromise<void> {
     for (;;) {
-      const status = this.#cursor.gather(this.#consume);
+      const status = this.#cursor.collect(this.#consume);
       if (status instanceof Promise)
-        return status.then((answer) => (this.#took(answer) ? this.#gather() : undefined));
-      if (!this.#took(status)) return undefined;
+        return status.then((result) => (this.#takeBatch(result) ? this.#collectPage() : undefined));
+      if (!this.#takeBatch(status)) return undefined;
     }
   }
 
-  #took(status: number): boolean {
+  #takeBatch(status: number): boolean {
     this.#bytesLeft -= this.#cursor.take(this.#records);
     if (status === DONE) this.#done = true;
     return status === OUT_FULL;

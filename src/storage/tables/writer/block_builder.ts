@@ -80,7 +80,7 @@ export class BlockBuilder {
   readonly #descriptor: number;
   readonly #lz4Table: number;
   readonly #out: Region;
-  readonly #packed: Region = { start: 0, sizeBytes: 0 };
+  readonly #compressed: Region = { start: 0, sizeBytes: 0 };
   readonly #stage: Region = { start: 0, sizeBytes: 0 };
   readonly #allocate: (bytes: number, region: Region) => number;
   /** End address of the last region that the builder allocated itself. */
@@ -93,7 +93,7 @@ export class BlockBuilder {
 
   /** Returns the size of a builder's fixed layout. The memory need not be that large yet. */
   static sizeBytes(options: BlockBuilderOptions): number {
-    return layOut(0, options).end;
+    return computeLayout(0, options).end;
   }
 
   /**
@@ -103,8 +103,8 @@ export class BlockBuilder {
   constructor(memory: WasmMemory, wasm: WasmExports, at: number, options: BlockBuilderOptions) {
     this.memory = memory;
     this.wasm = wasm;
-    this.#allocate = options.allocate ?? ((bytes, region) => this.#takeBehind(bytes, region));
-    const layout = layOut(at, options);
+    this.#allocate = options.allocate ?? ((bytes, region) => this.#allocateAtEnd(bytes, region));
+    const layout = computeLayout(at, options);
     this.address = layout.builder;
     this.#list = layout.list;
     this.#hashes = layout.hashes;
@@ -156,14 +156,14 @@ export class BlockBuilder {
    * @throws KvError UNAVAILABLE if the memory cannot grow.
    */
   add(descriptor: number): number {
-    const answer = this.wasm.addEntry(this.address, descriptor);
-    if (answer !== TOO_LARGE) return answer;
-    this.makeRoomFor(descriptor);
+    const status = this.wasm.addEntry(this.address, descriptor);
+    if (status !== TOO_LARGE) return status;
+    this.growToFit(descriptor);
     return this.wasm.addEntry(this.address, descriptor);
   }
 
   /** Grows the empty output buffer to fit a record that was rejected with `TOO_LARGE`. */
-  makeRoomFor(descriptor: number): void {
+  growToFit(descriptor: number): void {
     this.#refresh();
     const lengths = this.#u32;
     const keyLength = lengths[(descriptor + DESCRIPTOR.keyLength) >>> 2]!;
@@ -208,7 +208,7 @@ export class BlockBuilder {
    * Resets the output buffer after the caller has consumed all finished blocks.
    * REQUIRES: no block is open.
    */
-  drained(): void {
+  markDrained(): void {
     this.wasm.drained(this.address);
   }
 
@@ -221,7 +221,7 @@ export class BlockBuilder {
   }
 
   /** Requests a table split: adding the next record with a different key returns `CUT`. */
-  wantCut(): void {
+  requestCut(): void {
     this.#refresh();
     this.#u32[(this.address + BUILDER.cutWanted) >>> 2] = 1;
   }
@@ -239,23 +239,23 @@ export class BlockBuilder {
   }
 
   /** Reads a u32 field of a finished block. `field` is an offset from `BLOCK`. */
-  blockWord(block: number, field: number): number {
+  blockU32(block: number, field: number): number {
     return this.#u32[(this.#list + block * BLOCK_LIST_BYTES + field) >>> 2]!;
   }
 
   /** Reads an f64 field of a finished block. `field` is an offset from `BLOCK`. */
-  blockNumber(block: number, field: number): number {
+  blockF64(block: number, field: number): number {
     return this.#f64[(this.#list + block * BLOCK_LIST_BYTES + field) >>> 3]!;
   }
 
   /** The first key of a finished block, as a view. */
   firstKey(block: number): Uint8Array {
-    return this.view(this.blockWord(block, BLOCK.firstKey), this.blockWord(block, BLOCK.firstKeyLength));
+    return this.view(this.blockU32(block, BLOCK.firstKey), this.blockU32(block, BLOCK.firstKeyLength));
   }
 
   /** The last key of a finished block, as a view. */
   lastKey(block: number): Uint8Array {
-    return this.view(this.blockWord(block, BLOCK.lastKey), this.blockWord(block, BLOCK.lastKeyLength));
+    return this.view(this.blockU32(block, BLOCK.lastKey), this.blockU32(block, BLOCK.lastKeyLength));
   }
 
   /** The hashes of the distinct keys of the finished blocks, eight bytes each, as a view. */
@@ -275,9 +275,9 @@ export class BlockBuilder {
    * Returns the address of a compression output buffer of at least `sizeBytes`.
    * @throws KvError UNAVAILABLE if the memory cannot grow.
    */
-  packedRegion(sizeBytes: number): number {
-    this.#growRegion(this.#packed, sizeBytes);
-    return this.#packed.start;
+  compressionBuffer(sizeBytes: number): number {
+    this.#growRegion(this.#compressed, sizeBytes);
+    return this.#compressed.start;
   }
 
   /** Compresses with LZ4. Returns the compressed length, or 0 if it would exceed `capacity`. */
@@ -319,13 +319,13 @@ export class BlockBuilder {
       return;
     }
     const doubled = Math.min(2 * region.sizeBytes, LARGEST_RECORD_BYTES);
-    const wanted = align(Math.max(sizeBytes, doubled, SMALLEST_REGION_BYTES), 64);
-    region.start = this.#allocate(wanted + SLACK_BYTES, region);
-    region.sizeBytes = wanted;
+    const newSizeBytes = align(Math.max(sizeBytes, doubled, SMALLEST_REGION_BYTES), 64);
+    region.start = this.#allocate(newSizeBytes + SLACK_BYTES, region);
+    region.sizeBytes = newSizeBytes;
     this.#refresh();
   }
 
-  #takeBehind(bytes: number, region: Region): number {
+  #allocateAtEnd(bytes: number, region: Region): number {
     const isLast = region.start + region.sizeBytes + SLACK_BYTES === this.#end;
     const start = isLast ? region.start : align(this.#end, 64);
     grow(this.memory, start + bytes - this.memory.buffer.byteLength);
@@ -335,7 +335,7 @@ export class BlockBuilder {
 }
 
 /** Computes the addresses of a builder's parts. */
-function layOut(at: number, options: BlockBuilderOptions) {
+function computeLayout(at: number, options: BlockBuilderOptions) {
   const builder = align(at, 64);
   const list = align(builder + BUILDER_BYTES, 64);
   const hashes = list + LIST_CAPACITY * BLOCK_LIST_BYTES;

@@ -23,7 +23,7 @@ export interface RecordTablesJob extends TableOutputOptions {
 }
 
 /** Memory limit. Fits a builder, two copies of the largest record and the filter of the largest table. */
-const MAXIMUM_BYTES = 512 * 1024 * 1024;
+const MAX_MEMORY_BYTES = 512 * 1024 * 1024;
 const MAX_SUB_REVISION = 2 ** 32 - 1;
 const MAX_FLAGS = 0x3f;
 
@@ -36,13 +36,13 @@ const MAX_FLAGS = 0x3f;
 export async function buildTables(job: RecordTablesJob): Promise<TableInfo[]> {
   checkTableOptions(job.options);
   const { blockSizeBytes } = job.options;
-  const memory = createWasmMemory(BlockBuilder.sizeBytes({ blockSizeBytes }), MAXIMUM_BYTES);
+  const memory = createWasmMemory(BlockBuilder.sizeBytes({ blockSizeBytes }), MAX_MEMORY_BYTES);
   const wasm = instantiateWasm(memory, job.build ?? 'release');
   // Addresses below `BUILDER_AT` hold static data and scratch space.
   const builder = new BlockBuilder(memory, wasm, BUILDER_AT, { blockSizeBytes });
   const output = new TableOutput(job, builder);
   try {
-    const order = new OrderCheck();
+    const order = new RecordValidator();
     for await (const page of job.records)
       for (let i = 0; i < page.length; i++) {
         order.check(page[i]!);
@@ -58,17 +58,17 @@ export async function buildTables(job: RecordTablesJob): Promise<TableInfo[]> {
 const BUILDER_AT = 8192;
 
 async function addRecord(builder: BlockBuilder, output: TableOutput, record: StoredRecord): Promise<void> {
-  if (output.roomBytes <= 0) builder.wantCut();
-  let answer = builder.addRecord(record);
-  while (answer !== ADDED) {
-    if (answer === CUT) await output.cut();
+  if (output.remainingBytes <= 0) builder.requestCut();
+  let status = builder.addRecord(record);
+  while (status !== ADDED) {
+    if (status === CUT) await output.cut();
     else await output.write();
-    answer = builder.addRecord(record);
+    status = builder.addRecord(record);
   }
 }
 
 /** Checks that records arrive in order and fit the limits of the table format. */
-class OrderCheck {
+class RecordValidator {
   #key = new Uint8Array(256);
   #keyLength = 0;
   #modRevision = 0;
@@ -78,7 +78,7 @@ class OrderCheck {
     const order = compareKeys(this.#key.subarray(0, this.#keyLength), key);
     if (order > 0 || (order === 0 && modRevision >= this.#modRevision))
       throw new KvError('INTERNAL', `records for a table are out of order at revision ${modRevision}`);
-    if (!isPossible(record))
+    if (!isValidRecord(record))
       throw new KvError('INTERNAL', `a record of revision ${modRevision} cannot be held by a table`);
     if (order !== 0) {
       if (key.length > this.#key.length) this.#key = new Uint8Array(2 * key.length);
@@ -89,7 +89,7 @@ class OrderCheck {
   }
 }
 
-function isPossible(record: StoredRecord): boolean {
+function isValidRecord(record: StoredRecord): boolean {
   const { key, value, flags, subRevision } = record;
   if (key.length === 0 || key.length > MAX_ENTRY_KEY_BYTES || value.length > MAX_ENTRY_VALUE_BYTES)
     return false;

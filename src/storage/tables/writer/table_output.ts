@@ -39,7 +39,7 @@ export class TableOutput {
   }
 
   /** Bytes left until the current table reaches its target size. At 0 or less, it should be cut. */
-  get roomBytes(): number {
+  get remainingBytes(): number {
     return this.#job.options.tableSizeBytes - (this.#writer?.fileBytes ?? 0) - this.#builder.pendingBytes;
   }
 
@@ -56,8 +56,8 @@ export class TableOutput {
     const before = this.#writer.fileBytes;
     const written = this.#writer.writeBlocks(builder);
     if (written !== undefined) await written;
-    const rest = pace?.step(this.#writer.fileBytes - before);
-    if (rest !== undefined) await rest;
+    const delay = pace?.step(this.#writer.fileBytes - before);
+    if (delay !== undefined) await delay;
   }
 
   /**

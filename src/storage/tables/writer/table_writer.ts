@@ -35,7 +35,7 @@ import type { BlockBuilder } from './block_builder.ts';
  * A block is stored compressed only if it shrinks to this fraction or less. Smaller savings do not justify
  * decompression.
  */
-const WORTHWHILE = 0.88;
+const MAX_COMPRESSED_FRACTION = 0.88;
 const RAW_LENGTH_BYTES = 4;
 /**
  * Sync interval within a table. Syncing a whole table at once would stall log syncs, and therefore all
@@ -77,7 +77,7 @@ export class TableWriter {
   readonly #index = new IndexBuilder();
   #builder: BlockBuilder | undefined;
   #pending: PendingBlock | undefined;
-  #over = false;
+  #closed = false;
   #syncedBytes = 0;
   #hashes = new Uint8Array(64 * 1024);
   #hashesLength = 0;
@@ -145,7 +145,9 @@ export class TableWriter {
     const count = builder.blockCount;
     if (count === 0) return undefined;
     const region =
-      this.#options.compression === 'lz4' ? this.#pack(builder, count) : this.#seal(builder, count);
+      this.#options.compression === 'lz4'
+        ? this.#compressBlocks(builder, count)
+        : this.#sealPlainBlocks(builder, count);
     if (this.fileBytes + region.length > MAX_TABLE_BYTES)
       throw new KvError('INTERNAL', 'the versions of one key are more than a table can hold');
     this.#collectHashes(builder.hashes);
@@ -157,23 +159,22 @@ export class TableWriter {
         this.#file.syncSync();
         this.#syncedBytes = this.fileBytes;
       }
-      builder.drained();
+      builder.markDrained();
       return undefined;
     }
-    return this.#file.write([region], offset).then(() => builder.drained());
+    return this.#file.write([region], offset).then(() => builder.markDrained());
   }
 
   /** Fills in the reserved trailers of the contiguous uncompressed blocks. Returns one view of all blocks. */
-  #seal(builder: BlockBuilder, count: number): Uint8Array {
-    const first = builder.blockWord(0, BLOCK.start);
-    const last =
-      builder.blockWord(count - 1, BLOCK.start) + builder.blockWord(count - 1, BLOCK.payloadLength);
+  #sealPlainBlocks(builder: BlockBuilder, count: number): Uint8Array {
+    const first = builder.blockU32(0, BLOCK.start);
+    const last = builder.blockU32(count - 1, BLOCK.start) + builder.blockU32(count - 1, BLOCK.payloadLength);
     const region = builder.view(first, last + TRAILER_BYTES - first);
     for (let block = 0; block < count; block++) {
-      const start = builder.blockWord(block, BLOCK.start) - first;
-      const length = builder.blockWord(block, BLOCK.payloadLength);
+      const start = builder.blockU32(block, BLOCK.start) - first;
+      const length = builder.blockU32(block, BLOCK.payloadLength);
       const crc = sealBlock(builder, region, start, length, STORED_PLAIN);
-      this.#note(builder, block, this.fileBytes + start, length + TRAILER_BYTES, crc);
+      this.#recordBlock(builder, block, this.fileBytes + start, length + TRAILER_BYTES, crc);
     }
     return region;
   }
@@ -182,18 +183,17 @@ export class TableWriter {
    * Copies the blocks to the compression buffer, compressing those that shrink enough. Returns one view of
    * all blocks.
    */
-  #pack(builder: BlockBuilder, count: number): Uint8Array {
-    const first = builder.blockWord(0, BLOCK.start);
-    const last =
-      builder.blockWord(count - 1, BLOCK.start) + builder.blockWord(count - 1, BLOCK.payloadLength);
-    const packed = builder.packedRegion(last + TRAILER_BYTES - first);
+  #compressBlocks(builder: BlockBuilder, count: number): Uint8Array {
+    const first = builder.blockU32(0, BLOCK.start);
+    const last = builder.blockU32(count - 1, BLOCK.start) + builder.blockU32(count - 1, BLOCK.payloadLength);
+    const packed = builder.compressionBuffer(last + TRAILER_BYTES - first);
     const region = builder.view(packed, last + TRAILER_BYTES - first);
     const view = new DataView(region.buffer, region.byteOffset, region.byteLength);
     let at = 0;
     for (let block = 0; block < count; block++) {
-      const start = builder.blockWord(block, BLOCK.start);
-      const rawLength = builder.blockWord(block, BLOCK.payloadLength);
-      const capacity = Math.floor(rawLength * WORTHWHILE) - RAW_LENGTH_BYTES;
+      const start = builder.blockU32(block, BLOCK.start);
+      const rawLength = builder.blockU32(block, BLOCK.payloadLength);
+      const capacity = Math.floor(rawLength * MAX_COMPRESSED_FRACTION) - RAW_LENGTH_BYTES;
       const target = packed + at + RAW_LENGTH_BYTES;
       const compressed = capacity > 0 ? builder.compress(start, rawLength, target, capacity) : 0;
       let length = rawLength;
@@ -204,32 +204,32 @@ export class TableWriter {
         region.set(builder.view(start, rawLength), at);
       }
       const crc = sealBlock(builder, region, at, length, compressed > 0 ? STORED_LZ4 : STORED_PLAIN);
-      this.#note(builder, block, this.fileBytes + at, length + TRAILER_BYTES, crc);
+      this.#recordBlock(builder, block, this.fileBytes + at, length + TRAILER_BYTES, crc);
       at += length + TRAILER_BYTES;
     }
     return region.subarray(0, at);
   }
 
   /** Adds a sealed block to the index and the table statistics. */
-  #note(builder: BlockBuilder, block: number, offset: number, length: number, blockCrc: number): void {
+  #recordBlock(builder: BlockBuilder, block: number, offset: number, length: number, blockCrc: number): void {
     const firstKey = builder.firstKey(block);
     const pending = this.#pending;
     if (pending === undefined) this.#smallestKey = new Uint8Array(firstKey);
     else this.#indexPending(pending, shortSeparator(pending.lastKey, firstKey));
-    const largestRevision = builder.blockNumber(block, BLOCK.largestRevision);
-    const smallestRevision = builder.blockNumber(block, BLOCK.smallestRevision);
+    const largestRevision = builder.blockF64(block, BLOCK.largestRevision);
+    const smallestRevision = builder.blockF64(block, BLOCK.smallestRevision);
     this.#pending = {
       lastKey: new Uint8Array(builder.lastKey(block)),
       offset,
       length,
       largestRevision,
       blockCrc,
-      rawLength: builder.blockWord(block, BLOCK.payloadLength),
+      rawLength: builder.blockU32(block, BLOCK.payloadLength),
     };
-    this.#recordCount += builder.blockWord(block, BLOCK.entries);
-    this.#keyCount += builder.blockWord(block, BLOCK.distinctKeys);
-    this.#tombstoneCount += builder.blockWord(block, BLOCK.tombstones);
-    this.#dataBytes += builder.blockNumber(block, BLOCK.dataBytes);
+    this.#recordCount += builder.blockU32(block, BLOCK.entries);
+    this.#keyCount += builder.blockU32(block, BLOCK.distinctKeys);
+    this.#tombstoneCount += builder.blockU32(block, BLOCK.tombstones);
+    this.#dataBytes += builder.blockF64(block, BLOCK.dataBytes);
     if (largestRevision > this.#largestRevision) this.#largestRevision = largestRevision;
     if (smallestRevision < this.#smallestRevision) this.#smallestRevision = smallestRevision;
   }
@@ -276,7 +276,7 @@ export class TableWriter {
       }
       await this.#file.close();
       await this.#disk.rename(this.#path(), tablePath(this.#directory, this.fileNumber));
-      this.#over = true;
+      this.#closed = true;
       return { fileNumber: this.fileNumber, fileBytes: this.fileBytes, ...properties };
     } catch (error) {
       return this.#fail(error);
@@ -329,8 +329,8 @@ export class TableWriter {
    * files.
    */
   async abandon(): Promise<void> {
-    if (this.#over) return;
-    this.#over = true;
+    if (this.#closed) return;
+    this.#closed = true;
     await Promise.allSettled([this.#file.close()]);
     await Promise.allSettled([this.#disk.remove(this.#path())]);
   }

@@ -10,48 +10,48 @@
 import type { MaybePromise } from '../../../../record.ts';
 import { certificateUser } from '../../../../service/certificate_user.ts';
 import type { Service } from '../../../../service/service.ts';
-import { tokenIn } from '../../../bearer.ts';
-import type { Asker, CallContext, Method, ServiceTable } from '../../method.ts';
+import { parseBearerToken } from '../../../bearer.ts';
+import type { CallContext, IdentityGetter, Method, ServiceTable } from '../../method.ts';
 
-const NOBODY: Asker = () => undefined;
+const ANONYMOUS: IdentityGetter = () => undefined;
 
-export function askerOf(service: Service, context: CallContext): MaybePromise<Asker> {
+export function identifyCaller(service: Service, context: CallContext): MaybePromise<IdentityGetter> {
   const header = context.metadata('token') ?? context.metadata('authorization');
   if (header === undefined) {
-    const named = certificateUser(service, context.caller);
-    return named === undefined ? NOBODY : () => named;
+    const certIdentity = certificateUser(service, context.caller);
+    return certIdentity === undefined ? ANONYMOUS : () => certIdentity;
   }
   try {
-    const found = service.auth.identify(tokenIn(header), { caller: context.caller });
-    return found instanceof Promise ? found.then((identity) => () => identity, refusal) : () => found;
+    const found = service.auth.identify(parseBearerToken(header), { caller: context.caller });
+    return found instanceof Promise ? found.then((identity) => () => identity, deferError) : () => found;
   } catch (error) {
-    return refusal(error);
+    return deferError(error);
   }
 }
 
 /** Wraps a service so that its unary methods identify the caller before they run. */
-export function withAskers({ name, methods }: ServiceTable, service: Service): ServiceTable {
-  const withAsker = (method: Method): Method => {
+export function withCallerIdentity({ name, methods }: ServiceTable, service: Service): ServiceTable {
+  const wrapMethod = (method: Method): Method => {
     if (method.kind !== 'unary') return method;
     return {
       ...method,
       handle(request, context) {
-        const asker = askerOf(service, context);
-        if (asker instanceof Promise)
-          return asker.then((known) => {
-            context.asker = known;
+        const getIdentity = identifyCaller(service, context);
+        if (getIdentity instanceof Promise)
+          return getIdentity.then((resolved) => {
+            context.asker = resolved;
             return method.handle(request, context);
           });
-        context.asker = asker;
+        context.asker = getIdentity;
         return method.handle(request, context);
       },
     };
   };
-  return { name, methods: methods.map(withAsker) };
+  return { name, methods: methods.map(wrapMethod) };
 }
 
-const refusal =
-  (error: unknown): Asker =>
+const deferError =
+  (error: unknown): IdentityGetter =>
   () => {
     throw error;
   };

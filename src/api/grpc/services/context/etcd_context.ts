@@ -1,3 +1,7 @@
+/**
+ * Code shared by the etcd services: the backing `Service`, response headers, call options and key
+ * conversions.
+ */
 import type { Limits } from '../../../../config.ts';
 import { KvError } from '../../../../errors.ts';
 import { storedKey, USER_SPACE_END, userKey } from '../../../../kv/model/keyspace.ts';
@@ -5,8 +9,8 @@ import { compareKeys, type MaybePromise, type StoredRecord } from '../../../../r
 import type { CallOptions, Service } from '../../../../service/service.ts';
 import { etcdError } from '../../etcd_errors.ts';
 import type { KeyValue, ResponseHeader } from '../../messages/kv.ts';
-import type { Asker, CallContext } from '../../method.ts';
-import { askerOf } from './caller_identity.ts';
+import type { CallContext, IdentityGetter } from '../../method.ts';
+import { identifyCaller } from './caller_identity.ts';
 
 export interface EtcdContext {
   readonly service: Service;
@@ -15,7 +19,7 @@ export interface EtcdContext {
 
 const NO_BYTES = new Uint8Array(0);
 
-export class Headers {
+export class ResponseHeaders {
   readonly #service: Service;
   #clusterText = '';
   #clusterId = 0n;
@@ -57,27 +61,30 @@ export class Headers {
 /**
  * Returns a call's options, including its timeout and the caller's identity.
  * @throws KvError UNAUTHENTICATED, or UNAVAILABLE if the token is not yet verified; streams must use
- * `laterCallOptionsOf`
+ * `resolveCallOptions`
  */
 export function callOptionsOf(service: Service, context: CallContext): CallOptions {
-  const asker = context.asker ?? askerOf(service, context);
-  if (asker instanceof Promise) throw new KvError('UNAVAILABLE', 'the token is being checked');
-  return optionsOf(context, asker);
+  const getIdentity = context.asker ?? identifyCaller(service, context);
+  if (getIdentity instanceof Promise) throw new KvError('UNAVAILABLE', 'the token is being checked');
+  return optionsOf(context, getIdentity);
 }
 
 /**
  * Like `callOptionsOf`, but waits for token verification. Streams call it for each new operation.
  * @throws (or rejects with) KvError
  */
-export function laterCallOptionsOf(service: Service, context: CallContext): MaybePromise<CallOptions> {
-  const asker = askerOf(service, context);
-  return asker instanceof Promise
-    ? asker.then((known) => optionsOf(context, known))
-    : optionsOf(context, asker);
+export function resolveCallOptions(service: Service, context: CallContext): MaybePromise<CallOptions> {
+  const getIdentity = identifyCaller(service, context);
+  return getIdentity instanceof Promise
+    ? getIdentity.then((resolved) => optionsOf(context, resolved))
+    : optionsOf(context, getIdentity);
 }
 
-function optionsOf({ timeoutMs, room, caller, request }: CallContext, asker: Asker): CallOptions {
-  return { timeoutMs, identity: asker(), caller, room, request };
+function optionsOf(
+  { timeoutMs, room, caller, request }: CallContext,
+  getIdentity: IdentityGetter,
+): CallOptions {
+  return { timeoutMs, identity: getIdentity(), caller, room, request };
 }
 
 /**
@@ -97,7 +104,7 @@ export function storedEndOf(end: Uint8Array): Uint8Array | undefined {
 }
 
 /** Converts a stored range end back to etcd's `range_end`. */
-export function shownEndOf(end: Uint8Array | undefined): Uint8Array {
+export function toEtcdRangeEnd(end: Uint8Array | undefined): Uint8Array {
   if (end === undefined) return NO_BYTES;
   return compareKeys(end, USER_SPACE_END) >= 0 ? Uint8Array.of(0) : userKey(end);
 }

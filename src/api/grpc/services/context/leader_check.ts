@@ -6,9 +6,9 @@ import type { Ports, TimerHandle } from '../../../../ports.ts';
 import { etcdError } from '../../etcd_errors.ts';
 import type { CallContext } from '../../method.ts';
 import type { GrpcError } from '../../status.ts';
-import type { Headers } from './etcd_context.ts';
+import type { ResponseHeaders } from './etcd_context.ts';
 
-const CHECK_MS = 1_000;
+const CHECK_INTERVAL_MS = 1_000;
 const MAX_MISSES = 3;
 
 export class LeaderCheck {
@@ -16,12 +16,17 @@ export class LeaderCheck {
   #misses = 0;
 
   /** @throws GrpcError NoLeader if the client requires a leader and there is none */
-  constructor(headers: Headers, context: CallContext, ports: Ports, lost: (error: GrpcError) => void) {
+  constructor(
+    headers: ResponseHeaders,
+    context: CallContext,
+    ports: Ports,
+    onLeaderLost: (error: GrpcError) => void,
+  ) {
     if (context.metadata('hasleader') !== 'true') return;
     headers.requireLeader(context);
-    this.#timer = ports.timers.every(CHECK_MS, () => {
+    this.#timer = ports.timers.every(CHECK_INTERVAL_MS, () => {
       this.#misses = headers.hasLeader ? 0 : this.#misses + 1;
-      if (this.#misses >= MAX_MISSES) lost(etcdError('NoLeader'));
+      if (this.#misses >= MAX_MISSES) onLeaderLost(etcdError('NoLeader'));
     });
   }
 

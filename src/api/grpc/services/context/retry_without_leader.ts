@@ -9,24 +9,24 @@
  */
 import { type ErrorCode, KvError } from '../../../../errors.ts';
 import type { Ports } from '../../../../ports.ts';
-import { pauseAfter } from '../../../../recipes/retry_backoff.ts';
+import { backoffOrThrow } from '../../../../recipes/retry_backoff.ts';
 import type { CallContext, Method, ServiceTable, UnaryMethod } from '../../method.ts';
 
 /** etcd's request timeout: five seconds plus two election timeouts. */
-const GIVE_UP_MS = 7_000;
+const RETRY_TIMEOUT_MS = 7_000;
 /** Error codes for a leader that is unreachable, unknown or has changed. */
-const WITHOUT_LEADER: ReadonlySet<ErrorCode> = new Set(['UNAVAILABLE', 'NO_LEADER', 'NOT_LEADER']);
+const NO_LEADER_CODES: ReadonlySet<ErrorCode> = new Set(['UNAVAILABLE', 'NO_LEADER', 'NOT_LEADER']);
 /**
  * Reads are not retried here. They already wait for a leader (node/read_barrier.ts), and their responses may
  * be short-lived views.
  */
-const READS: ReadonlySet<string> = new Set(['Range']);
+const READ_METHODS: ReadonlySet<string> = new Set(['Range']);
 
 /** Adds retries to a service's unary methods. Streams are not retried, because clients reopen them. */
 export function retryingService({ name, methods }: ServiceTable, ports: Ports): ServiceTable {
-  const patient = (method: Method): Method =>
-    method.kind === 'unary' && !READS.has(method.name) ? retryWithoutLeader(method, ports) : method;
-  return { name, methods: methods.map(patient) };
+  const withRetry = (method: Method): Method =>
+    method.kind === 'unary' && !READ_METHODS.has(method.name) ? retryWithoutLeader(method, ports) : method;
+  return { name, methods: methods.map(withRetry) };
 }
 
 function retryWithoutLeader(method: UnaryMethod, ports: Ports): UnaryMethod {
@@ -34,26 +34,26 @@ function retryWithoutLeader(method: UnaryMethod, ports: Ports): UnaryMethod {
     ...method,
     handle(request, context) {
       const startedMs = ports.clock.monotonicMs();
-      const answer = method.handle(request, context);
-      if (!(answer instanceof Promise)) return answer;
-      return answer.catch((error: unknown) => {
-        const endMs = startedMs + Math.min(GIVE_UP_MS, context.timeoutMs ?? GIVE_UP_MS);
-        return goOn(error, () => method.handle(request, context), context, endMs, ports);
+      const result = method.handle(request, context);
+      if (!(result instanceof Promise)) return result;
+      return result.catch((error: unknown) => {
+        const deadlineMs = startedMs + Math.min(RETRY_TIMEOUT_MS, context.timeoutMs ?? RETRY_TIMEOUT_MS);
+        return retryUntilDeadline(error, () => method.handle(request, context), context, deadlineMs, ports);
       });
     },
   };
 }
 
-async function goOn(
-  first: unknown,
+async function retryUntilDeadline(
+  firstError: unknown,
   attempt: () => object | Promise<object>,
   { signal }: CallContext,
-  endMs: number,
+  deadlineMs: number,
   ports: Ports,
 ): Promise<object> {
-  for (let error = first; ; ) {
-    if (!hadNoLeader(error) || ports.clock.monotonicMs() >= endMs) throw error;
-    await pauseAfter(error, signal, ports);
+  for (let error = firstError; ; ) {
+    if (!hadNoLeader(error) || ports.clock.monotonicMs() >= deadlineMs) throw error;
+    await backoffOrThrow(error, signal, ports);
     if (signal.aborted) throw error;
     try {
       return await attempt();
@@ -64,4 +64,4 @@ async function goOn(
 }
 
 const hadNoLeader = (error: unknown): boolean =>
-  error instanceof KvError && WITHOUT_LEADER.has(error.code) && !error.maybeApplied;
+  error instanceof KvError && NO_LEADER_CODES.has(error.code) && !error.maybeApplied;

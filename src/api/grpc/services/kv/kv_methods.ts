@@ -15,7 +15,7 @@ import { encodeCommand, encodePut } from '../../../../wire/commands/command_code
 import { NO_WRITE_ID } from '../../../../wire/commands/write_id.ts';
 import type { GetResponse, RangeRequest as RangeToRead } from '../../../../wire/messages/messages.ts';
 import { etcdError } from '../../etcd_errors.ts';
-import type { LongAnswer } from '../../long_answer.ts';
+import type { LargeResponse } from '../../large_response.ts';
 import {
   CompactionRequest,
   CompactionResponse,
@@ -33,20 +33,20 @@ import { type CallContext, type ServiceTable, unary } from '../../method.ts';
 import {
   callOptionsOf,
   type EtcdContext,
-  Headers,
   keyValueOf,
+  ResponseHeaders,
   storedEndOf,
   storedKeyOf,
 } from '../context/etcd_context.ts';
 import { deleteOf, putOf, responsesOf, selectionOf, txnBodyOf } from './kv_operations.ts';
 import { deleteLongRange } from './long_delete.ts';
-import { type KnownOfRange, LongRange } from './long_range.ts';
+import { LongRange, type PriorRead } from './long_range.ts';
 
 /** Typical encoded size of a response header, and of a record without its key and value. */
 const HEADER_BYTES = 64;
 const KEY_VALUE_BYTES = 48;
 /** Range responses above this size are streamed instead of buffered. */
-const LONG_BYTES = 32 * 1024 * 1024;
+const MAX_BUFFERED_BYTES = 32 * 1024 * 1024;
 
 export function kvService(context: EtcdContext, ports: Ports): ServiceTable {
   const kv = new KvMethods(context, ports);
@@ -67,12 +67,12 @@ export function kvService(context: EtcdContext, ports: Ports): ServiceTable {
 class KvMethods {
   readonly #context: EtcdContext;
   readonly #ports: Ports;
-  readonly #headers: Headers;
+  readonly #headers: ResponseHeaders;
 
   constructor(context: EtcdContext, ports: Ports) {
     this.#context = context;
     this.#ports = ports;
-    this.#headers = new Headers(context.service);
+    this.#headers = new ResponseHeaders(context.service);
   }
 
   put(request: PutRequest, call: CallContext): Promise<PutResponse> {
@@ -138,9 +138,9 @@ class KvMethods {
     try {
       result = await remove({ key, end });
     } catch (error) {
-      const isLong = error instanceof KvError && error.code === 'REQUEST_TOO_LARGE';
+      const isTooLarge = error instanceof KvError && error.code === 'REQUEST_TOO_LARGE';
       // With `prevKv` the delete cannot be split, because one response must hold all deleted records.
-      if (!isLong || end === undefined || operation.prevKv) throw error;
+      if (!isTooLarge || end === undefined || operation.prevKv) throw error;
       const { service } = this.#context;
       const options = { service, ports: this.#ports, call: callOptionsOf(service, call), remove };
       const { deleted, revision } = await deleteLongRange({ key, end }, options);
@@ -153,7 +153,7 @@ class KvMethods {
     };
   }
 
-  range(request: RangeRequest, call: CallContext): MaybePromise<RangeResponse | LongAnswer> {
+  range(request: RangeRequest, call: CallContext): MaybePromise<RangeResponse | LargeResponse> {
     const key = storedKeyOf(request.key);
     const end = storedEndOf(request.range_end);
     const selection = selectionOf(request);
@@ -163,42 +163,43 @@ class KvMethods {
     // A negative revision means the latest, like 0.
     const revision = Math.max(0, request.revision);
     if (isEmptyRange(key, end)) {
-      const got = this.#get(key, revision, request.serializable, options);
-      return Promise.resolve(got).then((late) =>
-        RangeResponse.create({ header: this.#headers.header(late.revision) }),
+      const lookup = this.#get(key, revision, request.serializable, options);
+      return Promise.resolve(lookup).then((resolved) =>
+        RangeResponse.create({ header: this.#headers.header(resolved.revision) }),
       );
     }
     if (end === undefined && !hasFilter(request)) {
-      const got = this.#get(key, revision, request.serializable, options);
-      return got instanceof Promise
-        ? got.then((late) => this.#single(request, late))
-        : this.#single(request, got);
+      const lookup = this.#get(key, revision, request.serializable, options);
+      return lookup instanceof Promise
+        ? lookup.then((resolved) => this.#singleKeyResponse(request, resolved))
+        : this.#singleKeyResponse(request, lookup);
     }
     const level = request.serializable ? 'eventual' : 'linearizable';
     return this.#range({ ...selection, key, end, level, minRevision: 0, revision, maxBytes: 0 }, options);
   }
 
-  /** Reads a range. Results up to `LONG_BYTES` are buffered, and larger ones are streamed. */
-  async #range(wanted: RangeToRead, options: CallOptions): Promise<RangeResponse | LongAnswer> {
+  /** Reads a range. Results up to `MAX_BUFFERED_BYTES` are buffered, and larger ones are streamed. */
+  async #range(query: RangeToRead, options: CallOptions): Promise<RangeResponse | LargeResponse> {
     const { service } = this.#context;
-    const { end, limit, revision, sortTarget } = wanted;
-    const header = (shown: number): ResponseHeader => this.#headers.header(shown);
+    const { end, limit, revision, sortTarget } = query;
+    const header = (headerRevision: number): ResponseHeader => this.#headers.header(headerRevision);
     // Only key order can be streamed. Any other sort order needs all records first.
-    const mayBeLong = end !== undefined && sortTarget === 'key';
-    const long = (known?: KnownOfRange): Promise<LongAnswer> =>
-      new LongRange(service, this.#ports, { ...wanted, end: end ?? wanted.key }, options).answer(
+    const canStream = end !== undefined && sortTarget === 'key';
+    const streamRange = (known?: PriorRead): Promise<LargeResponse> =>
+      new LongRange(service, this.#ports, { ...query, end: end ?? query.key }, options).toResponse(
         header,
         known,
       );
     let result: Awaited<ReturnType<typeof service.range>>;
     try {
-      result = await service.range(mayBeLong ? { ...wanted, maxBytes: LONG_BYTES } : wanted, options);
+      result = await service.range(canStream ? { ...query, maxBytes: MAX_BUFFERED_BYTES } : query, options);
     } catch (error) {
-      if (mayBeLong && error instanceof KvError && error.code === 'REQUEST_TOO_LARGE') return long();
+      if (canStream && error instanceof KvError && error.code === 'REQUEST_TOO_LARGE') return streamRange();
       throw error;
     }
     const { records, more, count, revision: told } = result;
-    if (mayBeLong && more && records.length < limit) return long({ revision: revision || told, told, count });
+    if (canStream && more && records.length < limit)
+      return streamRange({ revision: revision || told, told, count });
     return { header: header(told), kvs: records.map((record) => keyValueOf(record)), more, count };
   }
 
@@ -207,7 +208,7 @@ class KvMethods {
     return this.#context.service.get({ key, level, minRevision: 0, revision }, options);
   }
 
-  #single(request: RangeRequest, { revision, record }: GetResponse): RangeResponse {
+  #singleKeyResponse(request: RangeRequest, { revision, record }: GetResponse): RangeResponse {
     const header = this.#headers.header(revision);
     if (record === undefined) return { header, kvs: [], more: false, count: 0 };
     const kvs = request.count_only ? [] : [keyValueOf(record, request.keys_only)];

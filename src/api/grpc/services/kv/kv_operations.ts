@@ -125,7 +125,7 @@ export function selectionOf(request: RangeRequest): RangeSelection {
   const sortOrder = SORT_ORDERS[request.sort_order];
   if (sortTarget === undefined || sortOrder === undefined) throw etcdError('InvalidSortOption');
   // A negative upper bound matches nothing. Express that as an unreachable lower bound.
-  const nothing = Math.min(request.max_mod_revision, request.max_create_revision) < 0;
+  const matchesNothing = Math.min(request.max_mod_revision, request.max_create_revision) < 0;
   return {
     limit: Math.max(0, request.limit),
     sortTarget,
@@ -133,7 +133,7 @@ export function selectionOf(request: RangeRequest): RangeSelection {
     keysOnly: request.keys_only,
     countOnly: request.count_only,
     counted: true,
-    minModRevision: nothing ? Number.MAX_SAFE_INTEGER : Math.max(0, request.min_mod_revision),
+    minModRevision: matchesNothing ? Number.MAX_SAFE_INTEGER : Math.max(0, request.min_mod_revision),
     maxModRevision: Math.max(0, request.max_mod_revision),
     minCreateRevision: Math.max(0, request.min_create_revision),
     maxCreateRevision: Math.max(0, request.max_create_revision),

@@ -9,14 +9,14 @@
 import { KvError } from '../../../../errors.ts';
 import type { DeleteResult } from '../../../../kv/model/command.ts';
 import type { Ports } from '../../../../ports.ts';
-import { THE_CLUSTER } from '../../../../security/identity.ts';
+import { INTERNAL_IDENTITY } from '../../../../security/identity.ts';
 import type { CallOptions, Service } from '../../../../service/service.ts';
 import { RangeRequest } from '../../messages/kv.ts';
 import { selectionOf } from './kv_operations.ts';
 
-const KEYS = selectionOf(RangeRequest.create({ keys_only: true }));
+const KEYS_ONLY = selectionOf(RangeRequest.create({ keys_only: true }));
 /** Initial number of keys per command. It is halved while the leader rejects the command as too large. */
-const MOST_KEYS = 50_000;
+const MAX_KEYS_PER_COMMAND = 50_000;
 
 export interface KeyRange {
   readonly key: Uint8Array;
@@ -39,46 +39,57 @@ export async function deleteLongRange(
   range: KeyRange,
   options: LongDeleteOptions,
 ): Promise<{ readonly deleted: number; readonly revision: number }> {
-  let mostKeys = MOST_KEYS;
+  let maxKeys = MAX_KEYS_PER_COMMAND;
   let deleted = 0;
-  for (let left: KeyRange | undefined = range; ; ) {
+  for (let remaining: KeyRange | undefined = range; ; ) {
     try {
-      const [first, rest]: readonly [KeyRange, KeyRange | undefined] = await split(left, mostKeys, options);
+      const [first, rest]: readonly [KeyRange, KeyRange | undefined] = await split(
+        remaining,
+        maxKeys,
+        options,
+      );
       const result = await options.remove(first);
       deleted += result.deleted;
       if (rest === undefined) return { deleted, revision: result.revision };
-      left = rest;
+      remaining = rest;
     } catch (error) {
-      if (error instanceof KvError && error.code === 'REQUEST_TOO_LARGE' && mostKeys > 1)
-        mostKeys = Math.ceil(mostKeys / 2);
-      else throw deleted === 0 ? error : partly(error, deleted);
+      if (error instanceof KvError && error.code === 'REQUEST_TOO_LARGE' && maxKeys > 1)
+        maxKeys = Math.ceil(maxKeys / 2);
+      else throw deleted === 0 ? error : partialDeleteError(error, deleted);
     }
   }
 }
 
-/** Splits a range into a first part of about `mostKeys` keys and the remainder, if any. */
+/** Splits a range into a first part of about `maxKeys` keys and the remainder, if any. */
 async function split(
   range: KeyRange,
-  mostKeys: number,
+  maxKeys: number,
   { service, ports, call }: LongDeleteOptions,
 ): Promise<readonly [KeyRange, KeyRange | undefined]> {
-  let left = range;
+  let remaining = range;
   for (let keys = 0; ; ) {
     const page = await service.rangePage(
-      { ...KEYS, ...left, level: 'linearizable', minRevision: 0, revision: 0, limit: mostKeys - keys },
+      {
+        ...KEYS_ONLY,
+        ...remaining,
+        level: 'linearizable',
+        minRevision: 0,
+        revision: 0,
+        limit: maxKeys - keys,
+      },
       // Read with the internal identity, because the caller may lack read permission. It never sees these
       // keys.
-      { ...call, identity: THE_CLUSTER },
+      { ...call, identity: INTERNAL_IDENTITY },
     );
     if (page.rest === undefined) return [range, undefined];
     keys += page.seen;
-    left = page.rest;
-    if (keys >= mostKeys) return [{ key: range.key, end: left.key }, left];
+    remaining = page.rest;
+    if (keys >= maxKeys) return [{ key: range.key, end: remaining.key }, remaining];
     await new Promise<void>((resolve) => ports.timers.afterIo(resolve));
   }
 }
 
-function partly(error: unknown, deleted: number): unknown {
+function partialDeleteError(error: unknown, deleted: number): unknown {
   if (!(error instanceof KvError)) return error;
   return new KvError(error.code, `${deleted} keys were deleted, then: ${error.message}`, {
     maybeApplied: true,

@@ -30,21 +30,21 @@ export function filterOf(filters: readonly number[], prevKv: boolean): EventFilt
 
 /** Converts the events that pass the filter. Keys and values are views of the records' memory. */
 export function eventsOf(events: readonly KvEvent[], { noPut, noDelete, prevKv }: EventFilter): Event[] {
-  const shown: Event[] = [];
+  const converted: Event[] = [];
   for (const { type, record, previous } of events) {
     const isPut = type === 'put';
     if (isPut ? noPut : noDelete) continue;
-    shown.push({
+    converted.push({
       type: isPut ? PUT : DELETE,
       kv: keyValueOf(record),
       prev_kv: prevKv && previous !== undefined ? keyValueOf(previous) : undefined,
     });
   }
-  return shown;
+  return converted;
 }
 
 /** Splits events into fragments of about `maxBytes`, each with at least one event. */
-export function partsOf(events: readonly Event[], maxBytes: number): Event[][] {
+export function splitIntoFragments(events: readonly Event[], maxBytes: number): Event[][] {
   const parts: Event[][] = [];
   let part: Event[] = [];
   let bytes = 0;

@@ -13,14 +13,14 @@ import { etcdError } from '../../etcd_errors.ts';
 import type { ResponseHeader } from '../../messages/kv.ts';
 import { type WatchCreateRequest, WatchRequest, WatchResponse } from '../../messages/watch.ts';
 import { type ServiceTable, type StreamCall, type StreamHandler, streaming } from '../../method.ts';
-import { type EtcdContext, Headers, laterCallOptionsOf } from '../context/etcd_context.ts';
+import { type EtcdContext, ResponseHeaders, resolveCallOptions } from '../context/etcd_context.ts';
 import { LeaderCheck } from '../context/leader_check.ts';
 import { WatchSession, type WatchStreamOutput, watchedRange } from './watch_session.ts';
 
 /** Maximum number of watches per stream. */
 const MAX_WATCHES = 10_000;
 /** Maximum number of pending requests per stream. */
-const MAX_WAITING = 2 * MAX_WATCHES;
+const MAX_PENDING = 2 * MAX_WATCHES;
 /** The watch id in responses about the whole stream or about a rejected watch. */
 const NO_WATCH = -1;
 const EMPTY_RANGE = 'mvcc: watcher range is empty';
@@ -39,49 +39,49 @@ export function watchService(context: EtcdContext, ports: Ports): ServiceTable {
 class WatchStream implements StreamHandler<WatchRequest>, WatchStreamOutput {
   readonly #service: Service;
   readonly #call: StreamCall<WatchResponse>;
-  readonly #headers: Headers;
+  readonly #headers: ResponseHeaders;
   readonly #watches = new Map<number, WatchSession>();
-  readonly #leader: LeaderCheck;
+  readonly #leaderCheck: LeaderCheck;
   /** Tail of the promise chain that serializes requests, so that responses keep their order. */
-  #lastCreation: Promise<void> = Promise.resolve();
+  #queueTail: Promise<void> = Promise.resolve();
   /** The next server-assigned watch id. The id of a rejected watch is reused, as in etcd. */
   #nextId = 0;
   /** The server-assigned id of the watch being created, or -1 if the client chose the id. */
-  #chosenId = -1;
-  #waiting = 0;
-  #over = false;
+  #assignedId = -1;
+  #pending = 0;
+  #closed = false;
   /** Target revision of the pending progress request, or undefined if there is none. */
-  #progressWanted: number | undefined;
+  #progressTarget: number | undefined;
 
   /** @throws GrpcError NoLeader */
   constructor(context: EtcdContext, ports: Ports, call: StreamCall<WatchResponse>) {
     this.#service = context.service;
     this.#call = call;
-    this.#headers = new Headers(context.service);
-    this.#leader = new LeaderCheck(this.#headers, call.context, ports, (error) => this.endStream(error));
+    this.#headers = new ResponseHeaders(context.service);
+    this.#leaderCheck = new LeaderCheck(this.#headers, call.context, ports, (error) => this.endStream(error));
   }
 
   get hasRoom(): boolean {
-    return !this.#over && this.#call.hasRoom;
+    return !this.#closed && this.#call.hasRoom;
   }
 
   message({ create_request, cancel_request, progress_request }: WatchRequest): void {
     if (create_request !== undefined) this.#create(create_request);
     else if (cancel_request !== undefined) this.#cancel(cancel_request.watch_id);
-    else if (progress_request !== undefined) this.#askProgress();
+    else if (progress_request !== undefined) this.#requestProgress();
   }
 
   /** Keep the watches running: a JSON gateway client half-closes as soon as it has sent its body. */
-  clientEnded(): void {}
+  onHalfClose(): void {}
 
-  over(): void {
-    this.#over = true;
-    this.#leader.end();
+  onClose(): void {
+    this.#closed = true;
+    this.#leaderCheck.end();
     for (const watch of this.#watches.values()) watch.cancel();
     this.#watches.clear();
   }
 
-  roomAgain(): void {
+  onDrain(): void {
     for (const watch of [...this.#watches.values()]) {
       if (!this.hasRoom) return;
       watch.resume();
@@ -93,7 +93,7 @@ class WatchStream implements StreamHandler<WatchRequest>, WatchStreamOutput {
   }
 
   async watch(request: WatchOptions, sink: WatchSink): Promise<WatchHandle> {
-    const options = laterCallOptionsOf(this.#service, this.#call.context);
+    const options = resolveCallOptions(this.#service, this.#call.context);
     return this.#service.watch(request, sink, options instanceof Promise ? await options : options);
   }
 
@@ -102,16 +102,16 @@ class WatchStream implements StreamHandler<WatchRequest>, WatchStreamOutput {
   }
 
   send(response: Partial<WatchResponse>): void {
-    if (!this.#over) this.#call.send(WatchResponse.create(response));
+    if (!this.#closed) this.#call.send(WatchResponse.create(response));
   }
 
-  ended(id: number): void {
+  onEnded(id: number): void {
     this.#watches.delete(id);
-    this.tellProgress();
+    this.reportProgress();
   }
 
-  created(id: number): void {
-    if (id === this.#chosenId) this.#nextId++;
+  onCreated(id: number): void {
+    if (id === this.#assignedId) this.#nextId++;
   }
 
   endStream(error: unknown): void {
@@ -119,13 +119,13 @@ class WatchStream implements StreamHandler<WatchRequest>, WatchStreamOutput {
   }
 
   /** Responds to the pending progress request once every watch has reached its revision. */
-  tellProgress(): void {
-    if (this.#progressWanted === undefined || this.#over) return;
+  reportProgress(): void {
+    if (this.#progressTarget === undefined || this.#closed) return;
     // Cap at the store's revision, because a watch may start at a future revision.
     let { revision } = this.#service.summary();
     for (const watch of this.#watches.values()) revision = Math.min(revision, watch.syncedRevision);
-    if (revision < this.#progressWanted) return;
-    this.#progressWanted = undefined;
+    if (revision < this.#progressTarget) return;
+    this.#progressTarget = undefined;
     this.send({ header: this.header(revision), watch_id: NO_WATCH });
   }
 
@@ -133,30 +133,30 @@ class WatchStream implements StreamHandler<WatchRequest>, WatchStreamOutput {
    * Queues `run` after all earlier requests.
    * @throws GrpcError if too many requests are pending
    */
-  #inOrder(run: () => Promise<void> | void): void {
-    if (this.#waiting >= MAX_WAITING) throw etcdError('RequestTooManyRequests');
-    this.#waiting++;
-    this.#lastCreation = this.#lastCreation
+  #enqueue(run: () => Promise<void> | void): void {
+    if (this.#pending >= MAX_PENDING) throw etcdError('RequestTooManyRequests');
+    this.#pending++;
+    this.#queueTail = this.#queueTail
       .then(() => {
-        this.#waiting--;
-        return this.#over ? undefined : run();
+        this.#pending--;
+        return this.#closed ? undefined : run();
       })
       .catch((error) => this.endStream(error));
   }
 
   #create(request: WatchCreateRequest): void {
-    this.#inOrder(() => {
-      if (this.#watches.size >= MAX_WATCHES) return this.#refuse(TOO_MANY);
-      if (watchedRange(request).isEmpty) return this.#refuse(EMPTY_RANGE);
+    this.#enqueue(() => {
+      if (this.#watches.size >= MAX_WATCHES) return this.#rejectCreate(TOO_MANY);
+      if (watchedRange(request).isEmpty) return this.#rejectCreate(EMPTY_RANGE);
       const id = this.#idFor(request.watch_id);
-      if (id === undefined) return this.#refuse(DUPLICATE_ID);
+      if (id === undefined) return this.#rejectCreate(DUPLICATE_ID);
       const watch = new WatchSession(this, id, request);
       this.#watches.set(id, watch);
       return watch.open();
     });
   }
 
-  #refuse(reason: string): void {
+  #rejectCreate(reason: string): void {
     this.send({
       header: this.header(),
       watch_id: NO_WATCH,
@@ -170,32 +170,32 @@ class WatchStream implements StreamHandler<WatchRequest>, WatchStreamOutput {
    * Returns the id for a new watch, assigning one if the client sent 0. Returns undefined if the requested id
    * is in use.
    */
-  #idFor(wanted: number): number | undefined {
+  #idFor(requestedId: number): number | undefined {
     // A client-chosen id does not advance the counter, so the server may assign it after that watch ends.
-    this.#chosenId = -1;
-    if (wanted !== 0) return this.#watches.has(wanted) ? undefined : wanted;
+    this.#assignedId = -1;
+    if (requestedId !== 0) return this.#watches.has(requestedId) ? undefined : requestedId;
     while (this.#watches.has(this.#nextId)) this.#nextId++;
-    this.#chosenId = this.#nextId;
+    this.#assignedId = this.#nextId;
     return this.#nextId;
   }
 
   #cancel(id: number): void {
     // Queue the cancel, so that it follows a pending `created` response.
-    this.#inOrder(() => {
+    this.#enqueue(() => {
       const watch = this.#watches.get(id);
       if (watch === undefined) return;
       this.#watches.delete(id);
       watch.cancel();
       this.send({ header: this.header(), watch_id: id, canceled: true });
-      this.tellProgress();
+      this.reportProgress();
     });
   }
 
-  #askProgress(): void {
-    this.#inOrder(() => {
-      this.#progressWanted = this.#service.summary().revision;
-      for (const watch of [...this.#watches.values()]) watch.catchUp();
-      this.tellProgress();
+  #requestProgress(): void {
+    this.#enqueue(() => {
+      this.#progressTarget = this.#service.summary().revision;
+      for (const watch of [...this.#watches.values()]) watch.requestProgress();
+      this.reportProgress();
     });
   }
 }

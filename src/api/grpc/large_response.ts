@@ -1,0 +1,114 @@
+/**
+ * Streams responses that are too large to buffer. The message's last field is a list, which is read page by
+ * page as the client consumes it.
+ *
+ * gRPC sends a message's length first, so the entries are measured in advance and must be identical when read
+ * again.
+ *
+ * Invariants:
+ * - At most one page is buffered for the client.
+ * - Reading stops when the client disconnects.
+ * - A response that cannot be finished is aborted, so it never looks complete.
+ */
+import { KvError } from '../../errors.ts';
+import type { BackpressureGate } from '../backpressure_gate.ts';
+import type { HttpBodyStream } from '../http/exchange.ts';
+import { ByteOutput } from '../http2/byte_output.ts';
+import { REASON } from '../http2/http2_error.ts';
+import type { Http2Stream } from '../http2/stream.ts';
+import { toJson } from './protobuf/json.ts';
+import { type AnyMessageType, asGeneric } from './protobuf/message_type.ts';
+
+/** The length prefix of a gRPC message has 32 bits. */
+export const MAX_MESSAGE_BYTES = 2 ** 32 - 1;
+
+export interface LargeResponseOptions {
+  /** The message without its list. */
+  readonly head: object;
+  /** The name of the list field. */
+  readonly list: string;
+  /** The encoded size of all list entries. */
+  readonly listBytes: number;
+  /** Yields messages that contain only list entries. */
+  pages(): AsyncIterable<object>;
+}
+
+export class LargeResponse {
+  readonly options: LargeResponseOptions;
+
+  constructor(options: LargeResponseOptions) {
+    this.options = options;
+  }
+}
+
+/**
+ * Streams the response to a gRPC call and returns the message length. If reading a page fails, resets the
+ * stream and rethrows.
+ */
+export async function sendLargeMessage(
+  stream: Http2Stream,
+  type: AnyMessageType,
+  { options }: LargeResponse,
+  turnstile: BackpressureGate,
+): Promise<number> {
+  const head = new ByteOutput();
+  type.encodeGeneric(head, options.head);
+  const bytes = head.length + options.listBytes;
+  let left = options.listBytes;
+  stream.grpcHeaders();
+  const start = stream.beginData();
+  stream.out.u8(0);
+  stream.out.u32(bytes);
+  stream.out.bytes(head.view());
+  stream.endData(start);
+  try {
+    for await (const page of options.pages()) {
+      if (stream.isClosed) return bytes;
+      const begin = stream.beginData();
+      const before = stream.out.length;
+      type.encodeGeneric(stream.out, page);
+      left -= stream.out.length - before;
+      if (left < 0) stream.out.truncate(begin);
+      else stream.endData(begin);
+      if (left < 0) break;
+      await turnstile.until(() => stream.isClosed || stream.hasRoom);
+    }
+    if (stream.isClosed) return bytes;
+    if (left !== 0) throw new KvError('INTERNAL', 'a long answer was not as long as it was measured');
+  } catch (error) {
+    stream.reset(REASON.INTERNAL_ERROR);
+    throw error;
+  }
+  stream.trailers(undefined);
+  return bytes;
+}
+
+/** Streams the response as JSON. If reading a page fails, aborts the response and rethrows. */
+export async function sendLargeJson(
+  parts: HttpBodyStream,
+  type: AnyMessageType,
+  { options }: LargeResponse,
+  turnstile: BackpressureGate,
+  isClosed: () => boolean,
+): Promise<void> {
+  const { head, list } = options;
+  const beginning = JSON.stringify(toJson(type, head)).slice(0, -1);
+  parts.chunk(beginning);
+  let before = `${beginning === '{' ? '' : ','}"${list}":[`;
+  try {
+    for await (const page of options.pages()) {
+      if (isClosed()) return;
+      const entries = JSON.stringify(asGeneric(toJson(type, page))[list] ?? []).slice(1, -1);
+      if (entries === '') continue;
+      parts.chunk(before + entries);
+      before = ',';
+      await turnstile.until(() => isClosed() || parts.hasRoom);
+    }
+  } catch (error) {
+    parts.abort();
+    throw error;
+  }
+  if (isClosed()) return;
+  parts.chunk(before === ',' ? ']}' : '}');
+  parts.end();
+}

@@ -1,0 +1,81 @@
+/**
+ * A node's lifecycle state, as the health probes report it (probe_pages.ts).
+ *
+ * Invariants: startup completes only once. A node that is stopping never becomes ready again.
+ */
+import type { Service } from '../../service/service.ts';
+
+/** The startup steps in order, each with the message that probes show for it. */
+export const START_STEPS = {
+  membership: 'waits for the cluster to take this node in',
+  data_directory: 'the data directory is being opened and its log read',
+  log_replay: 'writes from before the start are not applied yet',
+  catch_up: 'this node has not caught up with the others yet',
+} as const;
+export type StartStep = keyof typeof START_STEPS;
+
+export class NodeLifecycle {
+  #step: StartStep | undefined = 'data_directory';
+  #service: Service | undefined;
+  #isStopping = false;
+  #failure: string | undefined;
+
+  /** Creates the state for a node that has already started. */
+  static of(service: Service): NodeLifecycle {
+    const lifecycle = new NodeLifecycle();
+    lifecycle.opened(service);
+    lifecycle.started();
+    return lifecycle;
+  }
+
+  /** The current startup step, or undefined once startup is complete. */
+  get step(): StartStep | undefined {
+    return this.#step;
+  }
+
+  /** undefined until the data directory is open. */
+  get service(): Service | undefined {
+    return this.#service;
+  }
+
+  get isStopping(): boolean {
+    return this.#isStopping;
+  }
+
+  /** The reason for a fatal node failure, or undefined if there is none. */
+  get failure(): string | undefined {
+    return this.#failure;
+  }
+
+  /** Reports `step` while `work` runs, then restores the previous step. */
+  async during<T>(step: StartStep, work: () => Promise<T>): Promise<T> {
+    const before = this.#step;
+    this.#step = step;
+    try {
+      return await work();
+    } finally {
+      this.#step = before;
+    }
+  }
+
+  /**
+   * Records that the service is available. The node may still need to replay its log or catch up with its
+   * peers.
+   */
+  opened(service: Service): void {
+    this.#service = service;
+    this.#step = service.status().role === 'learner' ? 'catch_up' : 'log_replay';
+  }
+
+  started(): void {
+    this.#step = undefined;
+  }
+
+  stopping(): void {
+    this.#isStopping = true;
+  }
+
+  failed(reason: string): void {
+    this.#failure = reason;
+  }
+}

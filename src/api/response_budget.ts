@@ -1,0 +1,409 @@
+/**
+ * Limits the memory of responses being built or not yet read, across all connections and doors.
+ *
+ * A read reserves memory before its response grows (`ResponseMemory` in service.ts), and each connection
+ * reports its unsent output. A read without memory waits, and fails with OVERLOADED at its deadline.
+ *
+ * Limits:
+ * - A connection holds at most as much as it leaves free, both of the total and of its address's share (half
+ *   the total). Smaller responses therefore always fit.
+ * - So that any size is possible, one response per address may exceed that if its connection holds nothing
+ *   else, and it either fits the limits or little else is held. Proven readers have priority here, and part
+ *   of the share is reserved for them.
+ *
+ * Invariants:
+ * - Closing a connection releases all its memory.
+ * - Addresses are served round-robin, each in FIFO order. A waiting read never blocks one that fits.
+ * - A connection stalled for `STALL_TIMEOUT_MS` is closed if other reads are waiting for its memory.
+ */
+import { KvError } from '../errors.ts';
+import type { Ports, TimerHandle } from '../ports.ts';
+import { addressLimitKey } from '../service/limits/address_limit_key.ts';
+import type { ResponseMemory, ResponseReservation } from '../service/service.ts';
+
+/** A connection may always hold this much. */
+const MIN_ALLOWANCE_BYTES = 64 * 1024;
+const STALL_TIMEOUT_MS = 3_000;
+const STALL_CHECKS = 6;
+/** Responses within this fraction of a limit bypass the queue, and usage within it blocks no read. */
+const SMALL_FRACTION = 1 / 16;
+/** Fraction of an address's share available to large responses for clients not yet proven to read. */
+const UNPROVEN_FRACTION = 3 / 4;
+/** Accepting this much proves that a client reads, because it exceeds the OS socket buffers. */
+const PROVEN_READER_BYTES = 8 * 1024 * 1024;
+
+export interface ResponseBudgetOptions {
+  readonly limitBytes: number;
+  readonly ports: Ports;
+  readonly log?: ((message: string, details?: Readonly<Record<string, unknown>>) => void) | undefined;
+}
+
+interface MemoryUsage {
+  readonly limitBytes: number;
+  heldBytes: number;
+}
+
+interface AddressShare extends MemoryUsage {
+  connections: number;
+  /** Number of waiting reads, from proven readers and from other clients. */
+  readonly waiting: { known: number; others: number };
+  /** The response admitted from the queue and now being built. Other large responses wait for it. */
+  admitted: Reservation | undefined;
+  /** Sequence number of the last grant to this address, for round-robin order. */
+  lastTurn: number;
+}
+
+export class ResponseBudget {
+  readonly #ports: Ports;
+  readonly #log: ResponseBudgetOptions['log'];
+  readonly #total: MemoryUsage;
+  readonly #shares = new Map<string, AddressShare>();
+  readonly #waiting = new Set<Reservation>();
+  #turns = 0;
+  /** Connections with a large backlog of unread output. */
+  readonly #backlogged = new Set<ConnectionBudget>();
+  #stallTimer: TimerHandle | undefined;
+  #admitting = false;
+
+  constructor({ limitBytes, ports, log }: ResponseBudgetOptions) {
+    this.#total = { limitBytes, heldBytes: 0 };
+    this.#ports = ports;
+    this.#log = log;
+  }
+
+  /** Total memory held by all responses. */
+  get heldBytes(): number {
+    return this.#total.heldBytes;
+  }
+
+  /** Number of reads waiting for memory. */
+  get waitingReads(): number {
+    return this.#waiting.size;
+  }
+
+  /**
+   * Registers a connection, which must call `close` when it ends. If the client stalls, the budget calls
+   * `closeStalled` to close the stalled streams or the whole connection.
+   */
+  connect(remoteAddress: string | undefined, closeStalled: (reason: string) => void): ConnectionBudget {
+    const address = remoteAddress === undefined ? undefined : addressLimitKey(remoteAddress);
+    const known = address === undefined ? undefined : this.#shares.get(address);
+    const share = known ?? {
+      limitBytes: this.#total.limitBytes / 2,
+      heldBytes: 0,
+      connections: 0,
+      waiting: { known: 0, others: 0 },
+      admitted: undefined,
+      lastTurn: 0,
+    };
+    share.connections++;
+    if (address !== undefined) this.#shares.set(address, share);
+    return new ConnectionBudget(this, address, share, closeStalled);
+  }
+
+  /** @internal */
+  disconnected({ address, share }: ConnectionBudget): void {
+    share.connections--;
+    if (share.connections === 0 && address !== undefined) this.#shares.delete(address);
+  }
+
+  /** @internal */
+  nowMs(): number {
+    return this.#ports.clock.monotonicMs();
+  }
+
+  /** @internal */
+  nextTurn(): number {
+    return ++this.#turns;
+  }
+
+  /** @internal Returns a connection's limit: it may hold as much as it leaves free. */
+  allowanceOf({ share, heldBytes }: ConnectionBudget): number {
+    const free = Math.min(freeBytes(this.#total), freeBytes(share));
+    return Math.max(MIN_ALLOWANCE_BYTES, (free + heldBytes) / 2);
+  }
+
+  /** @internal */
+  add(connection: ConnectionBudget, bytes: number): void {
+    const { share, heldBytes } = connection;
+    // Cap the charge, so that an oversized response leaves part of the share for smaller ones.
+    const capBytes = share.limitBytes * UNPROVEN_FRACTION;
+    share.heldBytes += Math.min(capBytes, heldBytes + bytes) - Math.min(capBytes, heldBytes);
+    connection.heldBytes += bytes;
+    this.#total.heldBytes += bytes;
+    if (bytes < 0) this.#admitSoon();
+  }
+
+  /** @internal */
+  setBacklogged(connection: ConnectionBudget, unread: boolean): void {
+    if (unread) this.#backlogged.add(connection);
+    else this.#backlogged.delete(connection);
+  }
+
+  /** @internal Whether a response may hold `bytes` in total. `isFirst`: it heads its address's queue. */
+  mayHold(hold: Reservation, bytes: number, isFirst: boolean): boolean {
+    const { connection } = hold;
+    const { share } = connection;
+    const otherBytes = (all: { readonly heldBytes: number }): number => all.heldBytes - hold.bytes;
+    const smallBytes = share.limitBytes * SMALL_FRACTION;
+    // Keep a response small while others are queued ahead: it would only discard more work later.
+    const mayBeLarge = isFirst || otherBytes(share) <= smallBytes;
+    if ((mayBeLarge || bytes <= smallBytes) && otherBytes(connection) + bytes <= this.allowanceOf(connection))
+      return true;
+    if (!isFirst || otherBytes(connection) > MIN_ALLOWANCE_BYTES) return false;
+    const fits = (all: MemoryUsage, limitBytes: number): boolean =>
+      otherBytes(all) <= all.limitBytes * SMALL_FRACTION || otherBytes(all) + bytes <= limitBytes;
+    const capBytes = connection.isKnownToRead ? share.limitBytes : share.limitBytes * UNPROVEN_FRACTION;
+    return fits(share, capBytes) && fits(this.#total, this.#total.limitBytes);
+  }
+
+  /** @internal Resolves once `bytes` are reserved for the response. */
+  wait(hold: Reservation, bytes: number, deadlineMs: number): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const timer = this.#ports.timers.after(Math.max(0, deadlineMs - this.nowMs()), () =>
+        hold.abort(new KvError('OVERLOADED', 'no room for the answer: too many answers wait to be read')),
+      );
+      const { share, isKnownToRead } = hold.connection;
+      const kind = isKnownToRead ? 'known' : 'others';
+      const dequeue = (): void => {
+        timer.cancel();
+        share.waiting[kind]--;
+        this.#waiting.delete(hold);
+        if (this.#waiting.size === 0) this.#stallTimer?.cancel();
+      };
+      hold.waiter = {
+        bytes,
+        isKnownToRead,
+        admit: () => {
+          dequeue();
+          resolve();
+        },
+        refuse: (error) => {
+          dequeue();
+          reject(error);
+        },
+      };
+      if (this.#waiting.size === 0) {
+        this.#stallTimer = this.#ports.timers.every(STALL_TIMEOUT_MS / STALL_CHECKS, () =>
+          this.#closeStalledClients(),
+        );
+      }
+      // A response that has to wait again keeps its queue position.
+      if (hold.ticket === 0) hold.ticket = this.nextTurn();
+      this.#waiting.add(hold);
+      share.waiting[kind]++;
+      // The memory that this response just released may be enough to admit a waiter.
+      this.#admitSoon();
+    });
+  }
+
+  /** Admits waiters after I/O, because released bytes may be about to be charged again as output. */
+  #admitSoon(): void {
+    if (this.#admitting || this.#waiting.size === 0) return;
+    this.#admitting = true;
+    this.#ports.timers.afterIo(() => {
+      this.#admitting = false;
+      const inOrder = [...this.#waiting].toSorted(
+        (a, b) =>
+          Number(b.waiter?.isKnownToRead) - Number(a.waiter?.isKnownToRead) ||
+          a.connection.share.lastTurn - b.connection.share.lastTurn ||
+          a.ticket - b.ticket,
+      );
+      const visited = new Set<AddressShare>();
+      for (const hold of inOrder) {
+        const { share } = hold.connection;
+        hold.tryAdmit(share.admitted === undefined && !visited.has(share));
+        visited.add(share);
+      }
+    });
+  }
+
+  /** Closes stalled connections that hold memory other reads are waiting for. */
+  #closeStalledClients(): void {
+    const now = this.nowMs();
+    for (const connection of [...this.#backlogged]) {
+      const stalledMs = now - connection.lastProgressMs;
+      if (stalledMs < STALL_TIMEOUT_MS || !this.#blocksOthers(connection)) continue;
+      const { address, heldBytes } = connection;
+      this.#log?.('closed a client that does not read its answers while others wait for memory', {
+        address,
+        heldBytes,
+        stalledMs: Math.round(stalledMs),
+      });
+      connection.closeStalled('the client does not read its answers');
+    }
+  }
+
+  #blocksOthers(connection: ConnectionBudget): boolean {
+    for (const { connection: other, waiter } of this.#waiting) {
+      if (other === connection || waiter === undefined) continue;
+      if (other.share === connection.share || freeBytes(this.#total) < waiter.bytes) return true;
+    }
+    return false;
+  }
+}
+
+/** Tracks the response memory of one connection. */
+export class ConnectionBudget implements ResponseMemory {
+  readonly address: string | undefined;
+  readonly share: AddressShare;
+  readonly closeStalled: (reason: string) => void;
+  /** Bytes held by responses being built and by unsent output. */
+  heldBytes = 0;
+  /** Total bytes written to the client. */
+  writtenBytes = 0;
+  /** When the client last read output. Valid only while it has a large backlog. */
+  lastProgressMs = 0;
+  readonly #budget: ResponseBudget;
+  readonly #holds = new Set<Reservation>();
+  #outputBytes = 0;
+  #closed = false;
+
+  constructor(
+    budget: ResponseBudget,
+    address: string | undefined,
+    share: AddressShare,
+    closeStalled: (reason: string) => void,
+  ) {
+    this.#budget = budget;
+    this.address = address;
+    this.share = share;
+    this.closeStalled = closeStalled;
+  }
+
+  get isKnownToRead(): boolean {
+    return this.writtenBytes - this.#outputBytes >= PROVEN_READER_BYTES;
+  }
+
+  /** Whether deferrable data may be added to a backlog of `outputBytes` before the client reads more. */
+  mayAddTo(outputBytes: number): boolean {
+    if (outputBytes < MIN_ALLOWANCE_BYTES) return true;
+    this.setOutput(outputBytes);
+    return outputBytes < this.#budget.allowanceOf(this);
+  }
+
+  /** Bytes that may be added to the output now, at least `MIN_ALLOWANCE_BYTES`. */
+  get availableBytes(): number {
+    return Math.max(MIN_ALLOWANCE_BYTES, this.#budget.allowanceOf(this) - this.#outputBytes);
+  }
+
+  /** Updates the size of the unsent output. */
+  setOutput(bytes: number): void {
+    if (bytes === this.#outputBytes || this.#closed) return;
+    const before = this.#outputBytes;
+    this.#outputBytes = bytes;
+    this.#budget.add(this, bytes - before);
+    if (bytes >= MIN_ALLOWANCE_BYTES === before >= MIN_ALLOWANCE_BYTES) return;
+    this.lastProgressMs = this.#budget.nowMs();
+    this.#budget.setBacklogged(this, bytes >= MIN_ALLOWANCE_BYTES);
+  }
+
+  /** Records that the client read part of its backlog. Returns the ms since its previous progress. */
+  recordProgress(): number {
+    if (this.#outputBytes < MIN_ALLOWANCE_BYTES) return 0;
+    const beforeMs = this.lastProgressMs;
+    this.lastProgressMs = this.#budget.nowMs();
+    return this.lastProgressMs - beforeMs;
+  }
+
+  begin(): ResponseReservation {
+    const hold = new Reservation(this.#budget, this);
+    this.#holds.add(hold);
+    return hold;
+  }
+
+  /** Releases all of the connection's memory and rejects its waiting reads. */
+  close(): void {
+    if (this.#closed) return;
+    this.setOutput(0);
+    this.#closed = true;
+    for (const hold of [...this.#holds]) hold.abort(clientGone());
+    this.#budget.disconnected(this);
+  }
+
+  /** @internal */
+  get closed(): boolean {
+    return this.#closed;
+  }
+
+  /** @internal */
+  removeHold(hold: Reservation): void {
+    this.#holds.delete(hold);
+  }
+}
+
+/** The memory reservation of a response being built. */
+class Reservation implements ResponseReservation {
+  readonly connection: ConnectionBudget;
+  bytes = 0;
+  /** Position in the wait queue, or 0 if the response has never waited. */
+  ticket = 0;
+  /** Set while the response waits for memory. */
+  waiter:
+    | { readonly bytes: number; readonly isKnownToRead: boolean; admit(): void; refuse(error: KvError): void }
+    | undefined;
+  readonly #budget: ResponseBudget;
+
+  constructor(budget: ResponseBudget, connection: ConnectionBudget) {
+    this.#budget = budget;
+    this.connection = connection;
+  }
+
+  grow(bytes: number, deadlineMs: number): Promise<void> | undefined {
+    if (this.connection.closed) return Promise.reject(clientGone());
+    if (bytes <= this.bytes) return undefined;
+    const { share, isKnownToRead } = this.connection;
+    const { known, others } = share.waiting;
+    const isNext = share.admitted === undefined && known === 0 && (isKnownToRead || others === 0);
+    const isFirst = share.admitted === this || isNext;
+    if (this.#budget.mayHold(this, bytes, isFirst)) {
+      this.#set(bytes);
+      return undefined;
+    }
+    this.#releaseBytes();
+    // The response will keep growing. Request double, so that the read does not restart many times.
+    return this.#budget.wait(this, 2 * bytes, deadlineMs);
+  }
+
+  release(): void {
+    this.connection.removeHold(this);
+    this.#releaseBytes();
+  }
+
+  /** Admits the waiting response if enough memory is now free. */
+  tryAdmit(isFirst: boolean): void {
+    const { waiter } = this;
+    if (waiter === undefined || !this.#budget.mayHold(this, waiter.bytes, isFirst)) return;
+    this.waiter = undefined;
+    this.#set(waiter.bytes);
+    if (isFirst) this.connection.share.admitted = this;
+    waiter.admit();
+  }
+
+  /** Releases the reservation, and rejects a pending wait with `error`. */
+  abort(error: KvError): void {
+    const { waiter } = this;
+    this.waiter = undefined;
+    waiter?.refuse(error);
+    this.release();
+  }
+
+  #releaseBytes(): void {
+    const { share } = this.connection;
+    if (share.admitted === this) share.admitted = undefined;
+    this.#set(0);
+  }
+
+  #set(bytes: number): void {
+    if (bytes === this.bytes) return;
+    if (bytes > this.bytes) this.connection.share.lastTurn = this.#budget.nextTurn();
+    this.#budget.add(this.connection, bytes - this.bytes);
+    this.bytes = bytes;
+  }
+}
+
+const freeBytes = ({ limitBytes, heldBytes }: MemoryUsage): number => limitBytes - heldBytes;
+
+function clientGone(): KvError {
+  return new KvError('CANCELLED', 'the client has gone away');
+}

@@ -1,0 +1,57 @@
+/** Parses the XML of S3 listing and error responses. */
+import { KvError } from '../../errors.ts';
+import type { ArchiveObject } from '../archive/archive_target.ts';
+
+export interface ListedPage {
+  readonly objects: readonly ArchiveObject[];
+  /** The continuation token, or undefined on the last page. */
+  readonly next: string | undefined;
+}
+
+const ENTITIES: Readonly<Record<string, string>> = { amp: '&', lt: '<', gt: '>', quot: '"', apos: "'" };
+
+/** Returns the text of the first element named `tag`, or undefined if there is none. */
+export const elementText = (xml: string, tag: string): string | undefined =>
+  new RegExp(`<${tag}>([^<]*)</${tag}>`)
+    .exec(xml)?.[1]
+    ?.replace(/&(?:#(\d+)|#x([0-9a-f]+)|(\w+));/gi, (whole, decimal, hex, name) => {
+      if (name !== undefined) return ENTITIES[name] ?? whole;
+      const code = decimal === undefined ? Number.parseInt(hex, 16) : Number(decimal);
+      return code <= 0x10ffff ? String.fromCodePoint(code) : whole;
+    });
+
+/**
+ * Parses one page of a listing and strips `root` from the names.
+ * @throws KvError PROTOCOL if the XML is not a listing
+ */
+export function parseListing(xml: string, root: string): ListedPage {
+  if (!xml.includes('<ListBucketResult')) throw new KvError('PROTOCOL', 'the object store gave no listing');
+  const objects: ArchiveObject[] = [];
+  for (const [, item = ''] of xml.matchAll(/<Contents>([\s\S]*?)<\/Contents>/g)) {
+    const key = elementText(item, 'Key') ?? '';
+    const modifiedMs = Date.parse(elementText(item, 'LastModified') ?? '');
+    if (key.startsWith(root))
+      objects.push({
+        name: key.slice(root.length),
+        sizeBytes: Number(elementText(item, 'Size') ?? 0),
+        modifiedMs: Number.isNaN(modifiedMs) ? 0 : modifiedMs,
+      });
+  }
+  const next =
+    elementText(xml, 'IsTruncated') === 'true' ? elementText(xml, 'NextContinuationToken') : undefined;
+  return { objects, next };
+}
+
+/** Converts an S3 error response to a KvError with an actionable message. */
+export function s3Error(what: string, status: number, xml: string, region: string): KvError {
+  const code = elementText(xml, 'Code') ?? '';
+  const summary = `${status}${code === '' ? '' : ` ${code}`}${elementText(xml, 'Message') === undefined ? '' : `: ${elementText(xml, 'Message')}`}`;
+  const message = `${what}: the object store answered ${summary}`;
+  if (code === 'NoSuchBucket') return new KvError('NOT_FOUND', `${message}; make the bucket first`);
+  if (code === 'QuotaExceeded' || status === 507) return new KvError('NO_SPACE', message);
+  if (status === 301 || status === 307 || code === 'AuthorizationHeaderMalformed')
+    return new KvError('CONFIG_INVALID', `${message}; is the region ${region} right (AWS_REGION)?`);
+  if (status === 401 || status === 403) return new KvError('PERMISSION_DENIED', message);
+  if (status === 429 || status >= 500) return new KvError('UNAVAILABLE', message);
+  return new KvError('INVALID_ARGUMENT', message);
+}

@@ -1,0 +1,94 @@
+/**
+ * Tracks the voters' disk space on the leader and reacts to full disks.
+ *
+ * A write needs free space on a majority of voters. If a majority has space, a full leader transfers
+ * leadership to one of those nodes. Full nodes catch up once they have space again. If no majority has space,
+ * the cluster accepts only writes that free space.
+ *
+ * Invariants:
+ * - At most one leadership transfer is in progress.
+ * - Without recent member statuses, the leader considers only its own disk.
+ */
+import type { Clock } from '../../ports.ts';
+import type { NodeId, RaftCore } from '../../raft/types.ts';
+import { priorityOf } from '../../service/member_metrics.ts';
+import type { NodeStatus } from '../../wire/messages/messages.ts';
+import type { MemberStatuses } from './member_statuses.ts';
+
+/** An older result comes from an earlier leadership term and is ignored. */
+const RESULT_TTL_MS = 1_000;
+/** Minimum interval between transfer attempts. Raft aborts a transfer after an election timeout. */
+const TRANSFER_RETRY_MS = 3_000;
+
+export interface ClusterSpaceOptions {
+  readonly raft: RaftCore;
+  readonly clock: Clock;
+  /** Whether this node lacks the disk space for writes. */
+  readonly isLowOnSpace: () => boolean;
+  readonly statuses: MemberStatuses;
+  /** Wakes the ready loop to send the leadership transfer messages. */
+  readonly schedule: () => void;
+  readonly info: (message: string, fields: Record<string, unknown>) => void;
+}
+
+export class ClusterSpace {
+  readonly #options: ClusterSpaceOptions;
+  #lastTransferMs = Number.NEGATIVE_INFINITY;
+  #quorumLacksSpace = false;
+  #checkedAtMs = 0;
+
+  constructor(options: ClusterSpaceOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * True if no majority has free space, so only writes that free space are allowed. Ignores results from
+   * earlier leadership terms.
+   */
+  get quorumLacksSpace(): boolean {
+    return this.#quorumLacksSpace && this.#options.clock.monotonicMs() - this.#checkedAtMs < RESULT_TTL_MS;
+  }
+
+  /** Starts a poll if one is due. Called several times a second on the leader. */
+  run(): void {
+    const { clock } = this.#options;
+    const nowMs = clock.monotonicMs();
+    const isFull = this.#options.isLowOnSpace();
+    const { voters } = this.#options.raft.status().configuration;
+    const others = this.#otherVoters(voters);
+    const full = others.filter(isDiskFull).length + (isFull ? 1 : 0);
+    // Unresponsive voters do not count as full. With no responses at all, use only the local disk.
+    this.#checkedAtMs = nowMs;
+    this.#quorumLacksSpace = others.length === 0 ? isFull : voters.length - full <= voters.length / 2;
+    if (voters.length < 2) return;
+    this.#options.statuses.refresh();
+    if (isFull && !this.#quorumLacksSpace && nowMs - this.#lastTransferMs >= TRANSFER_RETRY_MS)
+      this.#transferLeadership(others, nowMs);
+  }
+
+  /**
+   * Transfers leadership to the most up-to-date voter with free space. Priority 0 voters are a last resort.
+   */
+  #transferLeadership(others: readonly NodeStatus[], nowMs: number): void {
+    const { raft, schedule, info } = this.#options;
+    const withSpace = others.filter((status) => !isDiskFull(status));
+    const eligibility = (status: NodeStatus): number => (priorityOf(status) === 0 ? 0 : 1);
+    const next = withSpace.toSorted(
+      (a, b) => eligibility(b) - eligibility(a) || b.commitIndex - a.commitIndex,
+    )[0];
+    if (next === undefined || !raft.transferLeadership(next.id)) return;
+    this.#lastTransferMs = nowMs;
+    info('the disk is full: handing leadership over to a node that has room', { node: next.id });
+    schedule();
+  }
+
+  /** Returns the statuses of the other voters that responded recently. */
+  #otherVoters(voters: readonly NodeId[]): readonly NodeStatus[] {
+    const { raft, statuses } = this.#options;
+    return statuses.recent.filter(({ id }) => id !== raft.id && voters.includes(id));
+  }
+}
+
+function isDiskFull({ health }: NodeStatus): boolean {
+  return health === 'NO_SPACE';
+}

@@ -1,0 +1,223 @@
+/** Who may hold how much of the memory of answers, who waits for it, and who is closed for it, in virtual time. */
+import * as assert from 'uvu/assert';
+import { type ConnectionBudget, ResponseBudget } from '../../src/api/response_budget.ts';
+import { KvError } from '../../src/errors.ts';
+import type { ResponseReservation } from '../../src/service/service.ts';
+import { test } from '../suite.ts';
+import { settled, TestTime } from '../test_time.ts';
+
+const MIB = 1024 * 1024;
+const LIMIT = 64 * MIB;
+const DEADLINE_MS = 60_000;
+
+function begin(limitBytes = LIMIT) {
+  const time = new TestTime();
+  const logged: unknown[] = [];
+  const log = (message: string, details?: object): void => void logged.push({ message, ...details });
+  const budget = new ResponseBudget({ limitBytes, ports: time.ports(), log });
+  const closed: string[] = [];
+  const connect = (address: string, name = address): ConnectionBudget => {
+    const connection = budget.connect(address, () => {
+      closed.push(name);
+      connection.close();
+    });
+    return connection;
+  };
+  return { time, budget, connect, closed, logged };
+}
+
+/** How an answer of so many bytes fares that is made in pages; it stays unread when it is made. */
+class Reading {
+  outcome: 'reads' | 'waits' | 'made' | string = 'reads';
+  restarts = 0;
+  readonly #connection: ConnectionBudget;
+
+  constructor(connection: ConnectionBudget, bytes: number, deadlineMs = DEADLINE_MS) {
+    this.#connection = connection;
+    void this.#run(connection.begin(), bytes, deadlineMs);
+  }
+
+  /** The client takes all of it. */
+  read(): void {
+    this.#connection.recordProgress();
+    this.#connection.setOutput(0);
+  }
+
+  async #run(hold: ResponseReservation, bytes: number, deadlineMs: number): Promise<void> {
+    try {
+      for (let made = 0; made < bytes; ) {
+        const next = Math.min(bytes, made + MIB / 4);
+        const room = hold.grow(next, deadlineMs);
+        if (room === undefined) {
+          made = next;
+          continue;
+        }
+        this.outcome = 'waits';
+        await room;
+        this.restarts++;
+        made = 0;
+      }
+      this.outcome = 'made';
+      hold.release();
+      this.#connection.writtenBytes += bytes;
+      this.#connection.setOutput(bytes);
+    } catch (error) {
+      this.outcome = error instanceof KvError ? error.code : String(error);
+    }
+  }
+}
+
+test('an answer of any size is possible while little else is held, even one above the bound', async () => {
+  const { budget, connect } = begin();
+  connect('10.0.0.1').setOutput(MIB);
+  const large = new Reading(connect('10.0.0.1'), 100 * MIB);
+  assert.is(large.outcome, 'made');
+  assert.is(budget.heldBytes, 101 * MIB);
+  large.read();
+  assert.is(budget.heldBytes, MIB);
+});
+
+test('clients that do not read hold a share: smaller answers go on beside them, and other addresses have room for large ones', async () => {
+  const { budget, connect } = begin();
+  const stuck = Array.from({ length: 20 }, () => new Reading(connect('10.0.0.1'), 20 * MIB));
+  await settled();
+  assert.is(stuck.filter(({ outcome }) => outcome === 'made').length, 1);
+  assert.is(budget.waitingReads, 19);
+  assert.is(budget.heldBytes, 20 * MIB, 'who waits holds nothing');
+  assert.is(new Reading(connect('10.0.0.1'), 2 * MIB).outcome, 'made');
+  assert.is(new Reading(connect('10.0.0.2'), 20 * MIB).outcome, 'made');
+  const watcher = connect('10.0.0.1');
+  assert.ok(watcher.mayAddTo(2 * MIB));
+  assert.is(watcher.mayAddTo(8 * MIB), false, 'streams are held back, too');
+  assert.is(budget.heldBytes, 50 * MIB);
+  watcher.setOutput(MIB);
+  assert.ok(watcher.mayAddTo(60_000), 'but never for good');
+});
+
+test('reads that wait go on in their order when others have read; clients that are known to read come first', async () => {
+  const { connect } = begin();
+  const known = connect('10.0.0.1');
+  new Reading(known, 10 * MIB).read();
+  const first = new Reading(connect('10.0.0.1'), 24 * MIB);
+  const second = new Reading(connect('10.0.0.1'), 20 * MIB);
+  const third = new Reading(connect('10.0.0.1'), 20 * MIB);
+  const fourth = new Reading(known, 20 * MIB);
+  const outcomes = async (): Promise<string[]> => {
+    await settled();
+    return [first, second, third, fourth].map(({ outcome }) => outcome);
+  };
+  assert.equal(await outcomes(), ['made', 'waits', 'waits', 'waits']);
+  first.read();
+  assert.equal(await outcomes(), ['made', 'waits', 'waits', 'made']);
+  fourth.read();
+  assert.equal(await outcomes(), ['made', 'made', 'waits', 'made']);
+  second.read();
+  assert.equal(await outcomes(), ['made', 'made', 'made', 'made']);
+  assert.ok(third.restarts < 5, `read ${third.restarts} times from the beginning`);
+});
+
+test('addresses take turns', async () => {
+  const { connect } = begin();
+  const made = async (): Promise<string> => {
+    await settled();
+    return readings.map(({ outcome }) => (outcome === 'made' ? 'x' : '-')).join('');
+  };
+  const of = (address: string): Reading => new Reading(connect(address), 60 * MIB);
+  const readings = [of('10.0.0.1'), of('10.0.0.1'), of('10.0.0.1'), of('10.0.0.2')];
+  assert.is(await made(), 'x---');
+  readings[0]!.read();
+  assert.is(await made(), 'x--x');
+  readings[3]!.read();
+  assert.is(await made(), 'xx-x');
+});
+
+test('large answers that are made at the same time all come to their end', async () => {
+  const { budget, connect, time } = begin();
+  const readings: Reading[] = [];
+  let peak = 0;
+  for (let i = 0; i < 12; i++) {
+    const connection = connect(`10.0.0.${i % 3}`);
+    const hold = connection.begin();
+    // In turns, a page each, as the event loop has it.
+    const run = async (): Promise<void> => {
+      for (let made = 0; made < 15 * MIB; ) {
+        const room = hold.grow(made + MIB, DEADLINE_MS);
+        if (room === undefined) made += MIB;
+        else {
+          await room;
+          made = 0;
+        }
+        peak = Math.max(peak, budget.heldBytes);
+        await new Promise((resolve) => setImmediate(resolve));
+      }
+      hold.release();
+    };
+    readings.push(Object.assign(Object.create(null), { run: run() }));
+  }
+  await Promise.all(readings.map((one) => Reflect.get(one, 'run')));
+  assert.is(budget.heldBytes, 0);
+  assert.is(time.timers, 0);
+  assert.ok(peak <= LIMIT, `${peak} bytes`);
+});
+
+test('who waits until the request times out is told OVERLOADED', async () => {
+  const { connect, time, budget } = begin();
+  new Reading(connect('10.0.0.1'), 24 * MIB);
+  const late = new Reading(connect('10.0.0.1'), 20 * MIB, 1_000);
+  await time.pass(900);
+  assert.is(late.outcome, 'waits');
+  await time.pass(200);
+  assert.is(late.outcome, 'OVERLOADED');
+  assert.equal([budget.waitingReads, budget.heldBytes, time.timers], [0, 24 * MIB, 0]);
+});
+
+test('a client that takes nothing for three seconds is closed if others wait for what it holds, and only then', async () => {
+  const { connect, time, closed, logged } = begin();
+  const slow = connect('10.0.0.1', 'slow');
+  new Reading(slow, 12 * MIB);
+  new Reading(connect('10.0.0.1', 'stuck'), 10 * MIB);
+  new Reading(connect('10.0.0.2', 'elsewhere'), 10 * MIB);
+  await time.pass(60_000);
+  assert.equal(closed, [], 'nobody waits');
+  const waiting = new Reading(connect('10.0.0.1', 'reader'), 20 * MIB, Number.MAX_SAFE_INTEGER);
+  for (let i = 0; i < 8; i++) {
+    slow.recordProgress();
+    await time.pass(500);
+  }
+  assert.equal(closed, ['stuck']);
+  assert.is(waiting.outcome, 'waits');
+  assert.equal(logged, [
+    {
+      message: 'closed a client that does not read its answers while others wait for memory',
+      address: '10.0.0.1',
+      heldBytes: 10 * MIB,
+      stalledMs: 60_500,
+    },
+  ]);
+  slow.setOutput(0);
+  await settled();
+  assert.is(waiting.outcome, 'made');
+});
+
+test('a connection that ends gives everything back, and what it waits for ends', async () => {
+  const { budget, connect, time } = begin();
+  const gone = connect('10.0.0.1');
+  new Reading(gone, 24 * MIB);
+  const own = new Reading(gone, 24 * MIB);
+  const other = new Reading(connect('10.0.0.1'), 24 * MIB);
+  await settled();
+  assert.equal([own.outcome, other.outcome], ['waits', 'waits']);
+  gone.close();
+  gone.close();
+  await settled();
+  assert.equal([own.outcome, other.outcome], ['CANCELLED', 'made']);
+  gone.setOutput(5);
+  assert.is(budget.heldBytes, 24 * MIB);
+  const late = new Reading(gone, MIB);
+  await settled();
+  assert.is(late.outcome, 'CANCELLED', 'nobody would read it');
+  other.read();
+  assert.equal([budget.heldBytes, budget.waitingReads, time.timers], [0, 0, 0]);
+});
+
+test.run();

@@ -1,0 +1,68 @@
+/** When a leader holds writes back for want of room, and to whom it hands over. */
+import * as assert from 'uvu/assert';
+import { ClusterSpace, type ClusterSpaceOptions } from '../../src/node/background/cluster_space.ts';
+import { MemberStatuses } from '../../src/node/background/member_statuses.ts';
+import type { NodeStatus } from '../../src/wire/messages/messages.ts';
+import { test } from '../suite.ts';
+
+/** The leader is node 1 of `voters`; `health` is what the others answer, if they do. */
+async function roomOf(voters: number, isFull: boolean, health: Record<number, string>) {
+  const transfers: number[] = [];
+  let nowMs = 10_000;
+  const raft = {
+    id: 1,
+    status: () => ({ configuration: { voters: Array.from({ length: voters }, (_, i) => i + 1) } }),
+    transferLeadership: (to: number) => transfers.push(to) > 0,
+  };
+  const statuses = Object.entries(health).map(([id, one]) => ({
+    id: Number(id),
+    health: one,
+    commitIndex: Number(id),
+    metrics: {},
+  }));
+  const clock = { monotonicMs: () => nowMs, wallMs: () => nowMs };
+  const room = new ClusterSpace({
+    raft,
+    clock,
+    isLowOnSpace: () => isFull,
+    statuses: new MemberStatuses({ clock, fetchStatuses: async () => statuses as unknown as NodeStatus[] }),
+    schedule: () => undefined,
+    info: () => undefined,
+  } as unknown as ClusterSpaceOptions);
+  room.run();
+  await new Promise((resolve) => setImmediate(resolve));
+  room.run();
+  return { room, transfers, pass: (ms: number) => (nowMs += ms) };
+}
+
+test('writes are held back only where most voters are known to be full', async () => {
+  for (const [isFull, health, isShort] of [
+    [false, {}, false],
+    [false, { 2: 'NO_SPACE' }, false],
+    [false, { 2: 'NO_SPACE', 3: 'ok' }, false],
+    [false, { 2: 'NO_SPACE', 3: 'NO_SPACE' }, true],
+    [true, {}, true],
+    [true, { 2: 'NO_SPACE' }, true],
+    [true, { 2: 'ok' }, false],
+    [true, { 2: 'ok', 3: 'NO_SPACE' }, true],
+  ] as const)
+    assert.is(
+      (await roomOf(3, isFull, health)).room.quorumLacksSpace,
+      isShort,
+      JSON.stringify([isFull, health]),
+    );
+});
+
+test('a full leader hands over to the node with room that has most of the log', async () => {
+  assert.equal((await roomOf(5, true, { 2: 'ok', 3: 'ok', 4: 'NO_SPACE' })).transfers, [3]);
+  assert.equal((await roomOf(5, false, { 2: 'ok', 3: 'ok' })).transfers, []);
+});
+
+test('what a node found while it led before says nothing', async () => {
+  const { room, pass } = await roomOf(3, false, { 2: 'NO_SPACE', 3: 'NO_SPACE' });
+  assert.ok(room.quorumLacksSpace);
+  pass(5_000);
+  assert.not(room.quorumLacksSpace);
+});
+
+test.run();

@@ -1,0 +1,40 @@
+/** Tokens live on by use. */
+import * as assert from 'uvu/assert';
+import { SlidingTokenCache } from '../../src/security/sliding_token_cache.ts';
+import { signToken } from '../../src/security/tokens.ts';
+import { test } from '../suite.ts';
+
+const TTL_MS = 1_000;
+const secret = new Uint8Array(32).fill(7);
+const tokenOf = (user: string, expiresAtMs: number) =>
+  signToken(secret, { user, generation: 3, expiresAtMs });
+
+test('a token that is used lives on, one that rests for its whole time does not', () => {
+  const tokens = new SlidingTokenCache(TTL_MS);
+  const token = tokenOf('ann', TTL_MS);
+  for (let nowMs = 0; nowMs < 20_000; nowMs += 900) {
+    const identity = tokens.identify(secret, token, nowMs);
+    assert.is(identity?.user, 'ann');
+    assert.ok(identity!.expiresAtMs > nowMs + 0.9 * TTL_MS);
+  }
+  assert.is(tokens.identify(secret, token, 21_000), undefined);
+  assert.is(tokens.identify(secret, token, 21_001), undefined, 'and does not come back');
+  assert.is(
+    new SlidingTokenCache(TTL_MS).identify(secret, token, 19_000),
+    undefined,
+    'another node has not seen it',
+  );
+});
+
+test('another secret makes all tokens void, and many of them push out those that rest', () => {
+  const tokens = new SlidingTokenCache(TTL_MS);
+  const token = tokenOf('ann', TTL_MS);
+  assert.ok(tokens.identify(secret, token, 0));
+  assert.is(tokens.identify(new Uint8Array(32), token, 1), undefined);
+  assert.ok(tokens.identify(secret, token, 2));
+  for (let user = 0; user < 10_000; user++) tokens.identify(secret, tokenOf(`${user}`, TTL_MS), 3);
+  assert.is(tokens.identify(secret, token, TTL_MS + 1), undefined);
+  assert.ok(tokens.identify(secret, tokenOf('9999', TTL_MS), TTL_MS + 1));
+});
+
+test.run();
