@@ -317,10 +317,9 @@ export class KvorumNode {
   /** Resolves when the log is applied through the first entry of the current term. */
   whenApplied(timeoutMs: number): Promise<void> {
     const deadlineMs = this.#options.ports.clock.monotonicMs() + timeoutMs;
-    const onTimeout = (): KvError =>
-      new KvError('TIMEOUT', `the log was not replayed within ${timeoutMs} ms`);
+    const error = (): KvError => new KvError('TIMEOUT', `the log was not replayed within ${timeoutMs} ms`);
     const { waiters, applier, raft } = this.#replication;
-    return waiters.until(() => applier.appliedTerm === raft.term, deadlineMs, onTimeout);
+    return waiters.until(() => applier.appliedTerm === raft.term, deadlineMs, error);
   }
 
   /** Removes expired keys and leases now, for short-lived programs. REQUIRES: this node leads. */

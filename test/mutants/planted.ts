@@ -635,7 +635,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     edits: [{ find: 'this.quotas.restore(state.quotas ?? []);', replace: 'this.quotas.restore([]);' }],
   },
   {
-    name: 'quota-applyCount-twice',
+    name: 'quota-counted-twice',
     seed: 3,
     what: 'A count of what lies under a prefix is added whether it is still waited for or not: what two leaders have counted counts twice.',
     file: 'src/kv/quotas.js',

@@ -1,6 +1,4 @@
-/**
- * Tombstone checks and size accounting for stored records.
- */
+/** Size accounting for stored records. */
 import type { StoredRecord } from '../../record.ts';
 
 export const EMPTY_BYTES: Uint8Array = new Uint8Array(0);
